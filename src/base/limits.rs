@@ -221,6 +221,9 @@ pub const CALLERS_MAX: usize = 1024;
 /// The time after which a node tries again to write to a full disk.
 pub const DISK_SPACE_RETRY: Duration = Duration::from_secs(1);
 
+/// A handover or a stop does not wait for a program's transaction that has been idle for so long: it may stay open for hours.
+pub const DRAIN_IDLE_MAX: Duration = Duration::from_secs(2);
+
 /// The time after which entries are read again that found no descriptor, thread or memory.
 pub const LOG_READ_RETRY: Duration = Duration::from_secs(1);
 

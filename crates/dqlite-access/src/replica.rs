@@ -1,7 +1,8 @@
 //! Reads of a node's databases by other processes on its machine.
 //!
 //! A process asks for [`crate::message::REPLICA`], and then receives two files to map: the node's [`ReadState`], and a
-//! [`PinState`] for this connection. [`ReplicaCall`]s follow. A connection has one version of one database at a time.
+//! [`PinState`] for this connection. [`ReplicaCall`]s follow. A connection has several *lanes*, each with one version of one
+//! database at a time. The file's size tells their number: nodes of release 7 have one.
 
 mod channel;
 mod memory;

@@ -18,6 +18,13 @@ pub struct Host {
     pub print: fn(&str),
 }
 
+impl LocalNode {
+    /// The node has stopped: the connections that readers have kept for position requests are closed.
+    pub fn close(&self) {
+        crate::session::close_shared_connections();
+    }
+}
+
 /// Makes the VFS the default one of the SQLite that the program links, unless `set_table` has named another. It opens
 /// the stubs of embedded nodes, and no others. Further calls keep the first host.
 #[cfg(feature = "linked")]

@@ -3,7 +3,6 @@
 mod attached_commits;
 pub mod node;
 pub mod pages;
-pub mod position;
 pub mod reads;
 pub mod replica;
 mod shared;

@@ -11,16 +11,18 @@ mod dialer;
 mod early;
 mod forecast;
 mod idle;
+mod position;
 mod wait;
 
 use std::cell::LazyCell;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dqlite_wire::{Access, Connection, Error, PageSet};
 
 use crate::base::error::{VfsError, code};
 use crate::base::program::Probe;
-use crate::local::position::LeaderRead;
+use crate::local::node::Attachment;
 use crate::pages::Pages;
 use crate::pages::cache::Cache;
 use crate::pages::version::Version;
@@ -30,6 +32,7 @@ use connection::SharedConnection;
 use current::{Asked, CurrentVersion};
 use dialer::{Dialer, is_another_leaders};
 use forecast::Forecast;
+pub use idle::close_shared_connections;
 use wait::WaitConnection;
 
 /// A write on a committed version.
@@ -78,6 +81,10 @@ struct Leader {
     is_pinned: bool,
     /// It granted the write lock before the transaction began, and may have been replaced since.
     has_granted_early: bool,
+    /// Its answer to the position request of the open transaction.
+    position: Option<PageSet>,
+    /// Set if the connection is in the pool between transactions. Each session that has put it there last has a clone.
+    shared: Option<Arc<()>>,
 }
 
 pub struct LeaderSession {
@@ -86,6 +93,8 @@ pub struct LeaderSession {
     run: NodeRun,
     connection: SharedConnection,
     leader: Leader,
+    /// Keeps the shared connection that this session has used last from being closed.
+    claim: Option<Arc<()>>,
     waits: WaitConnection,
     current: CurrentVersion,
     /// How the current transaction began. All but reads have the write lock.
@@ -99,20 +108,26 @@ impl LeaderSession {
     /// A session without a connection, for one of the names that the target may stand for.
     pub fn new(target: &Target, database: &str) -> Result<Self, VfsError> {
         let (dialer, only_reads) = Dialer::new(target, database)?;
-        Ok(Self {
-            // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
-            target: Target { is_read_only: target.is_read_only || only_reads, ..target.clone() },
+        // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
+        let limited = Target { is_read_only: target.is_read_only || only_reads, ..target.clone() };
+        Ok(Self::with(limited, dialer, NodeRun::of(target), Cache::of_process()))
+    }
+
+    fn with(target: Target, dialer: Dialer, run: NodeRun, cache: Cache) -> Self {
+        Self {
+            target,
             dialer,
-            run: NodeRun::of(target),
+            run,
             connection: SharedConnection::new(std::process::id()),
             leader: Leader::default(),
+            claim: None,
             waits: WaitConnection::default(),
-            current: CurrentVersion::new(Cache::of_process()),
+            current: CurrentVersion::new(cache),
             access: Access::Read,
             forecast: Forecast::default(),
             counts: Counts::default(),
             last_error: String::new(),
-        })
+        }
     }
 
     /// Whether this process may use the connection: not one that was forked since.
@@ -206,16 +221,6 @@ impl LeaderSession {
         self.counts.connects += 1;
     }
 
-    /// Continues a read on the connection that began it, in place of this session's own.
-    pub fn adopt(&mut self, read: LeaderRead) {
-        let (connection, set) = read.into_parts();
-        self.leave_parents_connection();
-        self.current.forget();
-        self.set_connection(connection);
-        (self.access, self.leader.is_pinned) = (Access::Read, true);
-        self.advance(&set, Pages::new());
-    }
-
     fn leave_parents_connection(&mut self) {
         if !self.is_own() {
             (self.connection, self.forecast) =
@@ -224,31 +229,15 @@ impl LeaderSession {
         }
     }
 
-    /// Exchanges connections, transactions, versions and pages.
-    pub fn exchange(&mut self, other: &mut Self) {
-        self.counts.connects += u64::from(self.leadership() != other.leadership());
-        std::mem::swap(&mut self.connection, &mut other.connection);
-        std::mem::swap(&mut self.leader, &mut other.leader);
-        std::mem::swap(&mut self.run, &mut other.run);
-        std::mem::swap(&mut self.current, &mut other.current);
-        std::mem::swap(&mut self.access, &mut other.access);
-    }
-
     /// `PRAGMA dqlite_wait`.
     pub fn wait(&mut self, argument: &str) -> Result<Option<i64>, VfsError> {
         let waited = self.waits.wait(&self.dialer, self.target.connect, argument);
-        waited.inspect(|_| self.current.note_wait(&self.target)).map_err(|error| self.failed(error.into()))
-    }
-
-    /// Continues a read that began on the local node, if its version is still the leader's.
-    pub fn continue_read(&mut self, local: &Version) -> Result<(), VfsError> {
-        self.begin(Access::Read, Duration::ZERO)?;
-        if self.current.get().is_some_and(|version| version.matches(local)) {
-            return Ok(());
+        let position = waited.map_err(|error| self.failed(error.into()))?;
+        CurrentVersion::note_wait();
+        if let Some((node, _)) = Attachment::default().attach(&self.target) {
+            node.note_wait(self);
         }
-        self.release();
-        self.forecast.handle_conflict(Instant::now());
-        Err(self.overtaken())
+        Ok(position)
     }
 
     /// Begins a transaction. A leader that was lost since the last one is replaced, and so is the connection of a parent
@@ -270,6 +259,9 @@ impl LeaderSession {
     fn begin_as(&mut self, access: Access, may_follow: bool, wait: Duration) -> Result<(), VfsError> {
         if access != Access::Upgrade {
             self.leave_parents_connection();
+        }
+        if access != Access::Read || !self.releases() {
+            self.keep_connection();
         }
         if self.begin_early(access, may_follow) {
             return Ok(());
@@ -315,7 +307,7 @@ impl LeaderSession {
             let (known, releases) = (self.current.id(), self.releases());
             let asked = Asked::now();
             self.counts.begins += 1;
-            self.leader.is_pinned = true;
+            (self.leader.is_pinned, self.leader.position) = (true, None);
             let answer = self
                 .connection
                 .ask(|leader| leader.begin_pages_with_deltas(access, known, wait, BEGIN_IMAGES, releases));
@@ -327,7 +319,7 @@ impl LeaderSession {
                     return Ok(());
                 }
                 Err(error) if is_another_leaders(&error) => {
-                    self.drop_connection();
+                    self.leave_leader();
                     if Instant::now() >= *deadline {
                         return Err(self.failed(error.into()));
                     }
@@ -434,10 +426,14 @@ impl LeaderSession {
         if self.connection.claim_reserved() {
             let _the_version_is_committed = self.end();
         }
-        if std::mem::take(&mut self.leader.is_pinned)
-            && self.leader.leadership.is_some()
-            && self.releases()
-            && !self.connection.awaits_next()
+        if std::mem::take(&mut self.leader.is_pinned) && self.releases() {
+            self.release_version();
+        }
+    }
+
+    fn release_version(&mut self) {
+        if self.leader.leadership.is_some()
+            && !self.connection.defer_release()
             && matches!(self.connection.ask(Connection::release_pages), Some(Err(_)))
         {
             self.drop_connection();
@@ -446,7 +442,7 @@ impl LeaderSession {
 
     /// The version of this response is the current one now. `written` has the pages of the commit that made it.
     fn advance(&mut self, set: &PageSet, written: Pages) {
-        self.leader.leadership = set.identity.map(|it| (set.version.0, it.term, it.run));
+        self.leader.leadership = leadership_of(set);
         self.current.advance(&self.target, self.connection.address().unwrap_or_default(), set, written);
     }
 
@@ -472,6 +468,10 @@ impl LeaderSession {
         error.text.clone_into(&mut self.last_error);
         error
     }
+}
+
+fn leadership_of(set: &PageSet) -> Option<Leadership> {
+    set.identity.map(|it| (set.version.0, it.term, it.run))
 }
 
 #[cfg(test)]

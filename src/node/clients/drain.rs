@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::client::Client;
 use super::context::Context;
+use crate::base::limits::DRAIN_IDLE_MAX;
 use crate::base::{NodeId, Role, Time};
 use crate::codec::client::pages::{Access, PagesRequest};
 use crate::consensus::membership::transfer_target;
@@ -22,9 +23,6 @@ use crate::session::{SessionEvent, Sql};
 
 /// How long a transfer waits for transactions in all.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
-
-/// A transaction without a request for so long is not waited for: it may stay open for hours.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A request to transfer leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,7 +211,7 @@ fn programs_busy_until(
         // Only of a program that releases its versions is it known that it still reads.
         let pin = node.databases.get(db)?.database.kept_pin(WriterId(conn.0));
         let reads = last.releases && pin.is_some_and(|pin| pin.kept().is_some());
-        (reads || node.holds_lock(*conn, db)).then(|| last.at.after(SILENCE_MAX).min(limit))
+        (reads || node.holds_lock(*conn, db)).then(|| last.at.after(DRAIN_IDLE_MAX).min(limit))
     };
     clients.iter().filter_map(busy_until).max().filter(|until| node.now < *until)
 }

@@ -3,8 +3,10 @@
 //! That function uses the host's credentials, so it gets only addresses of members. These dials are counted apart from
 //! the node's own, and wait for their turn as `net::dial_order` says.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use crate::base::{Role, lock};
 use crate::platform;
 use crate::runtime::cluster::describe::{DescribeClient, Known};
 use crate::runtime::net::Stream;
-use crate::runtime::net::admission::Overflow;
+use crate::runtime::net::admission::{Overflow, is_near_reserve};
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::threads::{self, Call, Calls, DIAL_TIMEOUT};
@@ -44,16 +46,25 @@ pub struct AccessDialer {
     calls: Calls,
     /// The address of each running dial.
     running: Arc<Mutex<Vec<Weak<String>>>>,
+    /// A dial has got one of the last descriptors.
+    has_shortage: Arc<AtomicBool>,
 }
 
 impl AccessDialer {
     pub fn new(connector: Connector, directory: PathBuf) -> Self {
-        let (calls, running) = Default::default();
-        Self { describe: DescribeClient::new(connector).for_commands(), directory, calls, running }
+        let (calls, running, has_shortage) = Default::default();
+        Self {
+            describe: DescribeClient::new(connector).for_commands(),
+            directory,
+            calls,
+            running,
+            has_shortage,
+        }
     }
 
     /// Answers the caller, on another thread.
     pub fn start(&self, caller: Stream, address: String, members: KnownMembers) {
+        self.note_descriptor(caller.fd());
         // The last descriptors are reserved for the log and other nodes.
         let begun = self.begin(address).filter(|_| Overflow::of(&caller, 0).is_none());
         let Some((call, address)) = begun else { return AccessAnswer::Busy.send(caller.fd()) };
@@ -62,6 +73,8 @@ impl AccessDialer {
         let started =
             threads::start("dqlite-access", move || match dialer.dial(call, &caller, &address, members) {
                 Ok(socket) => {
+                    // Callers get the same few numbers again and again, while the host's TLS relays take ever higher ones.
+                    dialer.note_descriptor(socket.as_fd());
                     let passed =
                         platform::send_descriptor(caller.fd(), AccessAnswer::Passed as u8, socket.as_fd());
                     if let Err(error) = passed {
@@ -73,6 +86,14 @@ impl AccessDialer {
         if started.is_err() {
             AccessAnswer::Busy.send(waiting.fd());
         }
+    }
+
+    pub fn take_shortage(&self) -> bool {
+        self.has_shortage.swap(false, Relaxed)
+    }
+
+    fn note_descriptor(&self, socket: BorrowedFd<'_>) {
+        self.has_shortage.fetch_or(is_near_reserve(socket), Relaxed);
     }
 
     /// Prevents further calls of the connect function, and waits a moment for running ones.

@@ -82,6 +82,11 @@ impl AccessListener {
         Time::earliest([self.accept_again, self.waiting.front().map(|(_, deadline)| *deadline)])
     }
 
+    /// Whether a dial has got one of the last descriptors since the last call.
+    pub fn take_shortage(&self) -> bool {
+        self.dialer.take_shortage()
+    }
+
     /// Accepts and answers callers.
     pub fn serve(
         &mut self,

@@ -5,8 +5,9 @@ use std::os::fd::OwnedFd;
 use super::{EventLoop, Message, Phase, ReplicaPublisher, ReplicaRequest};
 use crate::base::Time;
 use crate::runtime::access::{AccessListener, AdmittedCaller, KnownMembers};
+use crate::runtime::local_reads::FEW_DESCRIPTORS;
 use crate::runtime::net::Stream;
-use crate::runtime::net::admission::Overflow;
+use crate::runtime::net::admission::is_near_reserve;
 
 impl EventLoop {
     pub(super) fn serve_replica(&mut self, request: ReplicaRequest, now: Time) {
@@ -20,12 +21,20 @@ impl EventLoop {
         self.start_publisher();
         self.publish_replica(now);
         let Some(publisher) = &mut self.publisher else { return };
-        let served = match Overflow::of(&caller, 0) {
-            Some(overflow) => Err(std::io::Error::other(overflow.reason)),
-            None => caller.into_unix().and_then(|socket| publisher.serve_process(socket)),
+        let served = if is_near_reserve(caller.fd()) {
+            Err(std::io::Error::other(FEW_DESCRIPTORS))
+        } else {
+            caller.into_unix().and_then(|socket| publisher.serve_process(socket))
         };
         if let Err(error) = served {
             self.sockets.logged.warn(&format!("a local process has to read from the leader: {error}"), now);
+        }
+    }
+
+    /// A connection that is needed has got one of the last descriptors.
+    pub(super) fn handle_descriptor_shortage(&mut self, now: Time) {
+        if let Some(publisher) = &mut self.publisher {
+            publisher.handle_descriptor_shortage(now);
         }
     }
 
@@ -40,7 +49,7 @@ impl EventLoop {
 
     /// Programs begin no further transactions. Returns whether the stop should wait for open ones.
     pub(super) fn drain_programs(&mut self, now: Time) -> bool {
-        let has_readers = self.publisher.as_mut().is_some_and(ReplicaPublisher::drain);
+        let has_readers = self.publisher.as_mut().is_some_and(|publisher| publisher.drain(now));
         self.core.defers_stop(now) || has_readers
     }
 
@@ -51,6 +60,9 @@ impl EventLoop {
     }
 
     pub(super) fn serve_access(&mut self, now: Time) {
+        if self.access.as_ref().is_some_and(AccessListener::take_shortage) {
+            self.handle_descriptor_shortage(now);
+        }
         let Some(listener) = &mut self.access else { return };
         let members = || {
             let (own, others) = self.core.member_addresses();

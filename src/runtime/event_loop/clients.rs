@@ -17,7 +17,7 @@ use crate::engine::ConnectionId;
 use crate::node::Core;
 use crate::node::effect::LogRead;
 use crate::node::logged::Logged;
-use crate::runtime::net::admission::Overflow;
+use crate::runtime::net::admission::{Overflow, is_near_reserve};
 use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, SharedSocket, Stream, WriteOutcome};
 use crate::runtime::peers::Peers;
 use crate::runtime::sql::SqlConn;
@@ -154,6 +154,9 @@ impl EventLoop {
     }
 
     pub(super) fn admit(&mut self, stream: Stream, now: Time) {
+        if is_near_reserve(stream.fd()) {
+            self.handle_descriptor_shortage(now);
+        }
         let overflow = Overflow::of(&stream, self.sockets.connections.len());
         let place @ (conn, _) = self.sockets.next_place(&self.peers);
         if let Err(error) = self.sockets.add(stream, place, &self.registry, &mut self.core) {

@@ -23,6 +23,7 @@ use dqlite_access::replica::{Field, ReadState};
 use super::os::clock::Clock;
 use crate::base::{Index, Term, lock};
 use crate::pages::{Database, View};
+pub use processes::FEW_DESCRIPTORS;
 pub use publisher::ReplicaPublisher;
 pub use reader::{LocalReader, LocalVersion};
 use slot::Slots;

@@ -1,5 +1,6 @@
 //! Readers in other processes. Each connection has a thread, so a frozen process or a slow page file holds up only that.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::net::Shutdown;
@@ -12,10 +13,18 @@ use dqlite_access::replica::{
 };
 
 use super::{APPLY_WAIT, LocalReader, LocalReplica};
+use crate::base::Time;
+use crate::base::limits::DRAIN_IDLE_MAX;
 use crate::runtime::os::threads;
 
 /// A process has about one connection for each transaction that it runs at once. Further ones read from the leader.
 const CONNECTIONS_MAX: usize = 512;
+
+/// How long no connection is accepted after the process was short of descriptors.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(10);
+
+/// The reason for a refusal in that case.
+pub const FEW_DESCRIPTORS: &str = "the node's process has few file descriptors left (RLIMIT_NOFILE)";
 
 /// Limits for the pages in the answer to a read, and for the changed ones that come along with a version.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -29,22 +38,41 @@ pub(super) struct Processes {
     state: ReadState,
     file: Arc<File>,
     connections: Vec<(Weak<UnixStream>, Weak<PinState>)>,
+    /// Connections are refused before this.
+    paused_until: Time,
 }
 
 impl Processes {
     pub(super) fn new(private: &ReadState) -> io::Result<Self> {
-        private.share().map(|(state, file)| Self { state, file: Arc::new(file), connections: Vec::new() })
+        let (state, file) = private.share()?;
+        Ok(Self { state, file: Arc::new(file), connections: Vec::new(), paused_until: Time(0) })
     }
 
     pub(super) fn state(&self) -> &ReadState {
         &self.state
     }
 
-    pub(super) fn has_transactions(&self) -> bool {
-        self.connections.iter().filter_map(|(_, pin)| pin.upgrade()).any(|pin| pin.transaction().is_some())
+    /// Whether a transaction is open that is worth waiting for.
+    pub(super) fn has_active_transactions(&self, now: Time) -> bool {
+        self.connections.iter().filter_map(|(_, pin)| pin.upgrade()).any(|pin| is_active(&pin, now))
+    }
+
+    /// Frees descriptors for connections that are needed. A reader can do without its own, and asks the leader then.
+    pub(super) fn close_idle(&mut self, now: Time) {
+        self.paused_until = now.after(SHORTAGE_PAUSE);
+        for (socket, pin) in &self.connections {
+            if let (Some(socket), Some(pin)) = (socket.upgrade(), pin.upgrade())
+                && !pin.has_transaction()
+            {
+                let _it_may_have_ended = socket.shutdown(Shutdown::Both);
+            }
+        }
     }
 
     pub(super) fn serve(&mut self, socket: UnixStream, replica: &Arc<LocalReplica>) -> io::Result<()> {
+        if replica.clock.now() < self.paused_until {
+            return Err(io::Error::other(FEW_DESCRIPTORS));
+        }
         self.connections.retain(|(socket, _)| socket.strong_count() > 0);
         if self.connections.len() >= CONNECTIONS_MAX {
             return Err(io::Error::other(format!("at most {CONNECTIONS_MAX} connections can read locally")));
@@ -52,15 +80,19 @@ impl Processes {
         let (pin, pin_file) = PinState::create()?;
         let (socket, pin, state_file) = (Arc::new(socket), Arc::new(pin), Arc::clone(&self.file));
         self.connections.push((Arc::downgrade(&socket), Arc::downgrade(&pin)));
-        let session = ProcessSession {
-            reader: LocalReader::for_process(replica, "", &pin),
-            replica: Arc::clone(replica),
-            pin,
+        let replica = Arc::clone(replica);
+        let new_session = move |lane| {
+            let pin = Arc::new(pin.of_lane(lane)?);
+            Some(ProcessSession {
+                reader: LocalReader::for_process(&replica, "", &pin),
+                replica: Arc::clone(&replica),
+                pin,
+            })
         };
         let serve = move || {
             let channel = ReplicaChannel::accept(socket, [&state_file, &pin_file]);
             drop((state_file, pin_file));
-            if let Err(error) = channel.and_then(|channel| session.run(channel)) {
+            if let Err(error) = channel.and_then(|channel| serve_lanes(channel, new_session)) {
                 log::debug!("the connection of a local reader has ended: {error}");
             }
         };
@@ -76,6 +108,26 @@ impl Drop for Processes {
     }
 }
 
+fn is_active(pin: &PinState, now: Time) -> bool {
+    pin.has_transaction() && pin.last_use().is_none_or(|at| now < Time(at).after(DRAIN_IDLE_MAX))
+}
+
+/// Serves a connection until it ends. `new_session` has none for a lane that does not exist.
+fn serve_lanes(
+    mut channel: ReplicaChannel,
+    new_session: impl Fn(usize) -> Option<ProcessSession>,
+) -> io::Result<()> {
+    let mut sessions = BTreeMap::new();
+    let mut lane = 0;
+    loop {
+        let mut session =
+            sessions.remove(&lane).or_else(|| new_session(lane)).ok_or(io::ErrorKind::InvalidData)?;
+        let next = session.run(&mut channel, lane)?;
+        sessions.insert(std::mem::replace(&mut lane, next), session);
+    }
+}
+
+/// One lane of a connection.
 struct ProcessSession {
     replica: Arc<LocalReplica>,
     pin: Arc<PinState>,
@@ -83,12 +135,20 @@ struct ProcessSession {
 }
 
 impl ProcessSession {
-    fn run(mut self, mut channel: ReplicaChannel) -> io::Result<()> {
+    /// Answers calls until they are on another lane, and returns that.
+    fn run(&mut self, channel: &mut ReplicaChannel, lane: usize) -> io::Result<usize> {
         loop {
             if self.reader.is_watching() && !channel.wait_for_input(WATCH_TIMEOUT)? {
                 self.reader.end_watch();
             }
-            if let Some(answer) = self.handle(channel.next_call()?) {
+            let call = channel.next_call()?;
+            if let ReplicaCall::Lane(next) = call
+                && next != lane
+            {
+                self.reader.end_watch();
+                return Ok(next);
+            }
+            if let Some(answer) = self.handle(call) {
                 channel.answer(&answer, self.replica.clock.now().0)?;
             }
         }
@@ -97,6 +157,7 @@ impl ProcessSession {
     fn handle(&mut self, call: ReplicaCall) -> Option<ReplicaAnswer> {
         let or_failed = |found: Option<_>| found.or(Some(ReplicaAnswer::Failed(String::new())));
         match call {
+            ReplicaCall::Lane(_) => {}
             ReplicaCall::Open(name) => {
                 self.reader = LocalReader::for_process(&self.replica, &name, &self.pin)
             }
@@ -159,5 +220,26 @@ impl ProcessSession {
         }
         images.truncate(bytes);
         Ok(images)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DRAIN_IDLE_MAX, PinState, Time, is_active};
+
+    #[test]
+    fn a_stop_waits_for_an_open_read_until_it_has_been_idle_for_too_long() {
+        let (node, file) = PinState::create().unwrap();
+        let reader = PinState::open(&file).unwrap().of_lane(1).unwrap();
+        let limit = Time(5).after(DRAIN_IDLE_MAX);
+        let active = || [Time(limit.0 - 1), limit].map(|now| is_active(&node, now));
+        reader.begin();
+        assert_eq!(active(), [true, true], "a reader of release 7 tells no time");
+        reader.note_use(5);
+        assert_eq!(active(), [true, false]);
+        reader.note_use(6);
+        assert_eq!(active(), [true, true]);
+        reader.end();
+        assert_eq!(active(), [false, false]);
     }
 }

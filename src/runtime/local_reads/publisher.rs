@@ -126,11 +126,18 @@ impl ReplicaPublisher {
         processes.serve(socket, &self.replica)
     }
 
-    /// Other processes begin no further transactions here. Returns whether any is still open.
-    pub fn drain(&mut self) -> bool {
+    /// Other processes begin no further transactions here. Returns whether open ones are still worth waiting for.
+    pub fn drain(&mut self, now: Time) -> bool {
         self.admission = Admission::Draining;
         self.set(Field::AdmitsProcesses, 0);
-        self.processes.as_ref().is_some_and(Processes::has_transactions)
+        self.processes.as_ref().is_some_and(|processes| processes.has_active_transactions(now))
+    }
+
+    /// The process has few descriptors left: those of other processes' idle connections are freed.
+    pub fn handle_descriptor_shortage(&mut self, now: Time) {
+        if let Some(processes) = &mut self.processes {
+            processes.close_idle(now);
+        }
     }
 
     /// Call this after each step of the core, before its effects are carried out.

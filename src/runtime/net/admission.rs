@@ -6,7 +6,7 @@
 //! A connection beyond the limits is not closed at once, since only its first request tells a client from another
 //! node. It is an overflow connection: it opens no database, and newer ones replace it.
 
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 use super::Stream;
 use crate::base::limits::{
@@ -48,9 +48,27 @@ impl Overflow {
     }
 }
 
+/// Whether a new socket shows that the reserve is near. Optional connections then give way, before a needed one is refused.
+pub fn is_near_reserve(socket: BorrowedFd<'_>) -> bool {
+    is_near_reserve_at(socket.as_raw_fd().unsigned_abs().into(), platform::descriptor_limit())
+}
+
+fn is_near_reserve_at(descriptor: u64, limit: u64) -> bool {
+    is_reserved_descriptor(descriptor + reserved_descriptors(limit) / 4, limit)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{CONNECTIONS_MAX, Overflow};
+    use super::{CONNECTIONS_MAX, Overflow, is_near_reserve_at};
+
+    #[test]
+    fn optional_connections_give_way_before_the_reserve_begins() {
+        assert_eq!(
+            [863, 864, 1023].map(|descriptor| is_near_reserve_at(descriptor, 1024)),
+            [false, true, true]
+        );
+        assert!(!is_near_reserve_at(70_000, u64::MAX));
+    }
 
     #[test]
     fn clients_get_neither_the_last_descriptors_nor_more_than_the_most_connections() {

@@ -20,6 +20,8 @@ const BYTES_MAX: usize = 2 << 20;
 pub struct ReplicaChannel {
     socket: BufReader<SharedStream>,
     queued: Vec<u8>,
+    /// Named before the calls of each flush.
+    lane: Option<usize>,
 }
 
 impl ReplicaChannel {
@@ -29,7 +31,7 @@ impl ReplicaChannel {
         for file in files {
             retry_on_intr(|| platform::send_descriptor(socket.as_fd(), 0, file.as_fd()))?;
         }
-        Ok(Self { socket: BufReader::new(SharedStream(socket)), queued: Vec::new() })
+        Ok(Self::on(socket, None))
     }
 
     /// The reader's end, and the files of the shared memory.
@@ -39,7 +41,20 @@ impl ReplicaChannel {
             Ok(file.ok_or(ErrorKind::UnexpectedEof)?.into())
         };
         let files = [receive()?, receive()?];
-        Ok((Self { socket: BufReader::new(SharedStream(Arc::new(socket))), queued: Vec::new() }, files))
+        Ok((Self::on(Arc::new(socket), None), files))
+    }
+
+    fn on(socket: Arc<UnixStream>, lane: Option<usize>) -> Self {
+        Self { socket: BufReader::new(SharedStream(socket)), queued: Vec::new(), lane }
+    }
+
+    /// Another channel on the reader's socket. Only one of them may be used at a time, and dropping one ends all.
+    pub fn share(&self) -> Self {
+        Self::on(Arc::clone(&self.socket.get_ref().0), None)
+    }
+
+    pub fn with_lane(self, lane: Option<usize>) -> Self {
+        Self { lane, ..self }
     }
 
     pub fn socket(&self) -> &UnixStream {
@@ -63,6 +78,9 @@ impl ReplicaChannel {
 
     /// The call leaves with the next [`Self::flush`].
     pub fn queue(&mut self, call: &ReplicaCall) {
+        if let Some(lane) = self.lane.filter(|_| self.queued.is_empty()) {
+            self.queue_frame(&ReplicaCall::Lane(lane).encode().0, &[]);
+        }
         let (words, bytes) = call.encode();
         self.queue_frame(&words, bytes);
     }

@@ -33,10 +33,12 @@ pub struct PinnedVersion {
     pub page_size: u32,
 }
 
-/// The first three have no answer.
+/// The first four have no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaCall {
-    /// Further calls are about this database.
+    /// Further calls are on this lane. Only for a node whose [`super::PinState`] has several.
+    Lane(usize),
+    /// Further calls on the lane are about this database.
     Open(String),
     /// Keep the versions from now on, for [`Newness::Matching`].
     Watch,
@@ -70,6 +72,7 @@ pub enum ReplicaAnswer {
 impl ReplicaCall {
     pub(super) fn encode(&self) -> (Vec<u64>, &[u8]) {
         let words = match *self {
+            Self::Lane(lane) => vec![16, lane as u64],
             Self::Open(ref database) => return (vec![0], database.as_bytes()),
             Self::Watch => vec![1],
             Self::Hint { ref leader, index, term } => return (vec![2, index, term], leader.as_bytes()),
@@ -91,6 +94,7 @@ impl ReplicaCall {
     pub(super) fn decode(words: &[u64], bytes: Vec<u8>) -> Option<Self> {
         let text = String::from_utf8(bytes).ok()?;
         Some(match *words {
+            [16, lane] => Self::Lane(lane.try_into().ok()?),
             [0] => Self::Open(text),
             [1] => Self::Watch,
             [2, index, term] => Self::Hint { leader: text, index, term },

@@ -3,21 +3,73 @@
 
 use std::fs::File;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use super::memory::SharedWords;
 
-/// One word: 0 without a version, odd within a transaction, and otherwise even. It differs for each transaction.
-pub struct PinState(SharedWords<1>);
+const LANES: usize = 16;
+
+enum Words {
+    /// From a node of release 7.
+    OneLane(SharedWords<1>),
+    /// The last word has the time of the connection's last use.
+    Lanes(SharedWords<{ LANES + 1 }>),
+}
+
+/// A lane's word: 0 without a version, odd within a transaction, and otherwise even. It differs for each transaction.
+pub struct PinState {
+    words: Arc<Words>,
+    lane: usize,
+}
 
 impl PinState {
+    /// That of the first lane.
     pub fn create() -> io::Result<(Self, File)> {
-        SharedWords::create().map(|(words, file)| (Self(words), file))
+        let (words, file) = SharedWords::create()?;
+        Ok((Self { words: Arc::new(Words::Lanes(words)), lane: 0 }, file))
     }
 
+    /// That of the first lane.
     pub fn open(file: &File) -> io::Result<Self> {
-        SharedWords::open(file).map(Self)
+        let words = if file.metadata()?.len() > size_of::<u64>() as u64 {
+            Words::Lanes(SharedWords::open(file)?)
+        } else {
+            Words::OneLane(SharedWords::open(file)?)
+        };
+        Ok(Self { words: Arc::new(words), lane: 0 })
+    }
+
+    /// That of another lane of the connection, if there is such a lane.
+    pub fn of_lane(&self, lane: usize) -> Option<Self> {
+        (lane < self.lane_count()).then(|| Self { words: Arc::clone(&self.words), lane })
+    }
+
+    pub fn lane_count(&self) -> usize {
+        self.lanes().len()
+    }
+
+    /// `None` if the node does not know [`super::ReplicaCall::Lane`].
+    pub fn lane(&self) -> Option<usize> {
+        (self.lane_count() > 1).then_some(self.lane)
+    }
+
+    /// For the reader: a transaction is about to begin, or reads a page, at this time of the node's clock.
+    pub fn note_use(&self, now: u64) {
+        if let Some(word) = self.last_use_word() {
+            word.store(now, Relaxed);
+        }
+    }
+
+    /// Whether a transaction is open on any lane.
+    pub fn has_transaction(&self) -> bool {
+        self.lanes().iter().any(|word| word.load(SeqCst) & 1 == 1)
+    }
+
+    /// Call this after [`Self::has_transaction`]. `None` from readers of release 7, which do not tell.
+    pub fn last_use(&self) -> Option<u64> {
+        Some(self.last_use_word()?.load(Relaxed)).filter(|time| *time != 0)
     }
 
     /// For the reader. Returns whether the node still keeps the last version.
@@ -41,8 +93,56 @@ impl PinState {
         self.word().compare_exchange(idle, 0, SeqCst, SeqCst).is_ok()
     }
 
+    #[expect(clippy::indexing_slicing, reason = "`of_lane` has checked the lane")]
     fn word(&self) -> &AtomicU64 {
-        let [word] = self.0.get();
-        word
+        &self.lanes()[self.lane]
+    }
+
+    fn lanes(&self) -> &[AtomicU64] {
+        match &*self.words {
+            Words::OneLane(words) => words.get(),
+            Words::Lanes(words) => {
+                let [lanes @ .., _] = words.get();
+                lanes
+            }
+        }
+    }
+
+    fn last_use_word(&self) -> Option<&AtomicU64> {
+        match &*self.words {
+            Words::OneLane(_) => None,
+            Words::Lanes(words) => words.get().last(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LANES, PinState, SeqCst, SharedWords};
+
+    #[test]
+    fn each_lane_has_its_own_version_and_transaction() {
+        let (node, file) = PinState::create().unwrap();
+        let first = PinState::open(&file).unwrap();
+        let last = first.of_lane(LANES - 1).unwrap();
+        assert!(first.of_lane(LANES).is_none());
+        last.note_use(7);
+        last.begin();
+        assert_eq!((node.transaction(), node.has_transaction(), node.last_use()), (None, true, Some(7)));
+        assert!(node.try_take() && !node.of_lane(LANES - 1).unwrap().try_take());
+        last.end();
+        assert!(!node.has_transaction());
+        assert_eq!([first.begin(), last.begin()], [false, true]);
+    }
+
+    #[test]
+    fn release_7_has_only_the_first_lane_on_either_side() {
+        let (_, file) = SharedWords::<1>::create().unwrap();
+        let reader = PinState::open(&file).unwrap();
+        assert!(reader.lane().is_none() && reader.of_lane(1).is_none());
+
+        let (node, file) = PinState::create().unwrap();
+        SharedWords::<1>::open(&file).unwrap().get()[0].store(1, SeqCst);
+        assert_eq!((node.transaction(), node.last_use()), (Some(1), None));
     }
 }

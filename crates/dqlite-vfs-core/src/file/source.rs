@@ -4,6 +4,7 @@ use super::lineage::{Lineage, Origin};
 use crate::base::error::{VfsError, code};
 use crate::base::program::Intent;
 use crate::group_commit::GroupMember;
+use crate::local::node::Positions;
 use crate::local::reads::{Floor, LocalReads};
 use crate::pages::version::Version;
 use crate::session::{Counts, LeaderSession};
@@ -61,13 +62,17 @@ impl Source {
             }
             Intent::MayWrite(_) | Intent::Write { .. } => false,
         };
-        let has_begun = is_suitable && self.local.begin(session.target());
+        let has_begun = is_suitable && self.local.begin(session);
         if has_begun {
-            session.expire()
-        } else {
-            self.leave_local_node()
+            session.expire();
+            return Ok(true);
         }
-        Ok(has_begun)
+        if !session.is_connected() {
+            // A writer needs a connection of its own, but none can be made without a node.
+            session.borrow_connection(intent == Intent::Read || !self.local.has_node(session.target()));
+        }
+        self.leave_local_node();
+        Ok(false)
     }
 
     /// The leader's version is the current one from now on.
@@ -85,6 +90,7 @@ impl Source {
     fn move_to_leader(&mut self) -> Result<(), VfsError> {
         let Some(version) = self.local.version() else { return Ok(()) };
         let session = self.leader.session_mut()?;
+        session.borrow_connection(true);
         session.continue_read(&version.into()).inspect_err(|_| self.local.note_seen(session.version()))?;
         self.local.leave();
         self.check_lineage();
@@ -93,8 +99,9 @@ impl Source {
 
     /// The local node cannot supply a page. If the leader has kept the version, later commits do not matter.
     fn fall_back_to_leader(&mut self) -> Result<(), VfsError> {
-        let Some(read) = self.local.take_fallback() else { return self.move_to_leader() };
-        self.leader.session_mut()?.adopt(read);
+        if !self.leader.session_mut()?.continue_at_position() {
+            return self.move_to_leader();
+        }
         self.local.leave();
         self.check_lineage();
         Ok(())
@@ -135,6 +142,9 @@ impl Source {
         } else {
             self.local.note_seen(self.leader.version());
             self.leader.release();
+        }
+        if let Ok(session) = self.leader.session_mut() {
+            session.release_position();
         }
     }
 

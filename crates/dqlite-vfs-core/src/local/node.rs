@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::position::{LeaderRead, Positions};
 use super::replica::{Replica, ReplicaReader};
 use super::shared;
 use crate::base::platform::Uptime;
@@ -23,6 +22,15 @@ pub static FIND: OnceLock<Find> = OnceLock::new();
 
 /// How long a reader waits for the node to apply an entry. Then it reads from the leader.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
+
+/// Position requests: reads at the leader without pages, which tell the version that the local node has to supply.
+pub trait Positions {
+    fn target(&self) -> &Target;
+    /// The leader's version and its address. Within its limits, the leader keeps the version until the release.
+    fn ask_position(&mut self) -> Option<(Version, &str)>;
+    /// Takes no round trip.
+    fn release_position(&mut self);
+}
 
 /// One run of a node, in this process or in another.
 pub struct LocalNode {
@@ -39,14 +47,13 @@ pub struct LocalNode {
     awaited: AtomicU64,
     /// An entry that was not applied in time. Nobody waits for the node again until it is.
     overdue: AtomicU64,
-    positions: Positions,
 }
 
 impl LocalNode {
     /// `None` if the system cannot report forks.
     pub fn new(replica: impl Replica + 'static) -> Option<Arc<Self>> {
         let [last_commit, unplaced, placed, awaited, overdue] = Default::default();
-        let (replica, since, positions) = (Box::new(replica), Uptime::now(), Positions::default());
+        let (replica, since) = (Box::new(replica), Uptime::now());
         let fork_generation = process::fork_generation()?;
         Some(Arc::new(Self {
             replica,
@@ -57,13 +64,12 @@ impl LocalNode {
             placed,
             awaited,
             overdue,
-            positions,
         }))
     }
 
-    /// The node has stopped. Connections of the program may keep this object for long.
-    pub fn close(&self) {
-        self.positions.close();
+    /// Whether this process runs the node of the directory.
+    pub(crate) fn is_hosted(directory: &Path) -> bool {
+        FIND.get().and_then(|find| find(directory)).is_some_and(|node| node.is_running())
     }
 
     pub(crate) fn replica(&self) -> &dyn Replica {
@@ -99,14 +105,12 @@ impl LocalNode {
         self.last_commit().map(|index| index.max(self.awaited()))
     }
 
-    pub(crate) fn note_wait(&self, target: &Target) {
-        match self.ask_position(target) {
-            Some(read) => {
-                self.awaited.fetch_max(read.version().position().0, SeqCst);
-                self.release(read);
-            }
+    pub(crate) fn note_wait(&self, leader: &mut dyn Positions) {
+        match self.ask_position(leader) {
+            Some(version) => _ = self.awaited.fetch_max(version.position().0, SeqCst),
             None => self.note_commit(None),
         }
+        leader.release_position();
     }
 
     pub(crate) fn awaited(&self) -> u64 {
@@ -131,20 +135,17 @@ impl LocalNode {
         self.replica.applied() < self.overdue.load(SeqCst)
     }
 
-    /// Asks the leader for its version, and pins the same one here. Returns both.
+    /// Asks the leader for its version, and pins the same one here. Returns both. The caller releases the position.
     pub(crate) fn pin_as_leader(
         &self,
-        target: &Target,
+        leader: &mut dyn Positions,
         reader: &mut dyn ReplicaReader,
-    ) -> Option<(ReplicaVersion, LeaderRead)> {
+    ) -> Option<(ReplicaVersion, Version)> {
         let unplaced = self.unplaced.load(SeqCst);
-        let read = self.ask_position(target)?;
-        let Some(pinned) = self.pin_matching(&read.version(), reader) else {
-            self.release(read);
-            return None;
-        };
-        self.place(unplaced, read.version().position().0);
-        Some((pinned, read))
+        let theirs = self.ask_position(leader)?;
+        let pinned = self.pin_matching(&theirs, reader)?;
+        self.place(unplaced, theirs.position().0);
+        Some((pinned, theirs))
     }
 
     fn pin_matching(&self, theirs: &Version, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
@@ -176,12 +177,10 @@ impl LocalNode {
         self.replica.applied() >= index
     }
 
-    fn ask_position(&self, target: &Target) -> Option<LeaderRead> {
-        self.positions.ask(target).inspect(|read| self.hint(read.leader(), &read.version()))
-    }
-
-    pub(crate) fn release(&self, read: LeaderRead) {
-        self.positions.release(read);
+    fn ask_position(&self, leader: &mut dyn Positions) -> Option<Version> {
+        let (version, address) = leader.ask_position()?;
+        self.hint(address, &version);
+        Some(version)
     }
 
     pub(crate) fn is_inherited(&self) -> bool {

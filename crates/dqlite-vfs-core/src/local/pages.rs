@@ -83,8 +83,4 @@ impl LocalPages {
         }
         node.replica().is_in_process() && node.replica().is_readable() && !node.lags()
     }
-
-    pub fn note_wait(&mut self, target: &Target) {
-        self.node.attach(target).into_iter().for_each(|(node, _)| node.note_wait(target));
-    }
 }

@@ -1,4 +1,4 @@
-//! Local reads: transactions of one main file on the local node, without its session.
+//! Local reads: transactions of one main file on the local node. Its session only makes the position requests.
 //!
 //! | The local node | A read begins with |
 //! |---|---|
@@ -10,8 +10,7 @@
 use std::time::Duration;
 
 use crate::base::platform::Uptime;
-use crate::local::node::{Attachment, LocalNode};
-use crate::local::position::LeaderRead;
+use crate::local::node::{Attachment, LocalNode, Positions};
 use crate::local::replica::ReplicaReader;
 use crate::pages::version::{ReplicaVersion, Version};
 use crate::stubs::target::Target;
@@ -70,8 +69,6 @@ struct Freshness {
     must_ask: bool,
     /// The response for the transaction that has just begun.
     matched: Option<Version>,
-    /// Keeps that version at the leader too, since a node in another process can end within the transaction.
-    fallback: Option<LeaderRead>,
     requests: u64,
 }
 
@@ -91,25 +88,23 @@ impl LocalReads {
         self.version
     }
 
-    /// Returns whether a transaction has begun.
-    pub fn begin(&mut self, target: &Target) -> bool {
-        self.version =
-            self.node.attach(target).and_then(|(node, reader)| self.freshness.pin(target, node, reader));
+    /// Whether a node is known to run, through which new connections to the leader can be made.
+    pub fn has_node(&mut self, target: &Target) -> bool {
+        self.node.attach_at_once(target).is_some()
+    }
+
+    /// Returns whether a transaction has begun. At its end, the caller releases the position.
+    pub fn begin(&mut self, leader: &mut dyn Positions) -> bool {
+        let attached = self.node.attach(leader.target());
+        self.version = attached.and_then(|(node, reader)| self.freshness.pin(leader, node, reader));
         self.begins += u64::from(self.version.is_some());
         self.version.is_some()
     }
 
     pub fn release(&mut self) {
-        let fallback = self.freshness.fallback.take();
-        if let Some((node, reader)) = self.node.get() {
+        if let Some((_, reader)) = self.node.get() {
             reader.release();
-            fallback.into_iter().for_each(|read| node.release(read));
         }
-    }
-
-    /// The open transaction's version at the leader, unless that connection belongs to a parent process.
-    pub fn take_fallback(&mut self) -> Option<LeaderRead> {
-        self.freshness.fallback.take().filter(|_| self.node.get().is_some())
     }
 
     /// The session's version is the file's from now on.
@@ -169,9 +164,7 @@ impl LocalReads {
 
     /// The node's leader, and further facts for `PRAGMA dqlite_status`. `None` without a local node.
     pub fn status(&mut self, target: &Target) -> Option<(Option<String>, String)> {
-        // The attachment tells whether the fallback belongs to this process, so it has to stay.
-        let (node, _) =
-            if self.freshness.fallback.is_some() { self.node.get() } else { self.node.attach(target) }?;
+        let (node, _) = self.node.attach(target)?;
         let (replica, confirmed) = (node.replica(), self.freshness.confirmed.filter(|at| node.ran_at(*at)));
         let age = replica.age().into_iter().chain(confirmed.map(Uptime::elapsed)).min();
         let age = age.map_or("unknown".to_owned(), |age| format!("{} ms", age.as_millis()));
@@ -186,7 +179,7 @@ impl LocalReads {
 impl Freshness {
     fn pin(
         &mut self,
-        target: &Target,
+        leader: &mut dyn Positions,
         node: &LocalNode,
         reader: &mut dyn ReplicaReader,
     ) -> Option<ReplicaVersion> {
@@ -194,13 +187,13 @@ impl Freshness {
         // Later no statement is being repeated, and the node may be cut off.
         let must_ask = std::mem::take(&mut self.must_ask) && self.has_leader();
         // A stale read waits for no commit, and makes no follower ask for a lease.
-        let may_be_stale = !must_ask && self.allows_age(target, node) && node.has_own_commits(seen);
+        let may_be_stale = !must_ask && self.allows_age(leader.target(), node) && node.has_own_commits(seen);
         let pinned = (may_be_stale.then(|| self.pin_newest(reader)).flatten())
             .or_else(|| (!must_ask).then(|| node.pin_leased(reader))?)
-            .or_else(|| self.pin_as_leader(target, node, reader))
+            .or_else(|| self.pin_as_leader(leader, node, reader))
             .or_else(|| {
                 reader.release();
-                (target.allows_any_age && !self.has_leader() && node.has_own_commits(0))
+                (leader.target().allows_any_age && !self.has_leader() && node.has_own_commits(0))
                     .then(|| self.pin_newest(reader))?
             })?;
         self.seen = 0;
@@ -227,7 +220,7 @@ impl Freshness {
 
     fn pin_as_leader(
         &mut self,
-        target: &Target,
+        leader: &mut dyn Positions,
         node: &LocalNode,
         reader: &mut dyn ReplicaReader,
     ) -> Option<ReplicaVersion> {
@@ -236,13 +229,13 @@ impl Freshness {
         }
         let asked = Uptime::now();
         self.requests += 1;
-        let (pinned, read) = node.pin_as_leader(target, reader)?;
-        (self.confirmed, self.matched) = (Some(asked), Some(read.version()));
-        if node.replica().is_in_process() {
-            node.release(read);
-        } else {
-            self.fallback = Some(read);
+        let found = node.pin_as_leader(leader, reader);
+        // A node in another process can end within the transaction, which then needs the leader's copy of the version.
+        if found.is_none() || node.replica().is_in_process() {
+            leader.release_position();
         }
+        let (pinned, theirs) = found?;
+        (self.confirmed, self.matched) = (Some(asked), Some(theirs));
         Some(pinned)
     }
 }

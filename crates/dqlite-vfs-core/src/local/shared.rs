@@ -3,6 +3,7 @@
 //! This file finds that node. Invariant: a forked child waits for none of its parent's entries, whose mutexes may be locked.
 
 mod link;
+mod links;
 mod reader;
 mod replica;
 
@@ -47,7 +48,6 @@ pub fn find(
     if let Some((replica, node)) = state.node.take_if(|(_, node)| own.is_some() || node.replica().is_closed())
     {
         state.backoff = replica.close();
-        node.close();
         attached_commits::note(directory, node.last_seen());
     }
     if own.is_none() && state.node.is_none() && may_connect {

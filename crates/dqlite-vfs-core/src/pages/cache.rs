@@ -63,6 +63,11 @@ impl Cache {
         Self::in_pool(POOL.get_or_init(|| Arc::new(Pool::new(LOCAL_BYTES))), LOCAL_BYTES)
     }
 
+    /// An empty cache with the same pool and limit.
+    pub fn empty_copy(&self) -> Self {
+        Self::in_pool(&self.pool, self.bytes_max)
+    }
+
     #[cfg(test)]
     pub fn new(bytes_max: usize) -> Self {
         Self::in_pool(&Arc::new(Pool::new(usize::MAX)), bytes_max)

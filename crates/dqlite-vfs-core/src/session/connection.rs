@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use dqlite_wire::{Connection, Error};
+use dqlite_wire::{Access, Connection, Error, PageSet};
 
 use crate::base::process;
 use crate::base::program::Probe;
@@ -54,6 +54,10 @@ struct State {
     failure: Option<Error>,
     /// The answer to the request for [`Early::Next`] is not read yet.
     is_answer_due: bool,
+    /// The version in that answer, if only position requests have followed.
+    granted: Option<(u64, u64)>,
+    /// The transaction of such a request is open, so its version has to outlast the early lock.
+    is_reading: bool,
     early: Option<EarlyLock>,
     /// While SQLite has the write lock; with the time of the next check.
     probe: Option<(Probe, Instant)>,
@@ -123,7 +127,7 @@ impl SharedConnection {
         self.address = connection.as_ref().map(|connection| connection.address().to_owned());
         if let Some(mut state) = self.state() {
             (state.connection, state.failure, state.early) = (connection, None, None);
-            state.is_answer_due = false;
+            (state.is_answer_due, state.granted, state.is_reading) = (false, None, false);
         }
     }
 
@@ -137,6 +141,20 @@ impl SharedConnection {
         if let Some(lock) = state.early.as_mut().filter(|it| it.purpose == Early::Reserved) {
             *lock = EarlyLock::new(lock.purpose, lock.since);
         }
+        answer
+    }
+
+    /// Begins a read without pages. That would end a lock for the next statement, so its version is confirmed instead.
+    pub fn ask_position(&self) -> Option<Result<PageSet, Error>> {
+        let mut state = self.state()?;
+        state.early.take_if(|it| it.purpose != Early::Next || it.until <= Instant::now());
+        let granted = state.read_due_answer().filter(|_| state.early.is_some());
+        let has_lock = granted.is_some();
+        let access = if has_lock { Access::Upgrade } else { Access::Read };
+        // A reader promises no release, or a leader that hands over would hold its writers for a read that does not need it.
+        let answer = state.ask(|leader| leader.begin_pages(access, None, Duration::ZERO, 0, has_lock));
+        state.early.take_if(|_| !has_lock);
+        (state.granted, state.is_reading) = (granted, has_lock);
         answer
     }
 
@@ -177,8 +195,11 @@ impl SharedConnection {
         }
     }
 
-    pub fn awaits_next(&self) -> bool {
-        self.state().is_some_and(|state| state.early.is_some_and(|it| it.purpose == Early::Next))
+    /// A transaction is over. Returns whether its version stays, and is released along with the lock for the next statement.
+    pub fn defer_release(&self) -> bool {
+        let Some(mut state) = self.state() else { return false };
+        state.is_reading = false;
+        state.early.is_some_and(|it| it.purpose == Early::Next)
     }
 
     /// Takes over the lock for the next statement, and returns its version. Else the caller's next transaction ends it.
@@ -252,8 +273,10 @@ impl State {
 
     /// The version on which the lock for the next statement was granted.
     fn read_due_answer(&mut self) -> Option<(u64, u64)> {
-        let connection = self.connection.as_mut().filter(|_| std::mem::take(&mut self.is_answer_due))?;
-        match connection.next_begun() {
+        if !std::mem::take(&mut self.is_answer_due) {
+            return self.granted.take();
+        }
+        match self.connection.as_mut()?.next_begun() {
             Ok(set) => return Some(set.version),
             // Another program has the lock, or the next request is refused too.
             Err(Error::Refused { .. }) => {}
@@ -285,9 +308,10 @@ impl State {
     /// Gives back a lock that was taken early.
     fn give_back(&mut self) {
         let Some(EarlyLock { purpose, .. }) = self.early.take() else { return };
+        let releases = purpose == Early::Next && !std::mem::take(&mut self.is_reading);
         let ended = self.ask(|connection| {
             connection.end_pages()?;
-            if purpose == Early::Next { connection.release_pages() } else { Ok(()) }
+            if releases { connection.release_pages() } else { Ok(()) }
         });
         if let (Some(Err(error)), Some(connection)) = (ended, &self.connection) {
             // As after a broken connection, the session makes a new one, and the leader ends what the old one had.

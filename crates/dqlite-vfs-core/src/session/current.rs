@@ -162,9 +162,8 @@ impl CurrentVersion {
     }
 
     /// A wait for commits has ended. With `stale`, the next read of any session would otherwise stay on its old version.
-    pub fn note_wait(&mut self, target: &Target) {
+    pub fn note_wait() {
         COMMITS.fetch_add(1, Ordering::AcqRel);
-        self.local.note_wait(target);
     }
 
     /// Forgets the version, and so its pages.

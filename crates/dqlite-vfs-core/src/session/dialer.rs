@@ -12,6 +12,7 @@ use crate::stubs::target::{CONNECT, Target};
 /// The pause before a server is asked again that leads and does not serve yet.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
 
+#[derive(Clone)]
 pub struct Dialer {
     /// One of the two names that the target may stand for.
     database: String,

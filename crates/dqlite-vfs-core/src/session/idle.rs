@@ -1,27 +1,64 @@
-//! Opening and closing sessions. Those of closed databases are kept with their pages for the next open in the same process.
+//! The pool: the sessions of a process that nobody is using, with their connections to the leader and their pages.
+//!
+//! A database that is closed leaves its session here for the next open. And an open one that reads from the local node
+//! needs a connection only during a transaction: it borrows a *shared* one, returns it, and keeps a *claim* on it. So many
+//! readers need few connections, and each still has one when the node has ended, through which new ones are made.
+//!
+//! Invariants: a session has either a connection or a claim, so a process has no more connections than open databases and
+//! the limits below. A forked child never waits for its parent's mutex.
 
 use std::cell::LazyCell;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use dqlite_wire::Access;
 
-use super::{LeaderSession, NodeRun};
+use super::{Leader, LeaderSession, NodeRun};
 use crate::base::error::{VfsError, code};
-use crate::base::messages;
+use crate::base::{lock, messages};
+use crate::local::node::LocalNode;
 use crate::stubs::target::Target;
 
-/// Sessions that a process keeps for later connections.
+/// Sessions without a claim that a process keeps; the oldest is closed. With TLS, each takes descriptors of two nodes.
 pub(super) const IDLE_MAX: usize = 16;
 
-pub(super) static IDLE: Mutex<Vec<LeaderSession>> = Mutex::new(Vec::new());
+/// Shared connections that a node's own process keeps beside those. A machine has only one such process.
+pub(super) const HOST_SHARED_MAX: usize = 64;
 
-/// The idle sessions of this process. Copies that it got when it was forked are closed here: while one is open, the leader
-/// does not notice that the other process has ended.
-fn sessions() -> MutexGuard<'static, Vec<LeaderSession>> {
-    let mut idle = IDLE.lock().unwrap_or_else(PoisonError::into_inner);
-    idle.retain(LeaderSession::is_own);
-    idle
+pub(super) struct SessionPool {
+    pid: u32,
+    /// The one that was used last comes last.
+    sessions: Mutex<Vec<LeaderSession>>,
+    /// The pool of a forked child.
+    next: OnceLock<Box<SessionPool>>,
+}
+
+impl SessionPool {
+    pub(super) fn new(pid: u32) -> Self {
+        Self { pid, sessions: Mutex::default(), next: OnceLock::new() }
+    }
+
+    /// The sessions of this process. Copies that it got when it was forked are closed here: while one is open, the leader
+    /// does not notice that the other process has ended.
+    pub(super) fn sessions_of(&self, pid: u32) -> MutexGuard<'_, Vec<LeaderSession>> {
+        if self.pid == pid {
+            return lock(&self.sessions);
+        }
+        if let Ok(mut copies) = self.sessions.try_lock() {
+            copies.clear();
+        }
+        self.next.get_or_init(|| Box::new(Self::new(pid))).sessions_of(pid)
+    }
+}
+
+pub(super) fn sessions() -> MutexGuard<'static, Vec<LeaderSession>> {
+    static FIRST: OnceLock<SessionPool> = OnceLock::new();
+    let pid = std::process::id();
+    FIRST.get_or_init(|| SessionPool::new(pid)).sessions_of(pid)
+}
+
+pub fn close_shared_connections() {
+    sessions().retain(|session| !session.is_shared());
 }
 
 impl LeaderSession {
@@ -81,28 +118,35 @@ impl LeaderSession {
     /// The idle session to the target that was closed last: older ones may have given up their pages.
     pub(super) fn take_from(idle: &mut Vec<Self>, target: &Target) -> Option<Self> {
         let run = LazyCell::new(|| NodeRun::of(target));
-        idle.retain(|session| session.target != *target || session.run.is_same_as(&run));
-        let at = idle.iter().rposition(|session| session.target == *target)?;
+        let fits = |session: &Self| session.target == *target && !session.is_claimed();
+        idle.retain(|session| !fits(session) || session.run.is_same_as(&run));
+        let at = idle.iter().rposition(|session| fits(session) && session.run.is_same_as(&run))?;
         Some(idle.remove(at))
     }
 
     /// Keeps the session for a later connection of this process.
-    pub fn close(self) {
-        let mut idle = sessions();
+    pub fn close(mut self) {
+        let has_shared = self.claim.is_some();
+        if has_shared {
+            self.borrow_connection(false);
+            self.claim = None;
+        }
+        let directory = self.target.directory.as_deref();
         // One that has read only from the local node saves the next connection a look at the directory.
-        let is_unused = self.target.directory.is_some() && self.counts.connects == 0;
+        let is_unused = directory.is_some() && (self.counts.connects == 0 || has_shared);
+        let is_host = directory.is_some_and(LocalNode::is_hosted);
+        let mut idle = sessions();
         if (self.is_connected() || is_unused) && self.is_own() {
-            Self { last_error: String::new(), ..self }.keep_in(&mut idle);
+            Self { last_error: String::new(), ..self }.keep_in(&mut idle, is_host);
         }
     }
 
     /// Adds the session. All idle ones together keep as many pages as one that is open: the oldest give theirs up.
-    pub(super) fn keep_in(self, idle: &mut Vec<Self>) {
+    pub(super) fn keep_in(self, idle: &mut Vec<Self>, is_host: bool) {
         let mut room = self.current.cache().bytes_max();
-        if idle.len() == IDLE_MAX {
-            idle.remove(0);
-        }
         idle.push(self);
+        close_oldest(idle, HOST_SHARED_MAX, |session| is_host && session.is_shared());
+        close_oldest(idle, IDLE_MAX, |session| !(is_host && session.is_shared()));
         for session in idle.iter_mut().rev() {
             match room.checked_sub(session.current.cache().bytes()) {
                 Some(rest) => room = rest,
@@ -110,4 +154,95 @@ impl LeaderSession {
             }
         }
     }
+
+    /// Takes a connection from the pool, unless this session has one. `may_be_claimed`: also one that others rely on.
+    pub fn borrow_connection(&mut self, may_be_claimed: bool) {
+        if self.is_connected() || self.target.directory.is_none() {
+            return;
+        }
+        self.leave_parents_connection();
+        let mut idle = sessions();
+        self.claim = None;
+        let fits = |other: &Self| {
+            other.is_connected()
+                && other.target == self.target
+                && other.run.has_name_of(&self.run)
+                && (may_be_claimed || !other.is_claimed())
+        };
+        // A writer's session is best left to the next writer.
+        let shared = idle.iter().rposition(|other| other.is_shared() && fits(other));
+        let Some(at) = shared.or_else(|| idle.iter().rposition(fits)) else { return };
+        let mut other = idle.remove(at);
+        drop(idle);
+        let before = self.leader.leadership;
+        self.swap_connections(&mut other);
+        self.counts.connects += u64::from(before.is_none() || before != self.leader.leadership);
+        self.leader.shared.get_or_insert_default();
+        // Its version may be older than what this session has seen.
+        self.expire();
+    }
+
+    /// Between transactions: puts a shared connection back, with its pages.
+    pub(super) fn return_connection(&mut self) {
+        if !self.is_shared() || !self.is_own() {
+            return;
+        }
+        let cache = self.current.cache().empty_copy();
+        let mut other = Self::with(self.target.clone(), self.dialer.clone(), self.run.clone(), cache);
+        self.swap_connections(&mut other);
+        // On a connection to the same leadership, the next transaction continues the same history.
+        self.leader = Leader { leadership: other.leader.leadership, ..Leader::default() };
+        self.claim.clone_from(&other.leader.shared);
+        sessions().push(other);
+    }
+
+    /// The connection stays with this session from now on, unless others rely on it.
+    pub(super) fn keep_connection(&mut self) {
+        if !self.is_claimed() {
+            self.leader.shared = None;
+        }
+    }
+
+    /// The leader is lost. Its connections in the pool are closed too, or a borrower would wait for it once more.
+    pub(super) fn leave_leader(&mut self) {
+        if self.target.directory.is_some() {
+            sessions()
+                .retain(|it| it.target.directory != self.target.directory || it.leader() != self.leader());
+        }
+        self.drop_connection();
+    }
+
+    /// Exchanges connections, transactions, versions and pages.
+    pub fn exchange(&mut self, other: &mut Self) {
+        self.counts.connects += u64::from(self.leadership() != other.leadership());
+        self.swap_connections(other);
+    }
+
+    fn swap_connections(&mut self, other: &mut Self) {
+        std::mem::swap(&mut self.connection, &mut other.connection);
+        std::mem::swap(&mut self.leader, &mut other.leader);
+        std::mem::swap(&mut self.run, &mut other.run);
+        std::mem::swap(&mut self.current, &mut other.current);
+        std::mem::swap(&mut self.access, &mut other.access);
+    }
+
+    fn is_shared(&self) -> bool {
+        self.leader.shared.is_some()
+    }
+
+    /// Whether another session has a claim on the connection.
+    fn is_claimed(&self) -> bool {
+        self.leader.shared.as_ref().is_some_and(|shared| Arc::strong_count(shared) > 1)
+    }
+}
+
+/// Leaves the newest `count` of the sessions that are of one kind and have no claim.
+fn close_oldest(idle: &mut Vec<LeaderSession>, count: usize, is_of_kind: impl Fn(&LeaderSession) -> bool) {
+    let counts = |session: &LeaderSession| is_of_kind(session) && !session.is_claimed();
+    let mut excess = idle.iter().filter(|session| counts(session)).count().saturating_sub(count);
+    idle.retain(|session| {
+        let is_closed = excess > 0 && counts(session);
+        excess -= usize::from(is_closed);
+        !is_closed
+    });
 }

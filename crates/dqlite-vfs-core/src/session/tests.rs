@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use dqlite_wire::Access;
 
 use super::commit::OFFERS_MAX;
-use super::idle::{IDLE, IDLE_MAX};
+use super::idle::{HOST_SHARED_MAX, IDLE_MAX, SessionPool, sessions};
 use super::{Cache, CurrentVersion, LeaderSession, Target, code};
 use crate::base::platform::Uptime;
 
@@ -20,18 +20,44 @@ fn target(server: &str) -> Target {
 #[test]
 fn a_forked_process_keeps_its_own_sessions_and_closes_the_copies() {
     let target = target("a:1");
-    let (own, parent) = (std::process::id(), std::process::id() + 1);
+    let own = std::process::id();
+    let parent = own + 1;
     let session_of = |pid| {
         let mut session = LeaderSession::new(&target, "db").unwrap();
         session.connection.pid = pid;
         session
     };
-    IDLE.lock().unwrap().extend([parent, own].map(session_of));
+    let pool = SessionPool::new(parent);
+    let mut copies = pool.sessions_of(parent);
+    copies.push(session_of(parent));
+    // A thread of the parent had the mutex at the fork.
+    pool.sessions_of(own).push(session_of(own));
+    drop(copies);
+    assert_eq!([own, parent].map(|pid| pool.sessions_of(pid).len()), [1, 0]);
+
     // That of a database that the parent had open.
-    session_of(parent).close();
-    let idle = IDLE.lock().unwrap();
-    let kept = idle.iter().filter(|session| session.target == target).map(|session| session.connection.pid);
-    assert_eq!(kept.collect::<Vec<_>>(), [own]);
+    let mut inherited = session_of(parent);
+    inherited.target.directory = Some("/forked".into());
+    let target = inherited.target.clone();
+    inherited.close();
+    assert!(sessions().iter().all(|session| session.target != target));
+}
+
+#[test]
+fn the_pool_is_bounded_but_keeps_the_connections_that_open_databases_rely_on() {
+    for (is_host, shared_max) in [(false, 0), (true, HOST_SHARED_MAX)] {
+        let mut idle = Vec::new();
+        let mut keep = |shared: Option<Arc<()>>| {
+            let mut session = LeaderSession::new(&target("a:1"), "db").unwrap();
+            session.leader.shared = shared;
+            session.keep_in(&mut idle, is_host);
+        };
+        let claim = Arc::new(());
+        keep(Some(Arc::clone(&claim)));
+        (0..2 * HOST_SHARED_MAX).for_each(|_| keep(Some(Arc::default())));
+        (0..2 * IDLE_MAX).for_each(|_| keep(None));
+        assert_eq!((idle.len(), Arc::strong_count(&claim)), (1 + shared_max + IDLE_MAX, 2));
+    }
 }
 
 #[test]
@@ -42,7 +68,7 @@ fn databases_that_were_closed_keep_no_more_pages_than_one_that_is_open() {
         let mut cache = Cache::new(1000);
         (1..=4).for_each(|page| cache.insert(page, vec![0; 100].into()));
         session.current = CurrentVersion::new(cache);
-        session.keep_in(&mut idle);
+        session.keep_in(&mut idle, false);
     }
     let kept: Vec<usize> = idle.iter().map(LeaderSession::cached_bytes).collect();
     assert_eq!((kept.len(), &kept[IDLE_MAX - 3..]), (IDLE_MAX, &[0, 400, 400][..]));

@@ -59,6 +59,7 @@ pub fn open_on_leader(cluster: &Cluster, database: &str, limit: Duration) -> Res
 
 /// One run of a target's embedded node. A connection to the leader outlives a follower, and the next node at the same
 /// path may belong to another cluster.
+#[derive(Clone)]
 pub struct NodeRun {
     /// The random name of its access socket; empty for a target with servers, and `None` while no node runs.
     name: Option<String>,
@@ -74,7 +75,12 @@ impl NodeRun {
     }
 
     pub fn is_same_as(&self, other: &Self) -> bool {
-        self.name.is_some() && self.name == other.name
+        self.name.is_some() && self.has_name_of(other)
+    }
+
+    /// Also true if no node ran either time.
+    pub fn has_name_of(&self, other: &Self) -> bool {
+        self.name == other.name
     }
 
     /// Whether this process has started another node at the path since.

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Floor, Freshness, LocalNode, ReplicaReader, ReplicaVersion, Target};
+use super::{Floor, Freshness, LocalNode, Positions, ReplicaReader, ReplicaVersion, Target, Version};
 use crate::local::attached_commits;
 use crate::local::replica::Replica;
 
@@ -65,10 +65,21 @@ impl ReplicaReader for Reader {
     }
 }
 
-/// Without a host, each position request fails at once.
+struct NoLeader(Target);
+
+impl Positions for NoLeader {
+    fn target(&self) -> &Target {
+        &self.0
+    }
+    fn ask_position(&mut self) -> Option<(Version, &str)> {
+        None
+    }
+    fn release_position(&mut self) {}
+}
+
 fn begins(freshness: &mut Freshness, node: &LocalNode, has_lease: bool) -> bool {
     let target = Target::parse("dqlite://@../app?stale=forever", Path::new("data/stubs")).unwrap();
-    freshness.pin(&target, node, &mut Reader { has_lease }).is_some()
+    freshness.pin(&mut NoLeader(target), node, &mut Reader { has_lease }).is_some()
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! One connection to the node, with the version that it pinned last. The process's transactions take turns on it.
+//! Link: one lane of a connection to the node, with the version that it pinned last. Transactions take turns on it.
 //!
 //! Invariant: all pages in the cache and in the window are of that version.
 
@@ -48,9 +48,18 @@ impl Link {
         let socket = caller::request(socket, &file, message::REPLICA, TIMEOUT)?;
         let (channel, [state, pin]) = ReplicaChannel::connect(socket.into())?;
         channel.socket().set_write_timeout(Some(TIMEOUT))?;
-        let (pin, cache, read_ahead) = (PinState::open(&pin)?, Cache::of_local_node(), ReadAhead::default());
-        let link = Self {
-            channel,
+        Ok((Self::new(channel, PinState::open(&pin)?, Cache::of_local_node()), file.socket, state))
+    }
+
+    /// A link on another lane of the connection, if there is such a lane.
+    pub fn on_lane(&self, lane: usize) -> Option<Self> {
+        self.pin.of_lane(lane).map(|pin| Self::new(self.channel.share(), pin, self.cache.empty_copy()))
+    }
+
+    fn new(channel: ReplicaChannel, pin: PinState, cache: Cache) -> Self {
+        let read_ahead = ReadAhead::default();
+        Self {
+            channel: channel.with_lane(pin.lane()),
             timeout: TIMEOUT,
             pin,
             database: None,
@@ -60,8 +69,17 @@ impl Link {
             window: Default::default(),
             cache,
             read_ahead,
-        };
-        Ok((link, file.socket, state))
+        }
+    }
+
+    pub fn lane_count(&self) -> usize {
+        self.pin.lane_count()
+    }
+
+    /// This link uses the connection from now on.
+    pub fn take_over_from(&mut self, last: &mut Self) {
+        self.timeout = last.timeout;
+        last.window = Default::default();
     }
 
     pub fn channel(&mut self) -> &mut ReplicaChannel {
@@ -69,11 +87,10 @@ impl Link {
     }
 
     /// Sets how long calls wait for their answers. A socket that refuses this has ended, which the next call shows.
-    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+    pub fn set_timeout(&mut self, timeout: Duration) {
         if timeout != self.timeout && self.channel.socket().set_read_timeout(Some(timeout)).is_ok() {
             self.timeout = timeout;
         }
-        self
     }
 
     pub fn database(&self) -> Option<&str> {
@@ -81,7 +98,8 @@ impl Link {
     }
 
     /// Until [`Self::end`], the node drops no version for being unused.
-    pub fn begin(&mut self, database: &str) {
+    pub fn begin(&mut self, node: &SharedReplica, database: &str) {
+        self.pin.note_use(node.estimated_now());
         self.is_kept &= self.pin.begin();
         if self.database() != Some(database) {
             self.channel.queue(&ReplicaCall::Open(database.to_owned()));
@@ -143,6 +161,7 @@ impl Link {
 
     /// Copies a page of the pinned version. After a change of epoch only the node knows whether that is still sound.
     pub fn read(&mut self, node: &SharedReplica, page: u32, out: &mut [u8]) -> Result<(), String> {
+        self.pin.note_use(node.estimated_now());
         let version =
             self.version.filter(|it| it.page_size as usize == out.len()).ok_or("no version is pinned")?;
         let (pages, images) = &self.window;

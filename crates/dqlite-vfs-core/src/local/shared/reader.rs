@@ -8,6 +8,7 @@ use std::time::Duration;
 use dqlite_access::replica::{Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall};
 
 use super::link::{Link, WRITER_TIMEOUT};
+use super::links::LinkSet;
 use super::replica::SharedReplica;
 use crate::local::replica::{Replica, ReplicaReader};
 use crate::pages::version::ReplicaVersion;
@@ -16,7 +17,7 @@ pub struct SharedReader {
     node: Arc<SharedReplica>,
     database: String,
     bucket: Bucket,
-    link: RefCell<Option<Link>>,
+    link: RefCell<Option<LinkSet>>,
 }
 
 impl SharedReader {
@@ -29,9 +30,9 @@ impl SharedReader {
     fn with_link<T>(&self, work: impl FnOnce(&mut Link) -> Option<T>) -> Option<T> {
         let mut link = self.link.borrow_mut();
         if link.is_none() && self.node.is_readable() {
-            link.insert(self.node.take_link(Some(&self.database))?).begin(&self.database);
+            link.insert(self.node.take_link(Some(&self.database))?).begin(&self.node, &self.database);
         }
-        link.as_mut().filter(|_| self.node.is_readable()).and_then(work)
+        link.as_mut().filter(|_| self.node.is_readable()).map(LinkSet::current).and_then(work)
     }
 
     fn pin_as(
@@ -65,7 +66,7 @@ impl ReplicaReader for SharedReader {
         let link = self.link.get_mut();
         if link.is_none() {
             let idle = self.node.take_idle_link(Some(&self.database))?;
-            link.insert(idle.with_timeout(WRITER_TIMEOUT)).begin(&self.database);
+            link.insert(idle.with_timeout(WRITER_TIMEOUT)).begin(&self.node, &self.database);
         }
         self.pin()
     }
@@ -109,14 +110,14 @@ impl ReplicaReader for SharedReader {
     }
 
     fn release(&mut self) {
-        if let Some(link) = self.link.take() {
-            link.end();
+        if let Some(mut link) = self.link.take() {
+            link.current().end();
             self.node.put_back(link);
         }
     }
 
     fn read(&self, page: u32, out: &mut [u8]) -> Result<(), String> {
-        self.link.borrow_mut().as_mut().ok_or("no transaction is open")?.read(&self.node, page, out)
+        self.link.borrow_mut().as_mut().ok_or("no transaction is open")?.current().read(&self.node, page, out)
     }
 
     fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool {
@@ -131,6 +132,6 @@ impl ReplicaReader for SharedReader {
             };
             (image.len() == out.len()).then(|| out.copy_from_slice(&image))
         };
-        self.link.borrow_mut().as_mut().and_then(read).is_some()
+        self.link.borrow_mut().as_mut().map(LinkSet::current).and_then(read).is_some()
     }
 }

@@ -13,6 +13,7 @@ use dqlite_access::file::AccessFile;
 use dqlite_access::replica::{Field, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel};
 
 use super::link::{Link, TIMEOUT};
+use super::links::LinkSet;
 use super::reader::SharedReader;
 use crate::base::lock;
 use crate::base::platform::Uptime;
@@ -21,7 +22,7 @@ use crate::local::replica::{Replica, ReplicaReader};
 /// Limit for idle connections; the oldest is closed.
 const IDLE_MAX: usize = 32;
 
-/// With so many idle connections, a further database takes over the oldest.
+/// If the idle connections have room for so many databases, a further one gets no new connection.
 const DATABASES_MAX: usize = 8;
 
 /// Pauses before the next attempt to connect. Each attempt at a frozen node delays a read.
@@ -62,7 +63,7 @@ pub struct SharedReplica {
     is_lost: AtomicBool,
     backoff: Mutex<Backoff>,
     /// The one that was used last comes last.
-    idle: Mutex<Vec<Link>>,
+    idle: Mutex<Vec<LinkSet>>,
     /// Leaves with the next call that may wait for its entry.
     hint: Mutex<Option<(u64, u64, String)>>,
 }
@@ -83,7 +84,7 @@ impl SharedReplica {
             offset: offset.into(),
             is_lost: false.into(),
             backoff: Mutex::default(),
-            idle: Mutex::new(vec![link]),
+            idle: Mutex::new(vec![LinkSet::new(link)]),
             hint: Mutex::default(),
         }))
     }
@@ -101,28 +102,34 @@ impl SharedReplica {
 
     /// The node's time, or a little more. `None` where only the node can tell.
     pub fn now(&self) -> Option<u64> {
-        Uptime::RUNS_WITH_NODES.then(|| self.elapsed().saturating_add(self.offset.load(SeqCst)))
+        Uptime::RUNS_WITH_NODES.then(|| self.estimated_now())
+    }
+
+    /// The same on all systems, where safety does not depend on it.
+    pub fn estimated_now(&self) -> u64 {
+        self.elapsed().saturating_add(self.offset.load(SeqCst))
     }
 
     /// An idle connection, if possible one that has the database open.
-    pub fn take_idle_link(&self, database: Option<&str>) -> Option<Link> {
+    pub fn take_idle_link(&self, database: Option<&str>) -> Option<LinkSet> {
         let mut idle = lock(&self.idle);
-        let fits = |link: &Link| database.zip(link.database()).is_none_or(|(wanted, open)| wanted == open);
-        let at = idle.iter().rposition(fits).or((idle.len() >= DATABASES_MAX).then_some(0))?;
+        let has_room = || idle.iter().map(LinkSet::capacity).sum::<usize>() >= DATABASES_MAX;
+        let suiting = idle.iter().rposition(|links| database.is_none_or(|name| links.suits(name)));
+        let at = suiting.or_else(|| has_room().then_some(0))?;
         Some(idle.remove(at))
     }
 
     /// The same, or else a new connection.
-    pub fn take_link(&self, database: Option<&str>) -> Option<Link> {
+    pub fn take_link(&self, database: Option<&str>) -> Option<LinkSet> {
         if let Some(link) = self.take_idle_link(database) {
             return Some(link.with_timeout(TIMEOUT));
         }
         let (link, run, _) = lock(&self.backoff).attempt(|| Link::connect(&self.directory))?;
         self.is_lost.fetch_or(run != self.run, SeqCst);
-        (!self.is_lost.load(SeqCst)).then_some(link)
+        (!self.is_lost.load(SeqCst)).then(|| LinkSet::new(link))
     }
 
-    pub fn put_back(&self, link: Link) {
+    pub fn put_back(&self, link: LinkSet) {
         let mut idle = lock(&self.idle);
         if idle.len() == IDLE_MAX {
             idle.remove(0);
@@ -157,7 +164,7 @@ impl SharedReplica {
 
     fn ask(&self, call: &ReplicaCall) -> Option<Vec<u8>> {
         let mut link = self.take_link(None)?;
-        let answer = self.call(link.channel(), call);
+        let answer = self.call(link.current().channel(), call);
         self.put_back(link);
         if let ReplicaAnswer::Bytes(bytes) = answer { Some(bytes) } else { None }
     }

@@ -1,0 +1,80 @@
+//! A session's part in reads from the local node: it makes their position requests, and continues them if the node cannot.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dqlite_wire::{Access, PageSet};
+
+use super::{LeaderSession, is_another_leaders, leadership_of};
+use crate::base::error::VfsError;
+use crate::local::node::Positions;
+use crate::pages::Pages;
+use crate::pages::version::Version;
+use crate::stubs::target::Target;
+
+/// How long a position request looks for a leader. A transaction at the leader has the patient search, and the error.
+const SEARCH: Duration = Duration::from_secs(1);
+
+impl Positions for LeaderSession {
+    fn target(&self) -> &Target {
+        &self.target
+    }
+
+    fn ask_position(&mut self) -> Option<(Version, &str)> {
+        self.leave_parents_connection();
+        self.borrow_connection(true);
+        // The leader keeps only one version for a connection.
+        self.expire();
+        let set = self.request_position().or_else(|| {
+            let connection = self.dialer.connect_once(SEARCH).ok()?;
+            self.current.forget();
+            self.set_connection(connection);
+            self.leader.shared = Some(Arc::default());
+            self.request_position()
+        })?;
+        let version = Version::from(&set);
+        self.leader.leadership = leadership_of(&set);
+        self.leader.position = Some(set);
+        Some((version, self.leader()))
+    }
+
+    /// Also ends the use of a shared connection, whatever it was borrowed for.
+    fn release_position(&mut self) {
+        if self.leader.position.take().is_some() {
+            self.release_version();
+        }
+        self.return_connection();
+    }
+}
+
+impl LeaderSession {
+    /// Continues a local read on the version that the leader has kept for it. False if there is none.
+    pub fn continue_at_position(&mut self) -> bool {
+        let Some(set) = self.leader.position.take().filter(|_| self.is_own()) else { return false };
+        self.current.forget();
+        (self.access, self.leader.is_pinned) = (Access::Read, true);
+        self.advance(&set, Pages::new());
+        true
+    }
+
+    /// Continues a read that began on the local node, if its version is still the leader's.
+    pub fn continue_read(&mut self, local: &Version) -> Result<(), VfsError> {
+        self.begin(Access::Read, Duration::ZERO)?;
+        if self.current.get().is_some_and(|version| version.matches(local)) {
+            return Ok(());
+        }
+        self.release();
+        self.forecast.handle_conflict(Instant::now());
+        Err(self.overtaken())
+    }
+
+    /// After `None`, the session has no connection.
+    fn request_position(&mut self) -> Option<PageSet> {
+        match self.connection.ask_position()? {
+            Ok(set) => return Some(set),
+            Err(error) if is_another_leaders(&error) => self.leave_leader(),
+            Err(_) => self.drop_connection(),
+        }
+        None
+    }
+}
