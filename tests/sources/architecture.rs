@@ -195,6 +195,7 @@ const SERVER: Layout = &[
             "local",
             "session",
             "group_commit",
+            "turns",
             "file",
             "vfs",
             "host",

@@ -2,7 +2,7 @@
 //!
 //! The request is the token, the length of an address in two bytes (little-endian), and that address; an empty one
 //! means the node itself. The answer is one byte. The length 65,534 without an address asks for [`REPLICA`], which
-//! releases before 7 refuse at once.
+//! releases before 7 refuse at once. Likewise 65,533 asks for [`TURNS`], from release 8 on.
 
 use std::hint::black_box;
 use std::io;
@@ -16,6 +16,13 @@ const ADDRESS_BYTES_MAX: usize = 4096;
 /// In place of an address: the caller reads the node's databases, as [`crate::replica`] describes.
 pub const REPLICA: &str = "\0replica";
 const REPLICA_LENGTH: [u8; 2] = 65_534_u16.to_le_bytes();
+
+/// In place of an address: the caller writes in the group commits of the program that embeds the node.
+pub const TURNS: &str = "\0turns";
+const TURNS_LENGTH: [u8; 2] = 65_533_u16.to_le_bytes();
+
+/// The requests without an address, each with the length that stands for it.
+const SERVICES: [(&str, [u8; 2]); 2] = [(REPLICA, REPLICA_LENGTH), (TURNS, TURNS_LENGTH)];
 
 const TOKEN_BYTES: usize = 32;
 const HEADER_BYTES: usize = TOKEN_BYTES + 2;
@@ -48,8 +55,8 @@ impl AccessToken {
 
     /// The request for a connection to `address`; `None` if that is too long.
     pub fn request(&self, address: &str) -> Option<Vec<u8>> {
-        if address == REPLICA {
-            return Some([self.0.as_bytes(), &REPLICA_LENGTH].concat());
+        if let Some((_, length)) = SERVICES.iter().find(|(service, _)| *service == address) {
+            return Some([self.0.as_bytes(), length].concat());
         }
         let len = u16::try_from(address.len()).ok().filter(|_| address.len() <= ADDRESS_BYTES_MAX)?;
         Some([self.0.as_bytes(), &len.to_le_bytes(), address.as_bytes()].concat())
@@ -63,8 +70,8 @@ impl AccessToken {
             return Some(Err(AccessAnswer::WrongToken));
         }
         let (len, rest) = rest.split_first_chunk()?;
-        if *len == REPLICA_LENGTH {
-            return Some(Ok((REPLICA, HEADER_BYTES)));
+        if let Some((service, _)) = SERVICES.into_iter().find(|(_, length)| length == len) {
+            return Some(Ok((service, HEADER_BYTES)));
         }
         let len = usize::from(u16::from_le_bytes(*len));
         let address = if len > ADDRESS_BYTES_MAX { None } else { str::from_utf8(rest.get(..len)?).ok() };

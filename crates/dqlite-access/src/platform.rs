@@ -29,8 +29,13 @@ const SEND_FLAGS: SendFlags = SendFlags::empty();
 const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 
 /// Writes once.
-pub(crate) fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
+pub fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
     net::send(socket, bytes, SEND_FLAGS)
+}
+
+/// Writes once, and does not wait for room.
+pub fn send_at_once(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
+    net::send(socket, bytes, SEND_FLAGS | SendFlags::DONTWAIT)
 }
 
 /// Sends a byte with a descriptor, for [`receive_descriptor`].

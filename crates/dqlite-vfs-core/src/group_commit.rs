@@ -9,8 +9,9 @@ mod member;
 mod queue;
 mod writers;
 
+pub use batch::{Announce, PAGES_MAX};
 use batch::{Batch, Receipt, Transaction};
-pub use member::GroupMember;
+pub use member::{Grant, GroupMember};
 use queue::{Order, Queue};
 
 /// Faults that the simulation must find.
@@ -24,6 +25,9 @@ enum SeededBug {
     NoFlush,
     EndlessGroup,
     NoStall,
+    KeepsPromise,
+    FlushesAsPromised,
+    NoAnnouncement,
 }
 
 #[cfg(not(test))]

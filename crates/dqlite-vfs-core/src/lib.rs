@@ -15,6 +15,7 @@
 //! | `local` | reads from the node that this process runs |
 //! | `session` | transactions on the leader |
 //! | `group_commit` | one commit for several connections of the process |
+//! | `turns` | the same for all processes of an embedded node |
 //! | `file` | the main file of one SQLite connection |
 //! | `vfs` | the C interface |
 //! | `host` | registration by code that embeds nodes |
@@ -31,6 +32,7 @@ mod pages;
 mod session;
 mod sqlite;
 mod stubs;
+mod turns;
 mod vfs;
 
 pub use base::messages::print;
@@ -46,4 +48,5 @@ pub use pages::version::ReplicaVersion;
 pub use sqlite::{Functions, extension_function, set_table};
 pub use stubs::node_folder::{EmbeddedStub, STEM_BYTES_MAX};
 pub use stubs::target::check_embedded_stub;
+pub use turns::{TurnService, record_sockets_with};
 pub use vfs::register;

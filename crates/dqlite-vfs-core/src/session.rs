@@ -28,6 +28,7 @@ use crate::pages::cache::Cache;
 use crate::pages::version::Version;
 use crate::stubs::route::NodeRun;
 use crate::stubs::target::Target;
+pub use commit::{ChooseId, random_id};
 use connection::SharedConnection;
 use current::{Asked, CurrentVersion};
 use dialer::{Dialer, is_another_leaders};

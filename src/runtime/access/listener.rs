@@ -16,7 +16,7 @@ use rustix::net::{RecvFlags, recv};
 
 use super::dialer::{AccessDialer, KnownMembers};
 use super::file::AccessFile;
-use super::message::{AccessAnswer, AccessToken, REPLICA, REQUEST_BYTES_MAX};
+use super::message::{AccessAnswer, AccessToken, REPLICA, REQUEST_BYTES_MAX, TURNS};
 use crate::base::Time;
 use crate::platform;
 use crate::runtime::net::listener::Listener;
@@ -35,6 +35,8 @@ pub enum AdmittedCaller {
     Client(Stream),
     /// A process that reads the node's databases.
     Reader(Stream),
+    /// A process that wants to write in the group commits of the program.
+    Writer(Stream),
 }
 
 /// The listening socket, and the callers that have not shown the token yet.
@@ -175,6 +177,10 @@ impl AccessListener {
         if address == REPLICA {
             AccessAnswer::Served.send(caller.fd());
             return Some(AdmittedCaller::Reader(caller));
+        }
+        if address == TURNS {
+            AccessAnswer::Served.send(caller.fd());
+            return Some(AdmittedCaller::Writer(caller));
         }
         let members = members();
         if address.is_empty() || members.own.as_ref() == Some(&address) {

@@ -72,7 +72,18 @@ impl EventLoop {
             match caller {
                 AdmittedCaller::Client(client) => self.admit(client, now),
                 AdmittedCaller::Reader(reader) => self.serve_reader(reader, now),
+                AdmittedCaller::Writer(writer) => self.pass_writer_on(writer),
             }
+        }
+    }
+
+    /// A writer whose connection is closed here asks the leader by itself.
+    fn pass_writer_on(&self, caller: Stream) {
+        if let Some(publisher) = &self.publisher
+            && !is_near_reserve(caller.fd())
+            && let Ok(socket) = caller.into_unix()
+        {
+            publisher.pass_writer_on(socket);
         }
     }
 

@@ -12,9 +12,10 @@ mod reader;
 mod slot;
 
 use std::collections::BTreeMap;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
@@ -62,6 +63,8 @@ type Found = (u64, Weak<Database>);
 
 type Post = Box<dyn Fn(ReplicaRequest) + Send>;
 
+type AcceptWriter = Box<dyn Fn(UnixStream) + Send + Sync>;
+
 /// The databases of one run of a node, for other threads of its process. A forked child must not use or drop it.
 pub struct LocalReplica {
     clock: Clock,
@@ -71,6 +74,7 @@ pub struct LocalReplica {
     /// The number of threads that wait for `progress`.
     waiting: Mutex<usize>,
     progress: Condvar,
+    accept_writer: OnceLock<AcceptWriter>,
     found: Mutex<BTreeMap<Vec<u8>, Found>>,
     slots: Slots,
     /// `None` after the stop, since it keeps a descriptor open.
@@ -127,6 +131,12 @@ impl LocalReplica {
             *waited.unwrap_or_else(PoisonError::into_inner).0 -= 1;
         }
         self.applied() >= index
+    }
+
+    /// From now on `accept` gets the admitted connections of other processes that want to write through this one. It runs
+    /// on the event loop, so it must not block.
+    pub fn accept_writers(&self, accept: impl Fn(UnixStream) + Send + Sync + 'static) {
+        self.accept_writer.get_or_init(|| Box::new(accept));
     }
 
     /// The last committed entry. Blocks for a moment.

@@ -66,6 +66,7 @@ impl ReplicaPublisher {
             has_reported_read: AtomicBool::new(false),
             waiting: Mutex::new(0),
             progress: Condvar::new(),
+            accept_writer: Default::default(),
             found: Mutex::default(),
             slots: Slots::default(),
             post: Mutex::new(Some(Box::new(post))),
@@ -137,6 +138,13 @@ impl ReplicaPublisher {
     pub fn handle_descriptor_shortage(&mut self, now: Time) {
         if let Some(processes) = &mut self.processes {
             processes.close_idle(now);
+        }
+    }
+
+    /// Gives the program the connection of a writer in another process. If it takes none, that is closed.
+    pub fn pass_writer_on(&self, socket: UnixStream) {
+        if let Some(accept) = self.replica.accept_writer.get() {
+            accept(socket);
         }
     }
 

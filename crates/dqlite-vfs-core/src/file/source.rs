@@ -3,15 +3,15 @@
 use super::lineage::{Lineage, Origin};
 use crate::base::error::{VfsError, code};
 use crate::base::program::Intent;
-use crate::group_commit::GroupMember;
 use crate::local::node::Positions;
 use crate::local::reads::{Floor, LocalReads};
 use crate::pages::version::Version;
 use crate::session::{Counts, LeaderSession};
 use crate::stubs::target::Target;
+use crate::turns::Writer;
 
 pub struct Source {
-    leader: GroupMember,
+    leader: Writer,
     local: LocalReads,
     lineage: Lineage,
     /// The last transaction that read first went on to write.
@@ -26,7 +26,7 @@ impl Source {
         let local = LocalReads::open(target);
         let open =
             if local.version().is_some() { LeaderSession::open_unconnected } else { LeaderSession::open };
-        let leader = GroupMember::new(open(target)?);
+        let leader = Writer::new(open(target)?);
         Ok(Self { leader, local, lineage: Lineage::default(), has_upgraded: false, is_doubted: false })
     }
 
@@ -38,7 +38,7 @@ impl Source {
         self.leader.session().target()
     }
 
-    pub fn leader(&mut self) -> &mut GroupMember {
+    pub fn leader(&mut self) -> &mut Writer {
         &mut self.leader
     }
 
@@ -140,7 +140,7 @@ impl Source {
         if self.local.version().is_some() {
             self.local.release();
         } else {
-            self.local.note_seen(self.leader.version());
+            self.local.note_seen(self.leader.last_version());
             self.leader.release();
         }
         if let Ok(session) = self.leader.session_mut() {
@@ -186,8 +186,12 @@ impl Source {
             (self.leader.session(), self.leader.counts());
         let (leader, local) = self.local.status(session.target()).unwrap_or_default();
         let reason = if failure.is_empty() { session.last_error() } else { failure };
+        let turns = match self.leader.turns() {
+            0 => String::new(),
+            turns => format!(", {turns} turns"),
+        };
         format!(
-            "leader {}, cache {} KiB, {connects} connects, {begins} begins, {reads} reads, {commits} commits{local}{}{reason}",
+            "leader {}, cache {} KiB, {connects} connects, {begins} begins, {reads} reads, {commits} commits{local}{turns}{}{reason}",
             leader.as_deref().unwrap_or(session.leader()),
             session.cached_bytes() >> 10,
             if reason.is_empty() { "" } else { "; last error: " },

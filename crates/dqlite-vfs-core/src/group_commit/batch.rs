@@ -2,18 +2,44 @@
 //!
 //! Invariants: a statement's result is that of the commit that carries its pages and all that it has read. A flush does
 //! not change what the running statement reads. After a failure nothing more is read or committed.
+//!
+//! A worker's statement runs in another process, which may outlive this one. So the worker learns each ID before a commit
+//! carries its statement under that ID, and no commit without the statement has an ID that the worker has learnt. The last
+//! ID that it knows therefore decides its outcome.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use dqlite_wire::CommitId;
 
 use super::{SeededBug, has_bug};
 use crate::base::error::{VfsError, code};
 use crate::pages::Pages;
+use crate::pages::version::Version;
+use crate::session::ChooseId;
 
 /// Pages with which a batch is full. A larger statement gets its own commit, since it may be refused for its size.
-pub(super) const PAGES_MAX: usize = 256;
+pub const PAGES_MAX: usize = 256;
+
+/// On success, the version that has the statement's changes, if it is known.
+type StatementResult = Result<Option<Version>, VfsError>;
 
 /// Where a finished statement gets its result.
-pub type Receipt = Receiver<Result<(), VfsError>>;
+pub type Receipt = Receiver<StatementResult>;
+
+/// Tells a worker a commit's ID without waiting. Returns false if the worker may go on without knowing it.
+pub type Announce = Box<dyn Fn(CommitId) -> bool + Send>;
+
+struct Worker {
+    /// The ID that it got when its statement began.
+    promised: CommitId,
+    announce: Announce,
+}
+
+/// A finished statement.
+struct Waiting {
+    result: SyncSender<StatementResult>,
+    worker: Option<Worker>,
+}
 
 /// A write transaction on the leader.
 pub trait Transaction {
@@ -22,8 +48,11 @@ pub trait Transaction {
 
     fn read(&mut self, page: u32) -> Result<&[u8], VfsError>;
 
+    /// Whether [`Self::read`] needs no request for this page.
+    fn has(&mut self, page: u32) -> bool;
+
     /// Returns once a majority has the pages.
-    fn write(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool) -> Result<(), VfsError>;
+    fn write(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool, ids: ChooseId<'_>) -> StatementResult;
 
     /// Gives the write lock back. Fails if the version that was read is lost.
     fn unlock(&mut self) -> Result<(), VfsError>;
@@ -33,14 +62,29 @@ pub struct Batch<T> {
     transaction: T,
     pages: Pages,
     n_pages: u32,
-    statements: Vec<SyncSender<Result<(), VfsError>>>,
+    statements: Vec<Waiting>,
     has_failed: bool,
+    /// No statement has changed the version on which the transaction began.
+    is_unchanged: bool,
+    /// The ID for the first offer of the last commit. Workers get it in advance, which saves a message to each.
+    promised: Option<CommitId>,
+    /// Set while the running statement is a worker's.
+    running: Option<Worker>,
 }
 
 impl<T: Transaction> Batch<T> {
     /// `n_pages`: the page count of the transaction's version.
     pub fn new(transaction: T, n_pages: u32) -> Self {
-        Self { transaction, pages: Pages::new(), n_pages, statements: Vec::new(), has_failed: false }
+        Self {
+            transaction,
+            pages: Pages::new(),
+            n_pages,
+            statements: Vec::new(),
+            has_failed: false,
+            is_unchanged: true,
+            promised: None,
+            running: None,
+        }
     }
 
     pub fn transaction(&self) -> &T {
@@ -64,9 +108,34 @@ impl<T: Transaction> Batch<T> {
         }
     }
 
+    /// The same if it needs no request.
+    pub fn page_at_hand(&mut self, page: u32) -> Option<&[u8]> {
+        if self.pages.contains_key(&page) || self.transaction.has(page) { self.page(page).ok() } else { None }
+    }
+
+    pub fn is_unchanged(&self) -> bool {
+        self.is_unchanged
+    }
+
+    /// The running statement is a worker's. Returns the ID of its commit, unless another one is announced later.
+    pub fn promise(&mut self, random: CommitId, announce: Announce) -> CommitId {
+        let promised = *self.promised.get_or_insert(random);
+        self.running = Some(Worker { promised, announce });
+        promised
+    }
+
+    /// The running statement will be added without the changes that its worker may believe to have handed over.
+    pub fn withdraw_promise(&mut self) {
+        self.running = None;
+        if !has_bug(SeededBug::KeepsPromise) {
+            self.promised = None;
+        }
+    }
+
     /// The running statement has ended, with a new page count and pages unless it has changed nothing.
     pub fn add(&mut self, changes: Option<(u32, Pages)>) -> Receipt {
-        let (sender, receipt) = sync_channel(1);
+        let (result, receipt) = sync_channel(1);
+        let statement = Waiting { result, worker: self.running.take() };
         if let Some((n_pages, pages)) = changes {
             if pages.len() > PAGES_MAX && !has_bug(SeededBug::MergesLargeStatement) {
                 self.flush();
@@ -76,11 +145,12 @@ impl<T: Transaction> Batch<T> {
             }
             self.pages.extend(pages);
             self.n_pages = n_pages;
+            self.is_unchanged = false;
         } else if has_bug(SeededBug::EarlyResult) {
-            tell([sender], &Ok(()));
+            tell([statement], &Ok(None));
             return receipt;
         }
-        self.statements.push(sender);
+        self.statements.push(statement);
         receipt
     }
 
@@ -99,7 +169,10 @@ impl<T: Transaction> Batch<T> {
         let checked = self.check();
         // Also if the commit panics.
         self.has_failed = true;
-        let result = checked.and_then(|()| self.transaction.write(self.n_pages, pages, true));
+        // The promised ID stays for the last commit: this one lacks the running statement.
+        let mut promised = self.promised.take_if(|_| has_bug(SeededBug::FlushesAsPromised));
+        let mut ids = |random| announce(promised.take().unwrap_or(random), &statements);
+        let result = checked.and_then(|()| self.transaction.write(self.n_pages, pages, true, &mut ids));
         self.has_failed = result.is_err();
         tell(statements, &result);
     }
@@ -115,8 +188,11 @@ impl<T: Transaction> Batch<T> {
     /// any statement gets its result.
     pub fn finish(mut self, ended: impl FnOnce(T, bool)) {
         let result = match self.check() {
-            Ok(()) if self.pages.is_empty() => self.transaction.unlock(),
-            Ok(()) => self.transaction.write(self.n_pages, self.pages, false),
+            Ok(()) if self.pages.is_empty() => self.transaction.unlock().map(|()| None),
+            Ok(()) => {
+                let mut ids = |random| announce(self.promised.take().unwrap_or(random), &self.statements);
+                self.transaction.write(self.n_pages, self.pages, false, &mut ids)
+            }
             Err(error) => {
                 let _fails_anyway = self.transaction.unlock();
                 Err(error)
@@ -136,11 +212,17 @@ impl<T: Transaction> Batch<T> {
     }
 }
 
-fn tell(
-    statements: impl IntoIterator<Item = SyncSender<Result<(), VfsError>>>,
-    result: &Result<(), VfsError>,
-) {
+/// Returns `id` once the workers of all these statements know it.
+fn announce(id: CommitId, statements: &[Waiting]) -> Result<CommitId, VfsError> {
+    let mut workers = statements.iter().filter_map(|statement| statement.worker.as_ref());
+    if has_bug(SeededBug::NoAnnouncement) || workers.all(|it| it.promised == id || (it.announce)(id)) {
+        return Ok(id);
+    }
+    Err(VfsError::new(code::IOERR, "not committed: a worker of its group takes no messages: run it again"))
+}
+
+fn tell(statements: impl IntoIterator<Item = Waiting>, result: &StatementResult) {
     for statement in statements {
-        let _gone_only_after_a_panic = statement.send(result.clone());
+        let _gone_only_after_a_panic = statement.result.send(result.clone());
     }
 }

@@ -3,6 +3,8 @@
 //! Invariant: a statement that has passed the group on reads nothing more. One that may have to ends the group, and takes
 //! over its connection.
 
+mod for_worker;
+
 use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
@@ -16,7 +18,8 @@ use crate::base::lock;
 use crate::base::program::Probe;
 use crate::pages::Pages;
 use crate::pages::version::Version;
-use crate::session::{Counts, LeaderSession};
+use crate::session::{ChooseId, Counts, LeaderSession, Leadership};
+pub use for_worker::Grant;
 
 pub struct GroupMember {
     session: LeaderSession,
@@ -26,6 +29,8 @@ pub struct GroupMember {
     role: Role,
     /// The last try outside a group has failed. Its repetitions skip the queue, or each would prolong the busy timeout.
     retries_alone: bool,
+    /// The version that has its last statement in a group, if that is known.
+    committed: Option<Version>,
 }
 
 enum Role {
@@ -56,7 +61,14 @@ fn left() -> VfsError {
 
 impl GroupMember {
     pub fn new(session: LeaderSession) -> Self {
-        Self { session, counts: Counts::default(), writers: None, role: Role::None, retries_alone: false }
+        Self {
+            session,
+            counts: Counts::default(),
+            writers: None,
+            role: Role::None,
+            retries_alone: false,
+            committed: None,
+        }
     }
 
     pub fn close(self) {
@@ -93,7 +105,7 @@ impl GroupMember {
     }
 
     /// Whether the open transaction began in a group.
-    fn is_joined(&self) -> bool {
+    pub fn is_joined(&self) -> bool {
         matches!(self.role, Role::Running(_) | Role::Left)
     }
 
@@ -149,15 +161,35 @@ impl GroupMember {
         self.session.release();
     }
 
+    /// Whether the next write may queue for a group. A session that writes in close succession may have the lock already.
+    pub fn may_queue(&self) -> bool {
+        !self.session.has_streak() && !self.retries_alone && self.session.is_own()
+    }
+
     /// Begins a write: in a group, if it is provisional and others of this process are writing.
     pub fn begin_write(&mut self, is_single: bool, wait: Duration) -> Result<(), VfsError> {
-        let Some(writers) = self.writers() else { return self.session.begin_write(is_single, wait) };
-        // A session that writes in close succession may have the lock already.
-        let order = if self.session.has_streak() || self.retries_alone || !self.session.is_own() {
-            Order::Alone
-        } else {
-            writers.wait_for_order()
+        let leadership = self.session.leadership().filter(|_| self.session.target().is_provisional);
+        let Some(writers) = leadership.and_then(|leadership| self.writers(leadership)) else {
+            return self.session.begin_write(is_single, wait);
         };
+        writers.note_write(0);
+        let order = if self.may_queue() { writers.wait_for_order() } else { Order::Alone };
+        if !self.join(&writers, order, wait)? {
+            let role = Role::Alone { _counted: writers.count_alone() };
+            self.retries_alone = true;
+            self.session.begin_write(is_single, wait)?;
+            (self.role, self.retries_alone) = (role, false);
+        }
+        Ok(())
+    }
+
+    /// Follows an order of the queue. Returns whether the statement runs in a group now.
+    fn join(
+        &mut self,
+        writers: &Arc<Writers>,
+        order: Order<Arc<Group>>,
+        wait: Duration,
+    ) -> Result<bool, VfsError> {
         let group = match order {
             Order::Alone => None,
             Order::Open => {
@@ -166,23 +198,16 @@ impl GroupMember {
             Order::Run(group) => Some(group),
             Order::Busy => return Err(self.session.failed(VfsError::new(code::BUSY, "database is locked"))),
         };
-        let Some(group) = group else {
-            let role = Role::Alone { _counted: writers.count_alone() };
-            self.retries_alone = true;
-            self.session.begin_write(is_single, wait)?;
-            (self.role, self.retries_alone) = (role, false);
-            return Ok(());
-        };
+        let Some(group) = group else { return Ok(false) };
         let version = group.base.changed_in_group(lock(&group.batch).as_ref().ok_or_else(left)?.n_pages());
-        let (since, image) = (Instant::now(), Vec::new());
+        let (writers, since, image) = (Arc::clone(writers), Instant::now(), Vec::new());
         self.role = Role::Running(Statement { writers, group, version, since, image, reads_on: true });
         self.session.expire();
         self.counts.begins += 1;
-        Ok(())
+        Ok(true)
     }
 
-    fn writers(&mut self) -> Option<Arc<Writers>> {
-        let leadership = self.session.leadership().filter(|_| self.session.target().is_provisional)?;
+    fn writers(&mut self, leadership: Leadership) -> Option<Arc<Writers>> {
         let pid = std::process::id();
         if !self.writers.as_ref().is_some_and(|writers| writers.is_of(pid, leadership)) {
             self.writers = Writers::find(pid, self.session.target(), leadership);
@@ -262,12 +287,13 @@ impl GroupMember {
                 writers.handle(|queue, now| queue.handle_finished(has_failed, now));
             });
         }
-        self.wait_for_result(&group, &receipt).map_err(|error| self.session.failed(error))?;
+        self.committed =
+            self.wait_for_result(&group, &receipt).map_err(|error| self.session.failed(error))?;
         self.counts.commits += u64::from(commits);
         Ok(())
     }
 
-    fn wait_for_result(&self, group: &Group, receipt: &Receipt) -> Result<(), VfsError> {
+    fn wait_for_result(&self, group: &Group, receipt: &Receipt) -> Result<Option<Version>, VfsError> {
         loop {
             match receipt.recv_timeout(CHECK) {
                 Ok(result) => return result,
@@ -294,8 +320,19 @@ impl Transaction for LeaderSession {
         self.page(page)
     }
 
-    fn write(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool) -> Result<(), VfsError> {
-        self.commit(n_pages, pages, keeps_lock)
+    fn has(&mut self, page: u32) -> bool {
+        self.has_page(page)
+    }
+
+    fn write(
+        &mut self,
+        n_pages: u32,
+        pages: Pages,
+        keeps_lock: bool,
+        ids: ChooseId<'_>,
+    ) -> Result<Option<Version>, VfsError> {
+        self.commit_with_ids(n_pages, pages, keeps_lock, ids)?;
+        Ok(self.version())
     }
 
     fn unlock(&mut self) -> Result<(), VfsError> {

@@ -3,6 +3,8 @@
 //! Each statement reads the whole database, so its result names the state that it built on. The committed states must
 //! form one chain, with every acknowledged statement and no failed one.
 
+mod workers;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -13,6 +15,8 @@ use super::queue::{GROUP_MAX, GROUPS_MAX, STALL_MAX};
 use super::{Batch, Order, Queue, Receipt, SeededBug, Transaction};
 use crate::base::error::{VfsError, code};
 use crate::pages::Pages;
+use crate::pages::version::Version;
+use crate::session::ChooseId;
 
 thread_local! {
     static BUG: Cell<Option<SeededBug>> = const { Cell::new(None) };
@@ -112,7 +116,17 @@ impl Transaction for Remote {
         Ok(self.pages.get(&page).map_or(&[], |image| image))
     }
 
-    fn write(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool) -> Result<(), VfsError> {
+    fn has(&mut self, _page: u32) -> bool {
+        false
+    }
+
+    fn write(
+        &mut self,
+        n_pages: u32,
+        pages: Pages,
+        keeps_lock: bool,
+        _: ChooseId<'_>,
+    ) -> Result<Option<Version>, VfsError> {
         self.resume()?;
         let mut cluster = self.cluster.borrow_mut();
         if keeps_lock && cluster.fault("failure under the lock", 8) {
@@ -133,7 +147,7 @@ impl Transaction for Remote {
         }
         self.is_open = keeps_lock && result.is_ok() && !cluster.fault("lost answer", 10);
         cluster.holder = self.is_open.then_some(self.id);
-        result.map_err(|code| VfsError::new(code, "failed"))
+        result.map(|()| None).map_err(|code| VfsError::new(code, "failed"))
     }
 
     fn unlock(&mut self) -> Result<(), VfsError> {
@@ -304,7 +318,7 @@ impl World {
         let mut cluster = self.cluster.borrow_mut();
         let is_committed = ended.state.is_none_or(|state| cluster.committed.contains(&state));
         match result.map_err(|error| error.code) {
-            Ok(()) => cluster.require(is_committed, "acknowledged, and not committed"),
+            Ok(_) => cluster.require(is_committed, "acknowledged, and not committed"),
             Err(code::IN_DOUBT) => {}
             Err(code) => {
                 cluster

@@ -19,6 +19,9 @@ pub(super) const CHECK: Duration = Duration::from_millis(50);
 /// How long a group looks for the leader, to which its statements are connected already.
 const CONNECT: Duration = Duration::from_secs(1);
 
+/// For so long after a write, its process counts as writing. A worker that writes alone is faster on its own session.
+const RECENT: Duration = Duration::from_millis(200);
+
 static ALL: Mutex<Vec<Weak<Writers>>> = Mutex::new(Vec::new());
 
 pub(super) struct Group {
@@ -39,6 +42,27 @@ pub(super) struct Writers {
     spare: Mutex<Vec<LeaderSession>>,
     /// Each statement that writes outside a group has a clone.
     alone: Arc<()>,
+    processes: Mutex<RecentProcesses>,
+}
+
+/// The two processes that have written last, each by a number of its own.
+#[derive(Default)]
+pub(super) struct RecentProcesses {
+    last: Option<(u64, Instant)>,
+    /// The last write of any other process than that one.
+    other: Option<Instant>,
+}
+
+impl RecentProcesses {
+    /// Returns whether another process is writing too.
+    pub(super) fn handle_write(&mut self, process: u64, now: Instant) -> bool {
+        if let Some((last, at)) = self.last.replace((process, now))
+            && last != process
+        {
+            self.other = Some(at);
+        }
+        self.other.is_some_and(|at| now < at + RECENT)
+    }
 }
 
 impl Writers {
@@ -57,6 +81,7 @@ impl Writers {
                 queue,
                 spare: Mutex::default(),
                 alone: Arc::default(),
+                processes: Mutex::default(),
             });
             all.push(Arc::downgrade(&new));
             Some(new)
@@ -70,6 +95,11 @@ impl Writers {
     /// Counts a statement outside groups, until the result is dropped.
     pub(super) fn count_alone(&self) -> Arc<()> {
         Arc::clone(&self.alone)
+    }
+
+    /// A process writes: a worker, or with 0 this one. Returns whether another is writing too.
+    pub(super) fn note_write(&self, process: u64) -> bool {
+        lock(&self.processes).handle_write(process, Instant::now())
     }
 
     /// Passes an event to the queue, and wakes those that get an order.
@@ -89,6 +119,10 @@ impl Writers {
         if Arc::strong_count(&self.alone) == 1 && lock(&self.queue).is_idle() {
             return Order::Alone;
         }
+        self.wait_in_queue()
+    }
+
+    pub(super) fn wait_in_queue(&self) -> Order<Arc<Group>> {
         let (waiter, orders) = sync_channel(1);
         self.handle(|queue, now| queue.handle_arrival(waiter, now));
         loop {

@@ -83,4 +83,11 @@ impl LocalPages {
         }
         node.replica().is_in_process() && node.replica().is_readable() && !node.lags()
     }
+
+    /// A commit may follow without a response of the leader before it.
+    pub fn expect_turn(&mut self, target: &Target) {
+        if let Some((node, _)) = self.node.attach_at_once(target) {
+            self.applied = [node.replica().applied(); 2];
+        }
+    }
 }

@@ -84,6 +84,36 @@ impl Version {
         Self { id, entry: 0, n_pages, ..*self }
     }
 
+    /// For another process on this machine.
+    pub fn to_words(self) -> [u64; 10] {
+        let Identity { digest, term, run } = self.identity.unwrap_or(Identity { digest: 0, term: 0, run: 0 });
+        let Self { id, entry, applied, identity, n_pages, page_size } = self;
+        [
+            id.0,
+            id.1,
+            entry,
+            applied,
+            identity.is_some().into(),
+            digest,
+            term,
+            run,
+            n_pages.into(),
+            page_size.into(),
+        ]
+    }
+
+    pub fn from_words(words: [u64; 10]) -> Option<Self> {
+        let [instance, number, entry, applied, has_identity, digest, term, run, n_pages, page_size] = words;
+        Some(Self {
+            id: (instance, number),
+            entry,
+            applied,
+            identity: (has_identity == 1).then_some(Identity { digest, term, run }),
+            n_pages: n_pages.try_into().ok()?,
+            page_size: page_size.try_into().ok().filter(|size| (512..=65536).contains(size))?,
+        })
+    }
+
     /// Whether it is known to have been committed.
     pub fn is_committed(&self) -> bool {
         self.entry != 0

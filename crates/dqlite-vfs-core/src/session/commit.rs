@@ -1,8 +1,9 @@
 //! Commits of a session, and what becomes of one whose leader is lost.
 
-use std::time::Instant;
+use std::cell::LazyCell;
+use std::time::{Duration, Instant};
 
-use dqlite_wire::{Access, Error};
+use dqlite_wire::{Access, CommitId, Error};
 
 use super::connection::Early;
 use super::{Asked, EXACT, LeaderSession, Resumed, is_another_leaders};
@@ -12,6 +13,15 @@ use crate::pages::version::Version;
 
 /// How often a transaction that was lost with its leader is offered to the next one: it may be the reason.
 pub(super) const OFFERS_MAX: u32 = 3;
+
+/// Gets a random ID before each offer of a commit, and returns the ID to use. After an error the offer is not sent.
+pub type ChooseId<'a> = &'a mut dyn FnMut(CommitId) -> Result<CommitId, VfsError>;
+
+pub fn random_id() -> Result<CommitId, VfsError> {
+    let mut id = [0; 16];
+    getrandom::fill(&mut id).map_err(|_| VfsError::new(code::IOERR, "no random numbers"))?;
+    Ok(id)
+}
 
 impl LeaderSession {
     /// Deletes the database. It is not offered again: no leader keeps the commit IDs of a deleted database.
@@ -36,16 +46,31 @@ impl LeaderSession {
 
     /// Replaces pages. The new version is the current one, unless it is lost. Even with `keeps_lock`, the lock may be lost with the leader.
     pub fn commit(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool) -> Result<(), VfsError> {
+        self.commit_with_ids(n_pages, pages, keeps_lock, &mut Ok)
+    }
+
+    /// The same for a commit whose outcome other processes may have to find.
+    pub fn commit_with_ids(
+        &mut self,
+        n_pages: u32,
+        pages: Pages,
+        keeps_lock: bool,
+        choose_id: ChooseId<'_>,
+    ) -> Result<(), VfsError> {
         self.check_own()?;
-        self.offer(n_pages, pages, keeps_lock, OFFERS_MAX)
+        self.offer(n_pages, pages, keeps_lock, choose_id, OFFERS_MAX)
     }
 
     /// Commits, with so many further offers if the leader is lost meanwhile.
-    fn offer(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool, offers: u32) -> Result<(), VfsError> {
-        let mut id = [0; 16];
-        let Ok(()) = getrandom::fill(&mut id) else {
-            return Err(VfsError::new(code::IOERR, "no random numbers"));
-        };
+    fn offer(
+        &mut self,
+        n_pages: u32,
+        pages: Pages,
+        keeps_lock: bool,
+        choose_id: ChooseId<'_>,
+        offers: u32,
+    ) -> Result<(), VfsError> {
+        let id = random_id().and_then(&mut *choose_id).inspect_err(|_| drop(self.end()))?;
         let (base, asked) = (self.current.get(), Asked::now());
         self.access = Access::Read;
         let images = pages.iter().map(|(page, image)| (*page, &**image));
@@ -102,7 +127,8 @@ impl LeaderSession {
             let text = format!("not committed, and each leader that got it was lost: {error}");
             return Err(self.failed(VfsError::new(code::IOERR, text)));
         }
-        self.offer_again(base, n_pages, pages, keeps_lock, &error, offers - 1)
+        self.lock_again(base, &error.to_string())?;
+        self.offer(n_pages, pages, keeps_lock, choose_id, offers - 1)
     }
 
     fn note_commit(&mut self, asked: Asked) {
@@ -110,40 +136,65 @@ impl LeaderSession {
         self.current.note_commit(&self.target, asked);
     }
 
-    /// The transaction is lost with its leader. If nobody else has written since it began, the same pages are right on
-    /// the next leader, too.
-    fn offer_again(
-        &mut self,
-        base: Option<Version>,
-        n_pages: u32,
-        pages: Pages,
-        keeps_lock: bool,
-        error: &Error,
-        offers: u32,
-    ) -> Result<(), VfsError> {
-        if self.begin_again(base, true)? == Resumed::Same {
-            return self.offer(n_pages, pages, keeps_lock, offers);
+    /// A commit is lost for this reason. If nobody else has written since its transaction began, this takes the write
+    /// lock, under which the same pages are right again.
+    pub fn lock_again(&mut self, base: Option<Version>, reason: &str) -> Result<(), VfsError> {
+        if self.resume(base, true)? {
+            return Ok(());
         }
-        let text = format!("not committed, and another program has written since: {error}");
+        let text = format!("not committed, and another program has written since: {reason}");
         Err(self.failed(VfsError::new(code::BUSY_SNAPSHOT, text)))
+    }
+
+    /// Returns whether a transaction that began on another connection goes on here.
+    pub fn resume(&mut self, base: Option<Version>, writes: bool) -> Result<bool, VfsError> {
+        Ok(self.begin_again(base, writes)? == Resumed::Same)
     }
 
     /// The answer to a commit was lost: asks the next leader what became of it. If it is there, SQLite goes on with a
     /// version of which no page is here: what it reads before the end of the transaction fails.
-    fn is_committed(&mut self, id: [u8; 16], base: Option<Version>) -> Result<bool, VfsError> {
-        let (entry, identity) = base.as_ref().map_or((0, None), Version::position);
+    fn is_committed(&mut self, id: CommitId, base: Option<Version>) -> Result<bool, VfsError> {
         self.drop_connection();
-        let deadline = Instant::now() + self.target.connect;
+        self.find_commit(id, base, self.target.connect)
+    }
+
+    /// Whether a commit of any connection has succeeded. If not, it never will. `limit` is for finding a leader, once the
+    /// session has none.
+    pub fn find_commit(
+        &mut self,
+        id: CommitId,
+        base: Option<Version>,
+        limit: Duration,
+    ) -> Result<bool, VfsError> {
+        let (entry, identity) = base.as_ref().map_or((0, None), Version::position);
+        let deadline = LazyCell::new(|| Instant::now() + limit);
         loop {
-            self.connect(deadline)?;
+            if !self.is_connected() {
+                self.connect(*deadline)?;
+            }
             let answer = self.connection.ask(|leader| leader.commit_outcome(id, entry, identity));
             match answer.ok_or_else(|| self.lost())? {
                 Ok(committed) => return Ok(committed),
-                Err(again) if is_another_leaders(&again) && Instant::now() < deadline => {
+                Err(again) if is_another_leaders(&again) && Instant::now() < *deadline => {
                     self.drop_connection()
                 }
                 Err(unknown) => return Err(unknown.into()),
             }
         }
+    }
+
+    /// The local node's process may commit the next transaction in this session's place.
+    pub fn expect_turn(&mut self) {
+        self.current.expect_turn(&self.target);
+    }
+
+    /// It has done so, and made this version if that is known.
+    pub fn note_commit_in_turn(&mut self, version: Option<Version>) {
+        self.current.note_commit_in_turn(&self.target, version);
+    }
+
+    /// Whether a page of the current version can be read without a request.
+    pub fn has_page(&mut self, page: u32) -> bool {
+        self.current.load(page)
     }
 }

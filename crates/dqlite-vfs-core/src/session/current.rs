@@ -161,6 +161,16 @@ impl CurrentVersion {
         self.validated = is_newest.then_some(Asked { commits: asked.commits + 1, ..asked });
     }
 
+    pub fn expect_turn(&mut self, target: &Target) {
+        self.local.expect_turn(target);
+    }
+
+    /// A commit of this process has made `version` on a connection of the local node's process.
+    pub fn note_commit_in_turn(&mut self, target: &Target, version: Option<Version>) {
+        self.local.note_commit(target, version);
+        COMMITS.fetch_add(1, Ordering::AcqRel);
+    }
+
     /// A wait for commits has ended. With `stale`, the next read of any session would otherwise stay on its old version.
     pub fn note_wait() {
         COMMITS.fetch_add(1, Ordering::AcqRel);

@@ -21,7 +21,7 @@ const EMBEDDED: &str = "@..";
 pub const CONNECT: Duration = Duration::from_secs(15);
 
 /// The least time to look for a leader, which lets each server answer once, and the longest that a clock has room for.
-const CONNECT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(1 << 32));
+pub const CONNECT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(1 << 32));
 
 /// A database of a cluster, and how to use it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,8 @@
 //! usage: `history_writer DIRECTORY ADDRESS PEERS HISTORY RUN THREADS IS_PROVISIONAL READS IS_FORKED`
 //!
 //! All processes append JSON lines to HISTORY, so their order is that of real time. RUN is a number unique to this process.
-//! With IS_FORKED the threads run in a forked worker, which goes on while its parent is frozen or dead.
+//! With IS_FORKED the threads run in a forked worker, which goes on while its parent is frozen or dead. With `each` in its
+//! place, every thread has a worker of its own.
 #![expect(clippy::unwrap_used, reason = "a failure ends the test")]
 
 use std::fs::File;
@@ -83,8 +84,13 @@ fn main() {
         .option("reads", reads)
         .start()
         .unwrap();
-    let works = is_forked == "false" || is_child_after_fork();
-    for thread in (0..THREADS.min(threads.parse().unwrap())).filter(|_| works) {
+    let mut all = 0..THREADS.min(threads.parse().unwrap());
+    let own: Vec<i64> = match is_forked.as_str() {
+        "each" => all.find(|_| is_child_after_fork()).into_iter().collect(),
+        "true" if !is_child_after_fork() => Vec::new(),
+        _ => all.collect(),
+    };
+    for thread in own {
         // A commit is in doubt after one second without a leader, not fifteen.
         let options = if thread == THREADS - 1 { "connect=1s&stale=2s" } else { "connect=1s" };
         let (path, history) = (

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dqlite::admin::{LocalNode, ManagedServer, NodeId, with_signals_blocked};
+use dqlite_vfs_core::TurnService;
 
 use super::POLL;
 use super::state::{Phase, Shared, State};
@@ -85,8 +86,11 @@ impl Worker {
         };
         let (shared, registration, (marks, has_failed)) =
             (&*self.shared, &self.registration, Default::default());
-        let run = Run { shared, registration, id, transition: Cell::new(Some(lock)), marks, has_failed };
+        let turns = TurnService::new(shared.directory());
+        let run =
+            Run { shared, registration, id, transition: Cell::new(Some(lock)), marks, has_failed, turns };
         server::run(options, &run).unwrap_or_else(|error| run.handle_failure(error));
+        run.turns.close();
         registration.set_places(&[]);
         registration.set_node(None);
         drop(run);
@@ -139,6 +143,7 @@ struct Run<'a> {
     marks: RefCell<Option<MarkKeeper>>,
     transition: Cell<Option<TransitionLock>>,
     has_failed: Cell<bool>,
+    turns: Arc<TurnService>,
 }
 
 impl Host for Run<'_> {
@@ -156,6 +161,8 @@ impl Host for Run<'_> {
     fn handle_started(&self, server: &ManagedServer) {
         let Some(replica) = server.local_replica() else { return };
         self.marks.replace(Some(MarkKeeper::start(self.shared.directory(), Arc::clone(&replica))));
+        let turns = Arc::clone(&self.turns);
+        replica.accept_writers(move |socket| turns.accept(socket));
         self.registration.set_node(replica::own_node(replica));
     }
 
@@ -181,6 +188,7 @@ impl Host for Run<'_> {
 
     fn handle_stopping(&self) {
         self.shared.change(|it| it.enter(Phase::Changing(self.id)));
+        self.turns.drain();
         let begun = Instant::now();
         // Without the lock a successor may find the port in use, and tries again.
         while let Ok(lock) = TransitionLock::try_take(self.shared.directory()) {

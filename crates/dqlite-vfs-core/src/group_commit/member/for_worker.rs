@@ -1,0 +1,85 @@
+//! What a member needs besides, if its statements run in a worker.
+
+use std::time::Duration;
+
+use dqlite_wire::CommitId;
+
+use super::{GroupMember, Role, left};
+use crate::base::error::VfsError;
+use crate::base::lock;
+use crate::group_commit::Announce;
+use crate::pages::version::Version;
+use crate::session::{Leadership, random_id};
+
+/// A worker's statement runs in a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// The version on which the group began.
+    pub base: Version,
+    /// No earlier statement of the group has changed that version.
+    pub is_on_base: bool,
+    /// The page count after the earlier statements.
+    pub n_pages: u32,
+    /// The ID of the commit that will carry the statement, unless another one is announced.
+    pub id: CommitId,
+}
+
+impl GroupMember {
+    /// Begins a write in a group with the leadership that the worker knows. `None`: it has to ask the leader by itself.
+    /// `process` stands for the worker.
+    pub fn join_for_worker(
+        &mut self,
+        leadership: Leadership,
+        process: u64,
+        wait: Duration,
+        announce: Announce,
+    ) -> Result<Option<Grant>, VfsError> {
+        let random = random_id()?;
+        let Some(writers) = self.writers(leadership) else { return Ok(None) };
+        if !writers.note_write(process) || !self.join(&writers, writers.wait_in_queue(), wait)? {
+            return Ok(None);
+        }
+        let Role::Running(statement) = &self.role else { return Err(left()) };
+        let mut batch = lock(&statement.group.batch);
+        let batch = batch.as_mut().ok_or_else(left)?;
+        Ok(Some(Grant {
+            base: statement.group.base,
+            is_on_base: batch.is_unchanged(),
+            n_pages: batch.n_pages(),
+            id: batch.promise(random, announce),
+        }))
+    }
+
+    /// The worker's statement has got its result. However long that took, the worker has been writing until now.
+    pub fn note_result_for_worker(&self, process: u64) {
+        if let Some(writers) = &self.writers {
+            writers.note_write(process);
+        }
+    }
+
+    /// A page of the current version, if it needs no request.
+    pub fn page_at_hand(&mut self, page: u32) -> Option<Box<[u8]>> {
+        match &self.role {
+            Role::Running(statement) => {
+                lock(&statement.group.batch).as_mut()?.page_at_hand(page).map(Box::from)
+            }
+            Role::None if self.session.has_page(page) => self.session.page(page).ok().map(Box::from),
+            Role::None | Role::Alone { .. } | Role::Left => None,
+        }
+    }
+
+    /// The version that has the last statement, once that has succeeded in a group.
+    pub fn committed(&self) -> Option<Version> {
+        self.committed
+    }
+
+    /// Ends a running statement without changes, although its worker may have sent some.
+    pub fn abandon(&mut self) {
+        let Role::Running(statement) = &mut self.role else { return };
+        statement.reads_on = false;
+        if let Some(batch) = &mut *lock(&statement.group.batch) {
+            batch.withdraw_promise();
+        }
+        let _nobody_gets_this_result = self.leave_group(None);
+    }
+}

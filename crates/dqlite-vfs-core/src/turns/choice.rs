@@ -1,0 +1,151 @@
+//! When a worker asks for a turn, and what its connections share for that.
+//!
+//! A turn costs calls to the node, and pays only among several writers. So a worker asks only after it has met another
+//! writer, and pauses when the node declines. A wrong choice costs time, and changes no result.
+//!
+//! Invariant: a forked process takes no mutex that a thread of its parent may have held.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::link::Link;
+use super::proxy;
+use crate::base::lock;
+use crate::stubs::target::Target;
+
+/// For so long after it has met another writer, a worker asks for turns.
+pub const CONTENTION_MEMORY: Duration = Duration::from_secs(1);
+
+/// Pauses before it asks again. The first is shorter than the node remembers a writer, so two workers find each other.
+pub const AFTER_DECLINE: Duration = Duration::from_millis(100);
+pub const AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// Each attempt to connect to a frozen node delays a write.
+const AFTER_SILENCE: Duration = Duration::from_secs(10);
+
+/// Limits for the process's idle links, and for the databases that it remembers. The oldest leave first.
+const IDLE_MAX: usize = 16;
+const DATABASES_MAX: usize = 64;
+
+static PROCESS: Mutex<Option<Arc<ProcessTurns>>> = Mutex::new(None);
+
+/// The choice for one database.
+#[derive(Debug)]
+pub struct Choice {
+    contended_until: Instant,
+    paused_until: Instant,
+    /// What the last turn has read.
+    pages: Vec<u32>,
+}
+
+impl Choice {
+    pub fn new(now: Instant) -> Self {
+        Self { contended_until: now, paused_until: now, pages: Vec::new() }
+    }
+
+    pub fn handle_contention(&mut self, now: Instant) {
+        self.contended_until = now + CONTENTION_MEMORY;
+    }
+
+    pub fn handle_turn_end(&mut self, pages: Vec<u32>, now: Instant) {
+        self.pages = pages;
+        self.handle_contention(now);
+    }
+
+    pub fn pause(&mut self, time: Duration, now: Instant) {
+        self.paused_until = self.paused_until.max(now + time);
+    }
+
+    /// The pages to ask for along with a turn. `None`: the next write uses the worker's own session.
+    pub fn next_turn(&self, now: Instant) -> Option<Vec<u32>> {
+        (self.paused_until..self.contended_until).contains(&now).then(|| self.pages.clone())
+    }
+}
+
+/// The state of one process.
+pub struct ProcessTurns {
+    pid: u32,
+    /// Stands for the process at the node, since containers repeat process IDs. It is not 0.
+    number: u64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    choices: Vec<(Target, Choice)>,
+    /// With the time of their last use, oldest first.
+    idle: Vec<(Link, Instant)>,
+    /// When a node last did not admit a connection in time.
+    silence: Option<Instant>,
+}
+
+impl ProcessTurns {
+    /// `None` while another thread looks it up.
+    pub fn find() -> Option<Arc<Self>> {
+        let mut process = PROCESS.try_lock().ok()?;
+        if !process.as_ref().is_some_and(|process| process.is_own()) {
+            let number = getrandom::u64().ok()?.max(1);
+            *process = Some(Arc::new(Self { pid: std::process::id(), number, state: Mutex::default() }));
+        }
+        process.clone()
+    }
+
+    pub fn is_own(&self) -> bool {
+        self.pid == std::process::id()
+    }
+
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// See [`Choice::next_turn`].
+    pub fn next_turn(&self, target: &Target) -> Option<Vec<u32>> {
+        let now = Instant::now();
+        let mut state = lock(&self.state);
+        // The node is about to close these.
+        state.idle.retain(|(_, used)| now < *used + proxy::IDLE_MAX / 2);
+        if state.silence.is_some_and(|at| now < at + AFTER_SILENCE) {
+            return None;
+        }
+        state.choices.iter().find(|(known, _)| known == target)?.1.next_turn(now)
+    }
+
+    /// Passes an event to the choice for a database.
+    pub fn handle(&self, target: &Target, event: impl FnOnce(&mut Choice, Instant)) {
+        let now = Instant::now();
+        let choices = &mut lock(&self.state).choices;
+        let mut entry = match choices.iter().position(|(known, _)| known == target) {
+            Some(at) => choices.remove(at),
+            None => (target.clone(), Choice::new(now)),
+        };
+        event(&mut entry.1, now);
+        if choices.len() == DATABASES_MAX {
+            choices.remove(0);
+        }
+        choices.push(entry);
+    }
+
+    /// An idle link to the directory's node, or else a new one.
+    pub fn take_link(&self, directory: &Path) -> Option<Link> {
+        let mut state = lock(&self.state);
+        if let Some(at) = state.idle.iter().rposition(|(link, _)| link.directory() == directory) {
+            return Some(state.idle.remove(at).0);
+        }
+        drop(state);
+        let connected = Link::connect(directory);
+        if connected.as_ref().is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
+            lock(&self.state).silence = Some(Instant::now());
+        }
+        connected.ok()
+    }
+
+    pub fn put_back(&self, link: Link) {
+        let idle = &mut lock(&self.state).idle;
+        if idle.len() == IDLE_MAX {
+            idle.remove(0);
+        }
+        idle.push((link, Instant::now()));
+    }
+}

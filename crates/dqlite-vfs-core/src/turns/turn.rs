@@ -1,0 +1,208 @@
+//! One turn of a worker: its calls, and the pages that it has got.
+//!
+//! Invariant: all those pages are of the turn's version. No page outlives the turn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::channel::BYTES_MAX;
+use super::choice::{AFTER_DECLINE, AFTER_FAILURE, Choice, ProcessTurns};
+use super::link::{Broken, Link};
+use super::message::{Answer, Call, Database, LockCall};
+use crate::base::error::VfsError;
+use crate::group_commit::{Grant, PAGES_MAX};
+use crate::local::node::LocalNode;
+use crate::pages::Pages;
+use crate::pages::read_ahead::{Limits, ReadAhead};
+use crate::pages::version::Version;
+use crate::session::LeaderSession;
+use crate::stubs::target::Target;
+
+/// So many of the pages that a turn has read come along with the next one.
+const EXPECTED_MAX: usize = 16;
+
+/// A statement with more calls for pages would be faster on the worker's own session, which has a cache.
+const MISSES_MAX: usize = 64;
+
+/// Why a call has failed.
+pub enum Failure {
+    /// The node's process has answered so.
+    Refused(VfsError),
+    Broken(Broken),
+}
+
+/// The versions after a turn: see [`Answer::Done`].
+pub struct Ended {
+    pub committed: Option<Version>,
+    pub kept: Option<Version>,
+}
+
+pub struct Turn {
+    process: Arc<ProcessTurns>,
+    link: Link,
+    grant: Grant,
+    version: Version,
+    /// How long the program looks for a leader.
+    patience: Duration,
+    pages: Pages,
+    read_ahead: ReadAhead,
+    /// The first pages that were read.
+    read: Vec<u32>,
+    misses: usize,
+    n_written: usize,
+}
+
+impl Turn {
+    /// Asks for a turn, if that is likely to pay. `None`: the write has to begin in this process.
+    pub fn begin(
+        process: &Arc<ProcessTurns>,
+        session: &mut LeaderSession,
+        wait: Duration,
+    ) -> Result<Option<Self>, VfsError> {
+        let Some(leadership) = session.leadership() else { return Ok(None) };
+        let Some(pages) = process.next_turn(session.target()) else { return Ok(None) };
+        session.expect_turn();
+        let target = session.target();
+        let database = Database::of(target);
+        let call = Call::Lock(LockCall { database, leadership, process: process.number(), wait, pages });
+        let asked = take_link(process, target).and_then(|mut link| Some((link.ask(&call)?, link)));
+        let pause = match asked {
+            Some((Answer::Granted(grant, pages), link)) => {
+                return Ok(Some(Self {
+                    process: Arc::clone(process),
+                    link,
+                    grant,
+                    version: grant.base.changed_in_group(grant.n_pages),
+                    patience: target.connect,
+                    pages,
+                    read_ahead: ReadAhead::default(),
+                    read: Vec::new(),
+                    misses: 0,
+                    n_written: 0,
+                }));
+            }
+            Some((Answer::Failed(error), link)) => {
+                process.put_back(link);
+                process.handle(target, Choice::handle_contention);
+                return Err(session.failed(error));
+            }
+            Some((Answer::Declined, link)) => {
+                process.put_back(link);
+                AFTER_DECLINE
+            }
+            Some((Answer::Pages(_) | Answer::Done { .. } | Answer::Announced(_), _)) | None => AFTER_FAILURE,
+        };
+        process.handle(target, |choice, now| choice.pause(pause, now));
+        Ok(None)
+    }
+
+    pub fn link(&self) -> &Link {
+        &self.link
+    }
+
+    /// Its ID is the last one that was announced.
+    pub fn grant(&self) -> Grant {
+        self.grant
+    }
+
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    /// Makes a page available to [`Self::loaded`]. Returns whether that took a call.
+    pub fn load(&mut self, page: u32) -> Result<bool, Failure> {
+        if self.read.len() < EXPECTED_MAX && !self.read.contains(&page) {
+            self.read.push(page);
+        }
+        if self.pages.contains_key(&page) {
+            return Ok(false);
+        }
+        self.misses += 1;
+        let page_size = self.version.page_size as usize;
+        // A request takes up to a quarter of the capacity.
+        let limits = Limits { page_size, capacity: 4 * BYTES_MAX / page_size, room: 0 };
+        let ahead = self.read_ahead.handle_miss(page, limits).filter(|other| *other != page);
+        let call = Call::Read([page].into_iter().chain(ahead).collect());
+        match self.call(&call.encode().to_bytes())? {
+            Answer::Pages(pages) if pages.contains_key(&page) => {
+                // SQLite has its own cache.
+                if self.pages.len() >= limits.capacity {
+                    self.pages.clear();
+                }
+                self.pages.extend(pages);
+                Ok(true)
+            }
+            _ => Err(Failure::Broken(Broken::Silent)),
+        }
+    }
+
+    pub fn loaded(&self, page: u32) -> &[u8] {
+        self.pages.get(&page).map_or(&[], |image| image)
+    }
+
+    /// Hands the changed pages over, and waits for their commit.
+    pub fn commit(&mut self, n_pages: u32, pages: &Pages, reads_on: bool) -> Result<Ended, Failure> {
+        self.n_written = pages.len();
+        let images: Vec<_> = pages.iter().map(|(page, image)| (*page, &**image)).collect();
+        let mut calls = Vec::new();
+        for part in images.chunks(BYTES_MAX / self.version.page_size as usize) {
+            if !calls.is_empty() {
+                self.link.tell(&std::mem::take(&mut calls), self.patience).map_err(Failure::Broken)?;
+            }
+            Call::Write(part.to_vec()).encode().append_to(&mut calls);
+        }
+        Call::Commit { n_pages, reads_on }.encode().append_to(&mut calls);
+        self.await_done(&calls)
+    }
+
+    /// A call that [`Answer::Done`] answers.
+    pub fn ask(&mut self, call: &Call<'_>) -> Result<Ended, Failure> {
+        self.await_done(&call.encode().to_bytes())
+    }
+
+    fn await_done(&mut self, calls: &[u8]) -> Result<Ended, Failure> {
+        match self.call(calls)? {
+            Answer::Done { committed, kept } => Ok(Ended { committed, kept }),
+            _ => Err(Failure::Broken(Broken::Silent)),
+        }
+    }
+
+    fn call(&mut self, calls: &[u8]) -> Result<Answer, Failure> {
+        match self.link.call(calls, self.patience, &mut self.grant.id) {
+            Ok(Answer::Failed(error)) => Err(Failure::Refused(error)),
+            answer => answer.map_err(Failure::Broken),
+        }
+    }
+
+    /// The turn has ended, and the node's process keeps this version for further reads.
+    pub fn read_on(&mut self, version: Version) {
+        self.version = version;
+        self.pages.clear();
+    }
+
+    /// Gives up the version of [`Self::read_on`].
+    pub fn release(self, target: &Target) {
+        if self.process.is_own() && self.link.tell(&Call::Release.encode().to_bytes(), self.patience).is_ok()
+        {
+            self.close(target);
+        }
+    }
+
+    /// The node's process has ended the turn, and keeps no version. Its link serves the next one.
+    pub fn close(self, target: &Target) {
+        let is_large = self.misses > MISSES_MAX || self.n_written > PAGES_MAX;
+        self.process.handle(target, |choice, now| {
+            choice.handle_turn_end(self.read, now);
+            if is_large {
+                choice.pause(AFTER_FAILURE, now);
+            }
+        });
+        self.process.put_back(self.link);
+    }
+}
+
+/// `None` also if this process runs the node: its connections are in the groups already.
+fn take_link(process: &ProcessTurns, target: &Target) -> Option<Link> {
+    let directory = target.directory.as_deref()?;
+    if LocalNode::is_hosted(directory) { None } else { process.take_link(directory) }
+}

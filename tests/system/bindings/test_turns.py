@@ -1,0 +1,291 @@
+"""Provisional writes of workers, in the group commits of their node's process."""
+
+import shutil
+import textwrap
+from pathlib import Path
+
+import pytest
+from harness import free_address
+
+IMPORTS = """
+    from turns import SCHEMA, agent, enter_turn, has_unread_page, worker
+
+    def freeze(process):
+        os.kill(process.pid, signal.SIGSTOP)
+        until(lambda: all(open(f"/proc/{process.pid}/task/{it}/stat").read().rpartition(")")[2].split()[0] == "T" for it in os.listdir(f"/proc/{process.pid}/task")))
+
+    def thaw(process):
+        os.kill(process.pid, signal.SIGCONT)
+
+    def at_leader(*statements):
+        return leader(f"retry(lambda: run(node.database('app'), *{statements!r}))")
+
+    def append(processes, rounds):
+        [it(f"w.start(w.append, {rounds})") for it in processes], [it("w.result()") for it in processes]
+        rows = at_leader("SELECT n FROM t ORDER BY rowid")
+        assert rows == list(range(len(rows)))
+
+    def totals():
+        statements = json.loads(subprocess.check_output(["dqlite-node", "top", "--data", "b", "--json"]))["statements"]
+        return sum(it["calls"] for it in statements if it["sql"] == "(dqlite-run: commit)"), int(*at_leader("PRAGMA dqlite_wait('0 0')"))
+
+    def commits(processes, rounds):
+        "How many commits a sole node is sent for 4 transactions per round and process."
+        before = totals()
+        append(processes, rounds)
+        sent, entries = [now - then for now, then in zip(totals(), before)]
+        print(f"{4 * rounds * len(processes)} transactions, {sent} commits, {entries} log entries; turns, reads, commits:", [it("w.counts()") for it in processes])
+        return sent
+"""
+
+ALONE = """
+    leader = agent()
+    leader("(node := Node('b')).wait_until_ready(120)")
+    at_leader(*SCHEMA)
+"""
+
+# The workers are attached to a stand-by, whose role no election changes. No process takes its directory over.
+AT_A_FOLLOWER = """
+    leader, follower = agent(), agent()
+    leader(f"(node := Node('a', address={sys.argv[1]!r}, voters=1, standbys=1)).wait_until_ready(120)")
+    at_leader(*SCHEMA)
+    follower(f"(node := Node('b', address={sys.argv[2]!r}, join={sys.argv[1]!r}, voters=1, standbys=1)).wait_until_ready(120)")
+    first, second = worker("b", connect=1), worker("b", connect=1)
+    enter_turn(first, second)
+    assert first("w.sql('INSERT INTO t VALUES (1)')") == []
+"""
+
+
+@pytest.fixture
+def scenario(python, folder):
+    shutil.copy(Path(__file__).with_name("turns.py"), folder)
+
+    def run(*parts, argument="", **variables):
+        print(python("".join(map(textwrap.dedent, [IMPORTS, *parts])), free_address(), free_address(), argument, **variables).stdout)
+
+    return run
+
+
+def test_workers_share_commits_with_each_other_and_with_the_nodes_process(scenario):
+    program = """
+        workers = [worker("b") for _ in range(4)]
+        leader("w.connect('b')")
+        for processes in workers, [leader, workers[0]]:
+            # The processes may happen to run one after the other.
+            until(lambda: commits(processes, 25) < 100 * len(processes))
+        assert all(it("w.counts()")[0] for it in workers) and not leader("w.counts()")[0]
+    """
+    scenario(ALONE, program)
+
+
+def test_neither_a_lone_writer_nor_the_default_mode_connects_for_turns(scenario):
+    program = """
+        exact, lone = [worker("b", provisional=False) for _ in range(3)], worker("b")
+        assert commits(exact, 3) == 36 and commits([lone], 10) == 40
+        assert not any(it("w.counts()")[0] for it in [*exact, lone])
+        assert subprocess.run(f"grep -qs dqlite-turns /proc/{leader.pid}/task/*/comm", shell=True).returncode
+    """
+    scenario(ALONE, program)
+
+
+@pytest.mark.parametrize("options", ["{}", "{'stale': 'forever'}", "{'stale': 60}"], ids=["linearizable", "stale_forever", "stale"])
+def test_every_kind_of_transaction_works_in_a_turn(scenario, options):
+    program = """
+        assert first("w.sql('COMMIT')") == []
+        first, second = [worker("b", **eval(sys.argv[3])) for _ in range(2)]
+
+        def in_turn(*statements):
+            enter_turn(first, second)
+            return first(f"w.sql(*{statements!r})")
+
+        assert in_turn("INSERT INTO t VALUES (2)", "COMMIT", "SELECT n FROM t") == [1, 2]
+        assert in_turn("INSERT INTO t VALUES (3)", "ROLLBACK", "SELECT n FROM t") == [1, 2]
+        assert in_turn("INSERT OR IGNORE INTO t VALUES (2)", "COMMIT", "SELECT n FROM t") == [1, 2]
+        fill = "CREATE TABLE large AS WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 600) SELECT n, zeroblob(3000) AS padding FROM s"
+        assert in_turn(fill, "COMMIT", "SELECT count(*) FROM large") == [600]
+        assert in_turn("UPDATE large SET n = 1", "COMMIT", "SELECT sum(n) FROM large") == [600]
+
+        # A cursor outlives the turn, and keeps its version.
+        for statement, has_other_write in ("UPDATE large SET n = 2 WHERE rowid = 600", True), ("UPDATE beats SET n = -1", False):
+            in_turn("PRAGMA shrink_memory", statement)
+            first("(cursor := w.db.execute('SELECT n FROM large')).fetchone()")
+            first("w.db.execute('COMMIT')")
+            if has_other_write:
+                at_leader("UPDATE large SET n = 3")
+                assert first("sum(n for n, in cursor)") == 600
+            else:
+                assert first("w.sql('INSERT INTO t VALUES (4)')") == []
+                assert first("sum(n for n, in cursor)") == 3 * 599
+        assert at_leader("SELECT n FROM t") == [1, 2, 4] and at_leader("PRAGMA integrity_check") == ["ok"]
+        assert in_turn("PRAGMA delete_database", "COMMIT", "SELECT name FROM sqlite_schema") == []
+        assert at_leader("SELECT name FROM sqlite_schema") == []
+        follower.kill(), leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program, argument=options)
+
+
+def test_a_killed_worker_leaves_its_group_and_a_commit_that_it_has_handed_over_completes(scenario):
+    program = """
+        # Its child must not keep the connection open.
+        child = Agent(parent=first)
+        first.kill()
+        assert second("w.sql('INSERT INTO t VALUES (2)')") == []
+
+        enter_turn(third := worker("b", connect=1), second)
+        third("w.sql('INSERT INTO t VALUES (3)')")
+        freeze(leader)
+        try:
+            third("w.start(w.sql, 'COMMIT')")
+            until(lambda: has_unread_page(sys.argv[1]))
+            third.kill()
+        finally:
+            thaw(leader)
+        until(lambda: at_leader("SELECT n FROM t") == [2, 3])
+        child.kill(), follower.kill(), leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="600000")
+
+
+def test_the_idle_timeout_ends_the_turn_of_a_frozen_worker_and_not_a_long_statement(scenario):
+    program = """
+        first("w.db.create_function('pause', 0, lambda: time.sleep(6))")
+        first("w.start(w.sql, 'SELECT pause()', 'COMMIT')")
+        assert second("w.sql('INSERT INTO t VALUES (2)')") == [] and first("w.result()") == []
+
+        enter_turn(first, second)
+        first("w.sql('INSERT INTO t VALUES (3)')")
+        freeze(first)
+        try:
+            assert second("w.sql('INSERT INTO t VALUES (4)')") == []
+        finally:
+            thaw(first)
+        assert first("w.sql('COMMIT')") in (10, 516)
+        enter_turn(first, second)
+        assert first("w.sql('COMMIT', 'SELECT n FROM t')") == [1, 2, 4]
+        follower.kill(), leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="3000")
+
+
+def test_a_worker_finds_the_commit_whose_answer_its_killed_node_took_along(scenario):
+    program = """
+        freeze(leader)
+        try:
+            first("w.start(w.sql, 'COMMIT')")
+            until(lambda: has_unread_page(sys.argv[1]))
+            freeze(follower)
+        finally:
+            thaw(leader)
+        until(lambda: at_leader("SELECT n FROM t") == [1])
+        # Now it could not be sent again.
+        at_leader("INSERT INTO t VALUES (2)")
+        follower.kill()
+        assert first("w.result()") == [] and first("w.sql('SELECT n FROM t')") == [1, 2]
+        leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program)
+
+
+@pytest.mark.parametrize("end", ["follower.kill()", "follower('node.stop()')"], ids=["killed", "stopped"])
+def test_a_turn_outlives_its_node_if_nobody_has_written(scenario, end):
+    program = """
+        eval(sys.argv[3])
+        assert first("w.sql('UPDATE beats SET n = -1', 'COMMIT')") == []
+        assert at_leader("SELECT n FROM t UNION ALL SELECT n FROM beats") == [1, -1]
+        leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program, argument=end)
+
+
+def test_a_commit_that_a_killed_node_has_not_sent_is_sent_by_its_worker(scenario):
+    program = """
+        freeze(follower)
+        first("w.start(w.sql, 'COMMIT')")
+        follower.kill()
+        assert first("w.result()") == [] and at_leader("SELECT n FROM t") == [1]
+        leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program)
+
+
+def test_a_lost_commit_is_not_sent_again_after_another_write(scenario):
+    program = """
+        follower.kill()
+        at_leader("INSERT INTO t VALUES (2)")
+        assert first("w.sql('COMMIT')") == 516 and first("w.sql('SELECT n FROM t')") == [2]
+        leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program)
+
+
+def test_a_worker_whose_own_connection_ends_with_the_node_asks_the_successor(scenario):
+    program = """
+        first, second, successor = worker("b", connect=120), worker("b", connect=120), agent()
+        successor("(node := Node('b'))")
+        enter_turn(first, second)
+        first("w.sql('INSERT INTO t VALUES (1)')")
+        freeze(leader)
+        first("w.start(w.sql, 'COMMIT')")
+        leader.kill()
+        assert first("w.result()") == [] and second("w.sql('SELECT n FROM t')") == [1]
+        enter_turn(first, second)
+    """
+    scenario(ALONE, program)
+
+
+def test_the_leader_rolls_back_the_turn_of_a_frozen_node_and_refuses_its_late_commit(scenario):
+    program = """
+        freeze(follower)
+        try:
+            first("w.start(w.sql, 'COMMIT')")
+            assert second("w.sql('INSERT INTO t VALUES (2)')") == []
+            # The node might still send it.
+            assert first("w.result()") == 7690
+        finally:
+            thaw(follower)
+        enter_turn(first, second)
+        assert first("w.sql('COMMIT', 'SELECT n FROM t')") == [2]
+        follower.kill(), leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="600000")
+
+
+def test_workers_of_dqlite_node_use_their_own_sessions(scenario):
+    program = """
+        with subprocess.Popen(["dqlite-node", "--data", "b", "--address", sys.argv[1], "--new-cluster", "--pages", "write"]) as server:
+            try:
+                until(lambda: not subprocess.run(["dqlite-node", "sql", "--data", "b", "app", "SELECT 1"], capture_output=True).returncode)
+                leader = agent()
+                leader("(node := Node('b', attach_only=True)).wait_until_ready(120)")
+                at_leader(*SCHEMA)
+                workers = [worker("b") for _ in range(3)]
+                assert commits(workers, 5) == 60 and not any(it("w.counts()")[0] for it in workers)
+            finally:
+                server.kill()
+    """
+    scenario(program)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("earlier", ["node", "leader"])
+@pytest.mark.parametrize("release", [6, 7])
+def test_releases_are_mixed(scenario, earlier_release, release, earlier):
+    program = f"""
+        old, has_old_node = ["env", "PYTHONPATH={earlier_release(release, "python") / "python"}"], {earlier == "node"}
+        leader, follower = agent(*old * (not has_old_node)), agent(*old * has_old_node)
+        leader(f"(node := Node('a', address={{sys.argv[1]!r}}, voters=1, standbys=1)).wait_until_ready(120)")
+        at_leader(*SCHEMA)
+        follower(f"(node := Node('b', address={{sys.argv[2]!r}}, join={{sys.argv[1]!r}}, voters=1, standbys=1)).wait_until_ready(120)")
+        new, earlier = [worker("b") for _ in range(3)], agent(*old)
+        earlier("w.connect('b', is_release_6=True)" if {release} == 6 else "w.connect('b')")
+        for _ in range(2):
+            append([*new, earlier], 10)
+        assert at_leader("SELECT count(*) FROM t") == [320]
+        if has_old_node:
+            assert not any(it("w.counts()")[0] for it in new)
+        else:
+            enter_turn(*new[:2])
+            assert new[0]("w.sql(w.APPEND, 'COMMIT', 'SELECT max(n) FROM t')") == [320]
+        follower.kill(), leader.kill()
+    """
+    scenario(program)

@@ -1,0 +1,92 @@
+"""What the processes of `test_turns.py` run. Each has one provisional connection, `db`."""
+
+import sqlite3
+import threading
+from pathlib import Path
+
+from agents import Agent
+from prelude import Node, counter, retry, until
+
+# Each adds the next number, so it must see all writes before it.
+APPEND = "INSERT INTO t VALUES ((SELECT count(*) FROM t))"
+TRANSACTIONS = [[APPEND], [f"{APPEND} RETURNING n"], ["BEGIN", APPEND, "COMMIT"], ["BEGIN IMMEDIATE", "SELECT max(n) FROM t", APPEND, "COMMIT"]]
+SCHEMA = ["CREATE TABLE t (n UNIQUE)", "CREATE TABLE beats AS SELECT 0 AS n"]
+
+node = db = background = None
+results = []
+
+
+def agent(*prefix):
+    """A process in which this module is `w`."""
+    process = Agent(*prefix)
+    process("(w := __import__('turns'))")
+    return process
+
+
+def worker(directory, *prefix, **options):
+    process = agent(*prefix)
+    process(f"w.connect({directory!r}, **{options!r})")
+    return process
+
+
+def connect(directory, is_release_6=False, **options):
+    global node, db
+    node = Node(directory) if is_release_6 else Node(directory, attach_only=True)
+    path = node.database("app", **{} if is_release_6 else {"provisional": True, **options})
+    db = sqlite3.connect(path, 120, isolation_level=None, check_same_thread=False)
+
+
+def sql(*statements):
+    """The first column of the last statement, or the extended code of the first error."""
+    try:
+        return [[row[0] for row in db.execute(statement)] for statement in statements][-1]
+    except sqlite3.Error:
+        code = int(db.execute("PRAGMA dqlite_last_code").fetchone()[0])
+        db.rollback()
+        return code
+
+
+def start(function, *arguments):
+    global background
+    background = threading.Thread(target=lambda: results.append(function(*arguments)))
+    background.start()
+
+
+def result():
+    background.join()
+    return results.pop()
+
+
+def append(rounds):
+    for statements in rounds * TRANSACTIONS:
+        [db.execute(statement).fetchall() for statement in statements]
+
+
+def counts():
+    return [counter(db, name) for name in ("turns", "reads", "commits")]
+
+
+def beat():
+    return retry(lambda: db.execute("UPDATE beats SET n = n + 1"))
+
+
+def begins_turn():
+    before = counter(db, "turns")
+    db.execute("BEGIN IMMEDIATE")
+    if counter(db, "turns") > before:
+        return True
+    db.execute("UPDATE beats SET n = n + 1")
+    db.execute("COMMIT")
+    return False
+
+
+def enter_turn(process, other):
+    """Both write until the first has begun a transaction in a turn."""
+    until(lambda: other("w.beat().rowcount") and process("w.begins_turn()"))
+
+
+def has_unread_page(address):
+    """Whether a commit waits in a socket of the frozen node at this address."""
+    port = f":{int(address.rpartition(':')[2]):04X}"
+    sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return any(it[1].endswith(port) and int(it[4].partition(":")[2], 16) > 4096 for it in sockets)
