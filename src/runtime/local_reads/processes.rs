@@ -57,12 +57,12 @@ impl Processes {
         self.connections.iter().filter_map(|(_, pin)| pin.upgrade()).any(|pin| is_active(&pin, now))
     }
 
-    /// Frees descriptors for connections that are needed. A reader can do without its own, and asks the leader then.
+    /// Frees descriptors for connections that are needed. Each process tells which of its own it can spare.
     pub(super) fn close_idle(&mut self, now: Time) {
         self.paused_until = now.after(SHORTAGE_PAUSE);
         for (socket, pin) in &self.connections {
             if let (Some(socket), Some(pin)) = (socket.upgrade(), pin.upgrade())
-                && !pin.has_transaction()
+                && pin.try_close()
             {
                 let _it_may_have_ended = socket.shutdown(Shutdown::Both);
             }

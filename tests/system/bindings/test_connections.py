@@ -126,3 +126,28 @@ def test_idle_links_give_way_to_writers_when_descriptors_are_short(python):
         host.kill()
     """
     python(LINKS + program)
+
+
+def test_a_worker_reads_on_while_clients_have_all_descriptors_of_its_node(python):
+    program = """
+        import socket
+        host = Agent("prlimit", "--nofile=256")
+        host(f"run((node := Node('d', address={sys.argv[1]!r})).database('app'), 'CREATE TABLE t AS SELECT 7 AS n')")
+        path = Node("d", attach_only=True).database("app")
+        readers = [sqlite3.connect(path, 120, isolation_level=None) for _ in range(3)]
+        for db in readers:
+            db.execute("BEGIN")
+            db.execute("SELECT n FROM t").fetchall()
+        [db.commit() for db in readers]
+        assert links(host) == 3
+        ip, port = sys.argv[1].split(":")
+        clients = [socket.create_connection((ip, int(port))) for _ in range(256)]
+        until(lambda: links(host) < 3)
+        for db in readers:
+            local = counter(db, "local transactions")
+            assert db.execute("SELECT n FROM t").fetchall() == [(7,)]
+            assert counter(db, "local transactions") > local
+        until(lambda: links(host) == 1)
+        host.kill()
+    """
+    python(LINKS + program, free_address())

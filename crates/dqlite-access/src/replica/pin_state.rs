@@ -11,11 +11,16 @@ use super::memory::SharedWords;
 
 const LANES: usize = 16;
 
+/// The reader needs the connection, can spare it, or has lost it to the node.
+const NEEDED: u64 = 0;
+const SPARE: u64 = 1;
+const CLOSED: u64 = 2;
+
 enum Words {
     /// From a node of release 7.
     OneLane(SharedWords<1>),
-    /// The last word has the time of the connection's last use.
-    Lanes(SharedWords<{ LANES + 1 }>),
+    /// The last two words tell whether the connection is needed, and the time of its last use.
+    Lanes(SharedWords<{ LANES + 2 }>),
 }
 
 /// A lane's word: 0 without a version, odd within a transaction, and otherwise even. It differs for each transaction.
@@ -72,6 +77,28 @@ impl PinState {
         Some(self.last_use_word()?.load(Relaxed)).filter(|time| *time != 0)
     }
 
+    /// For the reader: the node may close the connection, until [`Self::try_reclaim`].
+    pub fn mark_spare(&self) {
+        self.change_need(NEEDED, SPARE);
+    }
+
+    /// For the reader, before it uses the connection again. False if the node has closed it.
+    pub fn try_reclaim(&self) -> bool {
+        self.change_need(SPARE, NEEDED) != CLOSED
+    }
+
+    /// For the node. Returns whether it may close the connection.
+    pub fn try_close(&self) -> bool {
+        self.change_need(SPARE, CLOSED) == SPARE
+    }
+
+    /// Returns the value that was found.
+    fn change_need(&self, from: u64, to: u64) -> u64 {
+        let Words::Lanes(words) = &*self.words else { return NEEDED };
+        let [.., need, _] = words.get();
+        need.compare_exchange(from, to, SeqCst, SeqCst).unwrap_or_else(|found| found)
+    }
+
     /// For the reader. Returns whether the node still keeps the last version.
     pub fn begin(&self) -> bool {
         self.word().fetch_or(1, SeqCst) != 0
@@ -102,7 +129,7 @@ impl PinState {
         match &*self.words {
             Words::OneLane(words) => words.get(),
             Words::Lanes(words) => {
-                let [lanes @ .., _] = words.get();
+                let [lanes @ .., _, _] = words.get();
                 lanes
             }
         }

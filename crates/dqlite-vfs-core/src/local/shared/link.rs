@@ -72,8 +72,8 @@ impl Link {
         }
     }
 
-    pub fn lane_count(&self) -> usize {
-        self.pin.lane_count()
+    pub fn pin_state(&self) -> &PinState {
+        &self.pin
     }
 
     /// This link uses the connection from now on.

@@ -30,7 +30,17 @@ impl LinkSet {
 
     /// How many databases can be open at once.
     pub fn capacity(&self) -> usize {
-        self.current.lane_count()
+        self.current.pin_state().lane_count()
+    }
+
+    /// Lets a node that is short of descriptors close the connection.
+    pub fn mark_spare(&self) {
+        self.current.pin_state().mark_spare();
+    }
+
+    /// Ends that. False if the node has closed it.
+    pub fn try_reclaim(&self) -> bool {
+        self.current.pin_state().try_reclaim()
     }
 
     /// Whether a link has this database open, or none has any.

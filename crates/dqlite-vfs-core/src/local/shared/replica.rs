@@ -113,10 +113,15 @@ impl SharedReplica {
     /// An idle connection, if possible one that has the database open.
     pub fn take_idle_link(&self, database: Option<&str>) -> Option<LinkSet> {
         let mut idle = lock(&self.idle);
-        let has_room = || idle.iter().map(LinkSet::capacity).sum::<usize>() >= DATABASES_MAX;
-        let suiting = idle.iter().rposition(|links| database.is_none_or(|name| links.suits(name)));
-        let at = suiting.or_else(|| has_room().then_some(0))?;
-        Some(idle.remove(at))
+        loop {
+            let has_room = || idle.iter().map(LinkSet::capacity).sum::<usize>() >= DATABASES_MAX;
+            let suiting = idle.iter().rposition(|links| database.is_none_or(|name| links.suits(name)));
+            let at = suiting.or_else(|| has_room().then_some(0))?;
+            let links = idle.remove(at);
+            if links.try_reclaim() {
+                return Some(links);
+            }
+        }
     }
 
     /// The same, or else a new connection.
@@ -129,8 +134,12 @@ impl SharedReplica {
         (!self.is_lost.load(SeqCst)).then(|| LinkSet::new(link))
     }
 
+    /// The process keeps this connection in any case: a node that is short of descriptors refuses dials of the leader too.
     pub fn put_back(&self, link: LinkSet) {
         let mut idle = lock(&self.idle);
+        if let Some(previous) = idle.last() {
+            previous.mark_spare();
+        }
         if idle.len() == IDLE_MAX {
             idle.remove(0);
         }
