@@ -182,6 +182,7 @@ impl Leadership {
     /// A member has connected. Its handshake on another connection does not count for this one.
     pub(super) fn handle_connected(&mut self, id: NodeId) {
         self.known.handle_connected(id);
+        self.grants.handle_connected(id);
     }
 
     /// An append to this peer was lost.

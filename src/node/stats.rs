@@ -87,6 +87,8 @@ pub struct FollowerStats {
     pub stored: Index,
     /// It has answered within an election timeout.
     pub is_in_contact: bool,
+    /// It gets no read lease, because it or the leader has delayed commits.
+    pub is_lease_withheld: bool,
 }
 
 /// What a scrub must find in a node's memory and directory.

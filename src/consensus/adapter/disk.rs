@@ -57,7 +57,7 @@ impl Consensus {
             (Message::AppendEntries(append), Some(leadership)) => {
                 leadership.add_tag(replica, to, append, now);
                 let summary = summarize(replica, leadership, append, self.follower.lineage().history(), now);
-                append.summary = summary.map(|summary| leadership.with_offer(replica, to, summary, now));
+                append.summary = summary.map(|summary| leadership.with_offer(replica, to, summary));
             }
             (Message::AppendResult(answer), _) => self.follower.holder_mut().handle_answer(answer),
             (Message::RequestVote(request), _) => {

@@ -356,6 +356,18 @@ impl Consensus {
         self.leader.current().map_or(0, |leadership| leadership.grants().holders().len())
     }
 
+    /// Whether this leader grants the member no read lease, because that or this node has delayed commits.
+    pub fn withholds_lease(&self, id: NodeId) -> bool {
+        self.leader
+            .current()
+            .is_some_and(|it| it.grants().is_slow(id) || it.grants().is_slow(self.replica.id()))
+    }
+
+    /// Whether this member, or this leader itself, has been too slow for read leases for some time.
+    pub fn is_too_slow_for_leases(&self, id: NodeId) -> bool {
+        self.leader.current().is_some_and(|leadership| leadership.grants().stays_slow(id))
+    }
+
     pub(super) fn handle_lease_request(&mut self, from: NodeId, request: ReadLeaseRequest, now: Time) {
         // The holder may have applied all that is committed.
         let own_end = self.lease_end().filter(|_| self.applied_index() >= self.commit_index());
@@ -369,7 +381,7 @@ impl Consensus {
     /// Follows each event that may begin, renew or end a read lease.
     pub(super) fn advance_read_leases(&mut self) {
         let now = self.clock.now();
-        if let Some(leadership) = self.leader.current_mut().filter(|it| it.grants().end().is_some()) {
+        if let Some(leadership) = self.leader.current_mut().filter(|it| !it.grants().is_idle()) {
             let revocations = leadership.advance_grants(&mut self.replica, now);
             let end = leadership.grants().end().filter(|_| !self.replica.has_bug(SeededBug::GrantorVotes));
             self.elections.promise_mut().set_granted(end.unwrap_or_default());

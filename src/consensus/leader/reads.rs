@@ -108,7 +108,7 @@ impl Leadership {
         let is_level = replica.stored_by(from) >= self.committed_at_tick.max(self.first);
         match (request, own_end) {
             (ReadLeaseRequest::Ask { id, stamp }, Some(end))
-                if is_level && self.offers_lease(replica, from, now) =>
+                if is_level && self.offers_lease(replica, from) =>
             {
                 self.grants.grant(replica, from, (id, stamp), end, now);
                 return self.notices(replica, [from]);
@@ -125,8 +125,9 @@ impl Leadership {
         replica: &mut RaftReplica,
         now: Time,
     ) -> Vec<OutboundMessage> {
+        let had_leases = self.grants.end().is_some();
         let revoked = self.grants.advance(replica, now);
-        if self.grants.end().is_none() && !self.lease.as_ref().is_some_and(Lease::asks) {
+        if had_leases && self.grants.end().is_none() && !self.lease.as_ref().is_some_and(Lease::asks) {
             self.send_releases(replica);
         }
         self.notices(replica, revoked)
@@ -149,16 +150,15 @@ impl Leadership {
         replica: &RaftReplica,
         to: NodeId,
         summary: LogSummary,
-        now: Time,
     ) -> LogSummary {
         LogSummary {
-            offers_lease: self.offers_lease(replica, to, now),
+            offers_lease: self.offers_lease(replica, to),
             grant: self.grants.take_unsent(to),
             ..summary
         }
     }
 
-    fn offers_lease(&self, replica: &RaftReplica, to: NodeId, now: Time) -> bool {
-        self.lease.as_ref().is_some_and(Lease::asks) && self.grants.admits(replica, to, now)
+    fn offers_lease(&self, replica: &RaftReplica, to: NodeId) -> bool {
+        self.lease.as_ref().is_some_and(Lease::asks) && self.grants.admits(replica, to)
     }
 }

@@ -1,8 +1,8 @@
 //! The leader's side of read leases.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use super::pace::{Pace, Positions};
 use crate::base::{Index, NodeId, Time, limits};
 use crate::codec::peer::ReadLeaseGrant;
 use crate::consensus::SeededBug;
@@ -13,19 +13,14 @@ const VOTERS_MIN: usize = 3;
 /// Limit for the leases of one member. It has several after a restart, or if a message was lost.
 const LEASES_MAX: usize = 4;
 
-/// A holder for which a commit has waited this long gets no offer for [`EXCLUSION`].
-const DELAY_MAX: Duration = Duration::from_millis(200);
-const EXCLUSION: Duration = Duration::from_secs(5);
-
 /// The read leases of one leadership.
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct Grants {
     /// By holder and ID, so that a return which arrives late ends no newer lease.
     ends: BTreeMap<(NodeId, u32), Time>,
     unsent: BTreeMap<NodeId, ReadLeaseGrant>,
-    excluded_until: BTreeMap<NodeId, Time>,
-    /// An entry whose commit waits for holders, and since when.
-    delayed: Option<(Index, Time)>,
+    /// Of the holders, of the leader while there are any, and of nodes that have delayed commits lately.
+    paces: BTreeMap<NodeId, Pace>,
     /// The commit index that the holders were sent.
     announced: Index,
 }
@@ -40,11 +35,27 @@ impl Grants {
         self.ends.keys().map(|(holder, _)| *holder).collect()
     }
 
+    /// Whether [`Self::advance`] has nothing to do.
+    pub(in crate::consensus) fn is_idle(&self) -> bool {
+        self.ends.is_empty() && self.paces.is_empty()
+    }
+
+    /// Whether this member is too slow for a lease, or this leader's disk for any.
+    pub(in crate::consensus) fn is_slow(&self, id: NodeId) -> bool {
+        self.paces.get(&id).is_some_and(Pace::is_slow)
+    }
+
+    /// The same for longer than one stall explains.
+    pub(in crate::consensus) fn stays_slow(&self, id: NodeId) -> bool {
+        self.paces.get(&id).is_some_and(Pace::stays_slow)
+    }
+
     /// Whether this member may hold a lease, if the leader has its own.
-    pub(in crate::consensus) fn admits(&self, replica: &RaftReplica, member: NodeId, now: Time) -> bool {
+    pub(in crate::consensus) fn admits(&self, replica: &RaftReplica, member: NodeId) -> bool {
         replica.configuration().voters().count() >= VOTERS_MIN
             && (!replica.configurations().is_pending() || replica.has_bug(SeededBug::ReadLeaseDuringChange))
-            && self.excluded_until.get(&member).is_none_or(|until| *until <= now)
+            && !self.is_slow(member)
+            && !self.is_slow(replica.id())
     }
 
     /// Grants a lease until `end`, when the leader's own ends. The request was made before `now`.
@@ -84,9 +95,13 @@ impl Grants {
         self.ends.entry((holder, id)).and_modify(|end| *end = Time(0));
     }
 
+    /// The member may have restarted, with another disk or without readers. It is judged anew.
+    pub(in crate::consensus) fn handle_connected(&mut self, id: NodeId) {
+        self.paces.remove(&id);
+    }
+
     /// Drops the leases that have ended, and sends a new commit index to the holders. Returns those to revoke.
     pub(in crate::consensus) fn advance(&mut self, replica: &mut RaftReplica, now: Time) -> BTreeSet<NodeId> {
-        let slow = self.exclude_slow_holders(replica, now);
         let before = self.ends.len();
         self.ends.retain(|_, end| now < *end);
         if self.ends.len() < before {
@@ -100,35 +115,53 @@ impl Grants {
                 }
             }
         }
-        self.delayed = (self.delayed.filter(|(index, _)| committed < *index))
-            .or(replica.withheld_commit().map(|index| (index, now)))
-            .filter(|_| !self.ends.is_empty());
-        slow
+        self.judge(replica, now)
     }
 
     pub(in crate::consensus) fn poll_timeout(&self) -> Option<Time> {
-        self.ends.values().copied().chain(self.delayed.map(|(_, since)| since.after(DELAY_MAX))).min()
+        self.ends.values().copied().chain(self.paces.values().filter_map(Pace::poll_timeout)).min()
     }
 
-    /// If the leader's own disk is the slow one, all holders lose their leases.
-    fn exclude_slow_holders(&mut self, replica: &RaftReplica, now: Time) -> BTreeSet<NodeId> {
-        let Some((index, _)) = self.delayed.take_if(|(_, since)| since.after(DELAY_MAX) <= now) else {
-            return BTreeSet::new();
-        };
-        self.excluded_until.retain(|_, until| now < *until);
-        let mut slow = self.holders();
-        slow.retain(|id| {
-            replica.stored_by(*id).min(replica.stored_by(replica.id())) < index
-                && !self.excluded_until.contains_key(id)
-                && !replica.has_bug(SeededBug::SlowHolderKeepsLease)
-        });
-        for id in &slow {
-            let awaited = if replica.stored_by(*id) < index { "that node" } else { "the leader's disk" };
-            log::warn!(
-                "the read lease of node {id} has delayed a commit, which waited for {awaited}: it gets none for {EXCLUSION:?}"
-            );
-            self.excluded_until.insert(*id, now.after(EXCLUSION));
+    /// Returns the holders that have just become slow, or all if the leader has.
+    fn judge(&mut self, replica: &RaftReplica, now: Time) -> BTreeSet<NodeId> {
+        let holders = self.holders();
+        let leader = replica.id();
+        if !holders.is_empty() && !replica.has_bug(SeededBug::SlowHolderKeepsLease) {
+            for id in holders.iter().copied().chain([leader]) {
+                self.paces.entry(id).or_insert_with(|| Pace::new(now));
+            }
         }
-        slow
+        let mut revoked = BTreeSet::new();
+        self.paces.retain(|&id, pace| {
+            let delays_commits = holders.contains(&id) || (id == leader && !holders.is_empty());
+            let positions = Positions {
+                last: replica.last_index(),
+                majority: replica.stored_by_majority(),
+                stored: replica.stored_by(id),
+            };
+            let was_slow = pace.is_slow();
+            pace.update(positions, delays_commits, now);
+            if pace.is_slow() != was_slow {
+                log_change(id, id == leader, pace.is_slow());
+            }
+            if pace.is_slow() && !was_slow {
+                revoked.extend(holders.iter().filter(|holder| id == leader || id == **holder));
+            }
+            delays_commits || (pace.has_debt() && replica.progress(id).is_some())
+        });
+        revoked
+    }
+}
+
+fn log_change(id: NodeId, leads: bool, is_slow: bool) {
+    match (leads, is_slow) {
+        (false, true) => {
+            log::warn!("commits have waited for node {id}: it gets no read lease until it keeps up")
+        }
+        (true, true) => log::warn!(
+            "commits have waited for this leader's disk: it grants no read lease until it keeps up"
+        ),
+        (false, false) => log::info!("node {id} keeps up again, and may hold a read lease"),
+        (true, false) => log::info!("this leader's disk keeps up again, so it grants read leases"),
     }
 }

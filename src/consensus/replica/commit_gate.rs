@@ -56,8 +56,8 @@ impl RaftReplica {
         has_changed
     }
 
-    /// The last entry that would be committed without read leases, if it is not.
-    pub(in crate::consensus) fn withheld_commit(&self) -> Option<Index> {
-        Some(self.gate.withheld).filter(|index| *index > self.commit_index())
+    /// The last entry that this leader would have committed without read leases.
+    pub(in crate::consensus) fn stored_by_majority(&self) -> Index {
+        self.gate.withheld.max(self.commit_index())
     }
 }

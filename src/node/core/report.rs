@@ -168,9 +168,21 @@ impl Core {
                 found.push((follower.id.0, ProblemKind::Silent.into()));
             } else if self.consensus.lags(follower.id) {
                 found.push((follower.id.0, ProblemKind::Lags.into()));
+            } else if self.consensus.is_too_slow_for_leases(follower.id) {
+                let detail = "its disk or link is too slow for a read lease, so its reads ask the leader";
+                found.push((follower.id.0, ProblemKind::Lags.with(detail)));
             }
         }
+        if self.consensus.is_too_slow_for_leases(self.config.id()) {
+            let detail = "it leads, and its disk is too slow to grant read leases";
+            found.push((self.config.id().0, ProblemKind::Lags.with(detail)));
+        }
         found
+    }
+
+    /// The voters and stand-bys that do not answer this leader.
+    pub fn unheard_members(&self) -> Vec<NodeId> {
+        self.followers().iter().filter(|it| !it.is_in_contact).map(|it| it.id).collect()
     }
 
     /// The voters with which this one would elect a successor to its leader.
@@ -276,6 +288,7 @@ impl Core {
                 id: it.id,
                 stored: self.consensus.stored_by(it.id),
                 is_in_contact: in_contact.contains(&it.id),
+                is_lease_withheld: self.consensus.withholds_lease(it.id),
             })
             .collect()
     }

@@ -16,6 +16,8 @@ impl Core {
     /// The work of this ticket is durable.
     pub fn handle_persisted(&mut self, ticket: u64, now: Time) {
         self.outbox.note(now, Event::Persisted, [ticket, 0]);
+        // Holders of read leases are judged from the moment at which a majority has an entry.
+        self.consensus.note_time(now);
         self.consensus.handle_persisted(ticket);
         self.run_until_idle(now);
     }

@@ -303,6 +303,7 @@ fn add_peers(page: &mut Exposition, id: &str, report: &StatsReport) {
         let labels: &[(&str, &str)] = &[("node", id), ("peer", &name)];
         page.add("dqlite_peer_match_index", labels, follower.stored.0);
         page.add("dqlite_peer_reachable", labels, u64::from(follower.is_in_contact));
+        page.add("dqlite_peer_read_lease_withheld", labels, u64::from(follower.is_lease_withheld));
     }
     for peer in report.stats.servers.iter().filter(|peer| **peer != report.stats.id) {
         let name = peer.to_string();

@@ -145,6 +145,11 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_peer_connections", Gauge, "Connections that other servers opened."),
     metric("dqlite_peer_match_index", Gauge, "Last entry that a follower has confirmed to this leader."),
     metric("dqlite_peer_reachable", Gauge, "1 if a follower answers this leader."),
+    metric(
+        "dqlite_peer_read_lease_withheld",
+        Gauge,
+        "1 if a follower gets no read lease, since commits would wait.",
+    ),
     metric("dqlite_peer_problem", Gauge, "1 for each problem that this leader finds in a member."),
     metric("dqlite_peer_messages_total", Counter, "Messages from and to each other server."),
     metric(

@@ -21,7 +21,7 @@ IDLE_DIALS = f"dials in {IDLE_SECONDS} idle seconds, up to {IDLE_DIALS_MAX}"
 WARNING = re.compile(r"^.*?\b(?:WARN|ERROR)\b +(?:\S+:\d+:? +)?(.*)", re.MULTILINE)
 # These depend on the machine's speed, or on the moment at which a life starts or stops another node.
 BY_CHANCE = re.compile(
-    "slow statement|has delayed a commit|the disk is much slower|no leader is known for"
+    "slow statement|has delayed a commit|commits have waited for|the disk is much slower|no leader is known for"
     "|does not answer$|cannot be reached: Connection refused|^the start in .* is waiting|the cluster was not found yet"
 )
 

@@ -7,7 +7,8 @@ use super::checker::{Verdict, must};
 use super::net::MS;
 use super::scenario::Scenario;
 use super::seeded_bugs::{number, run};
-use super::{Kind, Server, Simulation};
+use super::{Event, Kind, Server, Simulation};
+use crate::base::NodeId;
 use crate::consensus::{Consensus, ReadLease, SeededBug};
 
 impl Simulation {
@@ -103,6 +104,22 @@ impl Simulation {
             self.acknowledgements[first..].iter().map(|it| it.0).chain([self.now]).collect();
         times.windows(2).map(|pair| (pair[1] - pair[0]) / MS).filter(|pause| *pause > 150).collect()
     }
+
+    /// Runs for so many seconds. Returns the most uncommitted entries that the leader has had at a look.
+    fn backlog(&mut self, seconds: u64) -> u64 {
+        let look = |_| {
+            self.run(u64::MAX / 2, self.now + 20 * MS).unwrap();
+            let leader = self.ours(self.leaders()[0]).unwrap();
+            leader.last_index().0 - leader.commit_index().0
+        };
+        (0..seconds * 50).map(look).max().unwrap()
+    }
+
+    /// The members to which the leader denies a lease.
+    fn withheld(&self, leader: u64) -> Vec<u64> {
+        let node = self.ours(leader).unwrap();
+        (1..=self.count()).filter(|id| *id != leader && node.withholds_lease(NodeId(*id))).collect()
+    }
 }
 
 /// Every other seed has C nodes too.
@@ -148,21 +165,86 @@ fn a_bug_in_each_safety_rule_is_found() {
 }
 
 #[test]
-fn a_slow_disk_at_a_holder_or_the_leader_delays_commits_once() {
-    let pauses = |bug, is_at_leader| {
-        let (mut simulation, leader, holder) = Simulation::with_holders(bug);
-        if is_at_leader {
-            // Only such a leader applies ahead of its disk.
-            let Server::Ours(it) = &mut simulation.place(leader).server else { unreachable!() };
-            it.transfer(if leader == 2 { 4 } else { 2 });
-            assert_eq!(simulation.pauses(2), [0; 0], "at a transfer");
+fn a_holder_with_a_slow_disk_delays_commits_once_and_gets_its_lease_back_when_it_has_recovered() {
+    // No single sync of the first disk takes 200 ms.
+    for slow_disk in [150, 300, 1500] {
+        let (mut simulation, leader, holder) = Simulation::with_holders(None);
+        let usual = simulation.backlog(5);
+        simulation.scenario.slow_disk = slow_disk;
+        simulation.place(holder).slow_disk = true;
+        let pauses = simulation.pauses(3);
+        assert!(pauses.iter().sum::<u64>() < 1000, "{slow_disk}: {pauses:?}");
+        assert!(!simulation.ours(leader).unwrap().is_too_slow_for_leases(NodeId(holder)));
+        for _ in 0..20 {
+            assert!(simulation.backlog(1) <= 2 * usual, "{slow_disk}");
+            assert_eq!(simulation.withheld(leader), [holder]);
+            assert!(simulation.lease_of(holder).is_none());
         }
-        let slow = if is_at_leader { simulation.leaders()[0] } else { holder };
-        simulation.place(slow).slow_disk = true;
-        simulation.pauses(3).len()
-    };
-    assert!(pauses(None, false) <= 2 && pauses(None, true) <= 2);
-    assert!(pauses(Some(SeededBug::SlowHolderKeepsLease), false) > 2);
+        let node = simulation.ours(leader).unwrap();
+        assert!(node.is_too_slow_for_leases(NodeId(holder)) && node.lease_holders() == 3);
+
+        simulation.place(holder).slow_disk = false;
+        assert_eq!(simulation.pauses(12), [0; 0]);
+        assert_eq!(simulation.withheld(leader), [0; 0]);
+        assert!(simulation.lease_of(holder).is_some());
+    }
+}
+
+#[test]
+fn a_slow_holder_that_keeps_its_lease_is_found() {
+    let (mut simulation, _, holder) = Simulation::with_holders(Some(SeededBug::SlowHolderKeepsLease));
+    let usual = simulation.backlog(5);
+    simulation.place(holder).slow_disk = true;
+    assert!(simulation.pauses(3).iter().sum::<u64>() >= 1000);
+    assert!(simulation.backlog(1) > 2 * usual);
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_withdraws_all_leases_and_hands_over() {
+    let (mut simulation, first, _) = Simulation::with_holders(None);
+    // Only such a leader applies ahead of its disk.
+    let leader = if first == 2 { 4 } else { 2 };
+    let Server::Ours(it) = &mut simulation.place(first).server else { unreachable!() };
+    it.transfer(leader);
+    assert_eq!(simulation.pauses(2), [0; 0], "at a transfer");
+    simulation.place(leader).slow_disk = true;
+    let pauses = simulation.pauses(3);
+    assert!(pauses.iter().sum::<u64>() < 1000, "{pauses:?}");
+    assert_eq!(simulation.withheld(leader).len(), 4);
+    assert_eq!(simulation.ours(leader).unwrap().lease_holders(), 0);
+
+    simulation.pauses(15);
+    let successor = simulation.leaders()[0];
+    assert_ne!(successor, leader);
+    assert_eq!(simulation.pauses(5), [0; 0]);
+    assert_eq!(simulation.ours(successor).unwrap().lease_holders(), 3);
+}
+
+#[test]
+fn a_holder_that_takes_a_few_ms_longer_keeps_its_lease_while_commits_always_wait() {
+    let (mut simulation, leader, holder) = Simulation::with_holders(None);
+    simulation.scenario.client_every = 8 * MS;
+    simulation.scenario.slow_disk = 10;
+    simulation.place(holder).slow_disk = true;
+    for _ in 0..15 {
+        assert_eq!(simulation.pauses(1), [0; 0]);
+        assert_eq!(simulation.withheld(leader), [0; 0]);
+        assert_eq!(simulation.ours(leader).unwrap().lease_holders(), 4);
+    }
+}
+
+#[test]
+fn a_slow_holder_is_judged_anew_after_its_restart() {
+    let (mut simulation, leader, holder) = Simulation::with_holders(None);
+    simulation.place(holder).slow_disk = true;
+    simulation.pauses(3);
+    assert_eq!(simulation.withheld(leader), [holder]);
+    simulation.kill(holder);
+    simulation.place(holder).slow_disk = false;
+    simulation.at(simulation.now + MS, Event::Start { id: holder });
+    simulation.pauses(3);
+    assert_eq!(simulation.withheld(leader), [0; 0]);
+    assert!(simulation.lease_of(holder).is_some());
 }
 
 #[test]
@@ -177,7 +259,7 @@ fn writes_pause_once_for_a_holder_that_dies_and_not_for_one_that_stops_or_is_rem
     assert_eq!(simulation.pauses(3), [0; 0]);
     assert!(simulation.ours(holder).is_none(), "the stop has not ended");
     let Server::Ours(it) = &mut simulation.place(leader).server else { unreachable!() };
-    it.change(&crate::consensus::Change::Remove { id: crate::base::NodeId(holder % 5 + 1) });
+    it.change(&crate::consensus::Change::Remove { id: NodeId(holder % 5 + 1) });
     assert_eq!(simulation.pauses(3), [0; 0]);
     assert_eq!(simulation.ours(leader).unwrap().lease_holders(), 2);
 }
