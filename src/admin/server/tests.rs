@@ -268,6 +268,36 @@ fn the_refresh_follows_the_leader() {
 }
 
 #[test]
+fn the_refresh_of_a_large_cluster_asks_the_voters_and_a_few_others_in_turn() {
+    let place = tempfile::tempdir().unwrap();
+    let (dial, dialled) = std::sync::mpsc::channel();
+    let connector = Connector::concurrent(move |address| {
+        dial.send(address.to_owned()).unwrap();
+        if address == "9" {
+            answering(vec![server(9, "9"), list(9, "9")]).connect(address).map_err(|_| 16)
+        } else {
+            Err(16)
+        }
+    });
+    let role = |id| match id {
+        1 | 2 => Role::Voter,
+        30 => Role::StandBy,
+        _ => Role::Spare,
+    };
+    let member = |id: u64| Member { id: NodeId(id), address: id.to_string().into_bytes(), role: role(id) };
+    let members = (1..=30).map(member).collect();
+    let mut cluster = Cluster::new(place.path().to_owned(), DescribeClient::new(connector), None, members);
+    for expected in [["1", "2", "3", "30", "4"], ["1", "2", "5", "6", "7"]] {
+        cluster.refresh().unwrap_err();
+        let mut found: Vec<String> = dialled.try_iter().collect();
+        found.sort();
+        assert_eq!(found, expected);
+    }
+    cluster.refresh().unwrap();
+    assert_eq!(read_or_create(place.path(), NODE_STORE).unwrap(), "v1\n9\n9\nvoter\n");
+}
+
+#[test]
 fn the_refresh_ends_although_a_server_is_silent() {
     let place = tempfile::tempdir().unwrap();
     let (connected, connections) = std::sync::mpsc::channel();
