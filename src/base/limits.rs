@@ -343,6 +343,10 @@ pub const SNAPSHOT_INSTALL_BYTES_PER_SECOND: u64 = 4 << 20;
 /// Threads that send DESCRIBE to other nodes at the same time, for one purpose; more nodes take turns.
 pub const INQUIRY_THREADS_MAX: usize = 64;
 
+/// Connections that a leader keeps for role management, each with up to four descriptors. Further members are dialled in
+/// every round.
+pub const KEPT_CONNECTIONS_MAX: usize = 64;
+
 /// Threads that wait for the DESCRIBE answer of one silent node; with so many, it gets no further request.
 pub const INQUIRIES_PER_SERVER_MAX: usize = 2;
 

@@ -30,6 +30,8 @@ pub(super) struct Client {
     pub(super) legacy: bool,
     /// The client has asked for the requests that only this library has.
     pub(super) extensions: bool,
+    /// It has named the receiver of a DESCRIBE, which only other nodes do.
+    pub(super) is_node: bool,
     /// The prepared statements, if a database is open.
     pub(super) database: Option<Statements>,
     /// The client's OPEN requested follower reads.

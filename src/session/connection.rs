@@ -148,6 +148,11 @@ impl Session {
         self.client.extensions
     }
 
+    /// Whether the client is another node, which checks that this one runs.
+    pub fn is_node(&self) -> bool {
+        self.client.is_node
+    }
+
     /// Whether the client may use this database, or know of it.
     #[must_use]
     pub fn may_use(&self, database: &[u8]) -> bool {
@@ -309,6 +314,7 @@ impl Session {
             Next::Ask(kind, mut event) => {
                 if let SessionEvent::Describe { receiver: named } = &mut event {
                     *named = receiver;
+                    self.client.is_node |= receiver.is_some();
                 }
                 let phase = Phase::Running { interrupted: false };
                 self.jobs += 1;

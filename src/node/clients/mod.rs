@@ -117,8 +117,9 @@ impl Clients {
         self.connected.keys().copied().collect()
     }
 
+    /// Without the connection that the leader keeps for role management.
     pub fn count(&self) -> usize {
-        self.connected.len()
+        self.connected.values().filter(|client| !client.session().is_some_and(Session::is_node)).count()
     }
 
     pub fn prepared_count(&self) -> usize {

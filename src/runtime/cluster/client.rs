@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -56,6 +57,11 @@ impl Budget {
     pub fn left(&self) -> Option<Duration> {
         let left = self.end.since(self.clock.now());
         (!left.is_zero() && !self.cancelled.load(Ordering::Acquire)).then_some(left)
+    }
+
+    /// The same deadline, or an earlier one that is this long from now.
+    pub(super) fn at_most(&self, duration: Duration) -> Self {
+        Self { end: self.end.min(self.clock.now().after(duration)), ..self.clone() }
     }
 
     /// Timeout of one socket call: short, so that a cancellation is noticed between two calls.
@@ -112,6 +118,11 @@ impl Client {
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The number that the process's next descriptor would get; `None` if none is free.
+    pub(super) fn lowest_free_descriptor(&self) -> Option<u64> {
+        Some(self.stream.try_clone().ok()?.as_raw_fd().unsigned_abs().into())
     }
 
     /// Connects and sends the protocol version.

@@ -21,10 +21,12 @@ use crate::runtime::os::threads::{self, Call, Calls};
 
 mod confirm;
 mod fetch;
+mod kept;
 mod leader;
 mod probe;
 mod reports;
 
+pub use kept::KeptConnections;
 pub use leader::Known;
 
 /// Time limit for a server's response.
@@ -44,6 +46,8 @@ pub struct DescribeClient {
     is_wanted: Arc<LeaderFilter>,
     /// The servers that have not answered their last request for metadata, the longest ago first.
     unanswered: Arc<Mutex<Vec<NodeId>>>,
+    /// `None` if each request has a new connection.
+    kept: Option<KeptConnections>,
 }
 
 /// Tells whether a leader is that of the wanted cluster.
@@ -100,6 +104,7 @@ impl DescribeClient {
             under_way,
             is_wanted: Arc::new(|_, _| Ok(true)),
             unanswered: Arc::default(),
+            kept: None,
         }
     }
 
@@ -243,7 +248,7 @@ impl DescribeClient {
             while let Some((Server { id, .. }, request)) = next() {
                 describe.set_unanswered(id, true);
                 let outcome =
-                    describe.run(request, &budget, |mut client, budget, _| client.describe(id, budget));
+                    describe.ask_member(id, request, &budget, |client, budget| client.describe(id, budget));
                 match &outcome {
                     Some(Ok(_)) => describe.set_unanswered(id, false),
                     Some(Err(error)) => log::debug!("node {id} did not send its metadata: {error}"),

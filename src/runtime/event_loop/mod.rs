@@ -30,7 +30,7 @@ use crossbeam_channel::Sender;
 use mio::Registry;
 
 use super::access::AccessListener;
-use super::cluster::describe::DescribeClient;
+use super::cluster::describe::{DescribeClient, KeptConnections};
 use super::local_reads::{ReplicaPublisher, ReplicaRequest};
 use super::log_writer::handle::LogWriterHandle;
 use super::log_writer::{DiskDone, DiskWork};
@@ -217,6 +217,8 @@ pub struct EventLoop {
     dials: Dials,
     /// Requests metadata from other servers.
     describe: DescribeClient,
+    /// Those of role management, while this node leads.
+    kept_connections: Option<KeptConnections>,
     /// Handovers in progress; each receives its next steps.
     handovers: Vec<Sender<HandoverStep>>,
     /// Snapshots that are being written or received: a stop waits until their temporary files are removed.

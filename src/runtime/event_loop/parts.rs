@@ -75,6 +75,7 @@ impl EventLoop {
             peers: Peers::default(),
             dials: parts.dials,
             describe: parts.describe,
+            kept_connections: None,
             handovers: Vec::new(),
             snapshots_running: 0,
             transfers: SnapshotTransfers::start(parts.loaded_checksum)?,

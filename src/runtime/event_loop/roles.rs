@@ -8,6 +8,7 @@ use super::{EventLoop, Message};
 use crate::base::{NodeId, Role, Time};
 use crate::codec::membership::Server;
 use crate::node::effect::HandoverStep;
+use crate::platform;
 use crate::roles::{NodeMetadata, VoterReport};
 use crate::runtime::cluster::describe::ANSWER_TIMEOUT;
 use crate::runtime::os::threads;
@@ -23,8 +24,11 @@ pub struct Descriptions {
 impl EventLoop {
     /// Requests the servers' metadata on another thread. If that thread cannot be started, the round times
     /// out.
-    pub(super) fn describe(&self, round: u64, mut servers: Vec<Server>, with_reports: bool) {
-        let (describe, handle) = (self.describe.clone(), self.handle.clone());
+    pub(super) fn describe(&mut self, round: u64, mut servers: Vec<Server>, with_reports: bool) {
+        let kept = self.kept_connections.get_or_insert_default();
+        kept.begin_round(&servers, &self.core.unheard_members(), platform::descriptor_limit());
+        let describe = self.describe.clone().keeping(kept.clone());
+        let handle = self.handle.clone();
         let started = threads::start("dqlite-roles", move || {
             let answers = describe.ask(&servers, ANSWER_TIMEOUT);
             servers.retain(|it| it.role == Role::Voter && answers.contains_key(&it.id));

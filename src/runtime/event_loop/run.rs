@@ -253,6 +253,9 @@ impl EventLoop {
         self.sockets.to_flush.append(&mut self.sockets.to_flush_on);
         self.step_phase(now);
         self.run_until_idle(now);
+        if !self.core.is_leading() {
+            self.kept_connections = None;
+        }
         self.log_stats(now);
     }
 }

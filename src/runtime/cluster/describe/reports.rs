@@ -11,6 +11,7 @@ use crate::base::health::ProblemKind;
 use crate::codec::client::report::{Report, item};
 use crate::codec::membership::Server;
 use crate::roles::{LeadPreference, LeadWish, VoterReport};
+use crate::runtime::cluster::client::Client;
 
 impl DescribeClient {
     /// The reports that arrive in time. Those of the C library and of releases before 7 are left out. Blocks meanwhile.
@@ -18,14 +19,15 @@ impl DescribeClient {
     pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
         let (budget, (sender, reports)) = (self.budget(timeout), unbounded());
         let start = |voter: &Server| {
-            let (id, sender) = (voter.id, sender.clone());
-            let started = self.ask_node(
-                self.begin(&voter.address)?,
-                budget.clone(),
-                |mut client, budget, _| client.node_report(budget),
+            let request = self.begin(&voter.address)?;
+            let id = voter.id;
+            let sender = sender.clone();
+            let budget = budget.clone();
+            let started = self.spawn(move |describe, _call| {
+                let outcome = describe.ask_member(id, request, &budget, Client::node_report);
                 // The receiver may have timed out.
-                move |outcome| _ = sender.send((id, outcome.and_then(|it| voter_report(id, &it.ok()?)))),
-            );
+                let _ = sender.send((id, outcome.and_then(|it| voter_report(id, &it.ok()?))));
+            });
             started.ok()
         };
         let mut expected = voters.iter().filter_map(start).count();
