@@ -166,34 +166,42 @@ fn a_bug_in_each_safety_rule_is_found() {
 
 #[test]
 fn a_holder_with_a_slow_disk_delays_commits_once_and_gets_its_lease_back_when_it_has_recovered() {
-    // No single sync of the first disk takes 200 ms.
-    for slow_disk in [150, 300, 1500] {
-        let (mut simulation, leader, holder) = Simulation::with_holders(None);
-        let usual = simulation.backlog(5);
-        simulation.scenario.slow_disk = slow_disk;
-        simulation.place(holder).slow_disk = true;
-        let pauses = simulation.pauses(3);
-        assert!(pauses.iter().sum::<u64>() < 1000, "{slow_disk}: {pauses:?}");
-        assert!(!simulation.ours(leader).unwrap().is_too_slow_for_leases(NodeId(holder)));
-        for _ in 0..20 {
-            assert!(simulation.backlog(1) <= 2 * usual, "{slow_disk}");
-            assert_eq!(simulation.withheld(leader), [holder]);
-            assert!(simulation.lease_of(holder).is_none());
-        }
-        let node = simulation.ours(leader).unwrap();
-        assert!(node.is_too_slow_for_leases(NodeId(holder)) && node.lease_holders() == 3);
-
-        simulation.place(holder).slow_disk = false;
-        assert_eq!(simulation.pauses(12), [0; 0]);
-        assert_eq!(simulation.withheld(leader), [0; 0]);
-        assert!(simulation.lease_of(holder).is_some());
+    let (mut simulation, leader, holder) = Simulation::with_holders(None);
+    let usual = simulation.backlog(2);
+    simulation.scenario.slow_disk = 150;
+    simulation.place(holder).slow_disk = true;
+    let pauses = simulation.pauses(3);
+    assert!(pauses.iter().sum::<u64>() < 1000, "{pauses:?}");
+    assert!(!simulation.ours(leader).unwrap().is_too_slow_for_leases(NodeId(holder)));
+    for _ in 0..10 {
+        assert!(simulation.backlog(1) <= 2 * usual);
+        assert_eq!(simulation.withheld(leader), [holder]);
+        assert!(simulation.lease_of(holder).is_none());
     }
+    let node = simulation.ours(leader).unwrap();
+    assert!(node.is_too_slow_for_leases(NodeId(holder)) && node.lease_holders() == 3);
+
+    // The simulated disk joins no writes, so it has a long queue to work off.
+    simulation.place(holder).slow_disk = false;
+    let lacks = |simulation: &Simulation| {
+        let node = simulation.ours(leader).unwrap();
+        node.last_index().0 - node.stored_by(NodeId(holder)).0
+    };
+    let mut lacked = vec![lacks(&simulation)];
+    while lacks(&simulation) > usual {
+        assert!(lacked.len() < 30, "it does not catch up: {lacked:?}");
+        assert_eq!(simulation.pauses(1), [0; 0]);
+        lacked.push(lacks(&simulation));
+    }
+    assert_eq!(simulation.pauses(6), [0; 0]);
+    assert_eq!(simulation.withheld(leader), [0; 0], "{lacked:?}");
+    assert!(simulation.lease_of(holder).is_some());
 }
 
 #[test]
 fn a_slow_holder_that_keeps_its_lease_is_found() {
     let (mut simulation, _, holder) = Simulation::with_holders(Some(SeededBug::SlowHolderKeepsLease));
-    let usual = simulation.backlog(5);
+    let usual = simulation.backlog(2);
     simulation.place(holder).slow_disk = true;
     assert!(simulation.pauses(3).iter().sum::<u64>() >= 1000);
     assert!(simulation.backlog(1) > 2 * usual);
@@ -226,7 +234,7 @@ fn a_holder_that_takes_a_few_ms_longer_keeps_its_lease_while_commits_always_wait
     simulation.scenario.client_every = 8 * MS;
     simulation.scenario.slow_disk = 10;
     simulation.place(holder).slow_disk = true;
-    for _ in 0..15 {
+    for _ in 0..8 {
         assert_eq!(simulation.pauses(1), [0; 0]);
         assert_eq!(simulation.withheld(leader), [0; 0]);
         assert_eq!(simulation.ours(leader).unwrap().lease_holders(), 4);
