@@ -43,6 +43,7 @@ impl Leadership {
         }
         if is_member && let Some((done, sent)) = read_echo(replica, &result, now) {
             self.known.handle_echo(from, done, sent);
+            self.grants.handle_round_trip(from, now.since(sent));
         }
         if result.rejected >= READ_PROBES_FROM {
             let ready = self.handle_probe_answer(replica, from, &result, applied, now);

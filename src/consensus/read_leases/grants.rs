@@ -1,6 +1,7 @@
 //! The leader's side of read leases.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::pace::{Pace, Positions};
 use crate::base::{Index, NodeId, Time, limits};
@@ -93,6 +94,12 @@ impl Grants {
     /// The next [`Self::advance`] drops the lease.
     pub(in crate::consensus) fn handle_return(&mut self, holder: NodeId, id: u32) {
         self.ends.entry((holder, id)).and_modify(|end| *end = Time(0));
+    }
+
+    pub(in crate::consensus) fn handle_round_trip(&mut self, id: NodeId, time: Duration) {
+        if let Some(pace) = self.paces.get_mut(&id) {
+            pace.handle_round_trip(time);
+        }
     }
 
     /// The member may have restarted, with another disk or without readers. It is judged anew.

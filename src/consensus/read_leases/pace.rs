@@ -1,20 +1,24 @@
 //! Judges one node by the share of time that commits wait for it, or would if it held a read lease.
 //!
-//! The leader follows one entry at a time. The node is *late* from [`GRACE`] after a majority has stored that entry until
-//! it has stored it too. Time in which it is late adds to its debt, and all other time takes as much off. So the debt
-//! grows only while the node is late more than half of the time: a slow node among few writes keeps its lease.
+//! The leader follows one entry at a time. Once a majority has stored it, the node has its own round trip and [`GRACE`]
+//! to store it too, and is *late* after that. Time in which it is late adds to its debt, and all other time takes as much
+//! off. So the debt grows only while the node is late more than half of the time: a slow node among few writes keeps its
+//! lease.
 //!
-//! A node is *slow* from a debt of [`DEBT_MAX`] until it has none. It is still measured meanwhile, so no commit has to
-//! wait to find out whether it has recovered.
+//! A node is *slow* from a debt of [`DEBT_MAX`], or one wait of [`WAIT_MAX`], until it has no debt. It is still measured
+//! meanwhile, so no commit has to wait to find out whether it has recovered.
 
 use std::time::Duration;
 
 use crate::base::{Index, Time};
 
-/// Under full load, commits nearly always wait for some holder. So much of each wait is normal for a network.
+/// Under full load, commits nearly always wait for some holder. So much of each wait is normal.
 const GRACE: Duration = Duration::from_millis(10);
 
-/// About the longest pause of writes that a holder with a hung disk causes.
+/// The longest wait of one commit, as for a holder whose disk hangs.
+const WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// The debt from which a node is slow. A burst of writes stays below it.
 const DEBT_MAX: Duration = Duration::from_millis(500);
 
 /// The debt with which a slow node begins, and its limit: the time for which it has to keep up.
@@ -40,26 +44,41 @@ pub(super) struct Pace {
     updated: Time,
     /// The entry that is followed.
     awaited: Option<Index>,
-    /// When the node is late with it; `None` until a majority has it.
-    due: Option<Time>,
+    /// For how long a majority has had it; `None` until then.
+    waited: Option<Duration>,
+    /// The shortest so far. Whoever turns leases on at a distant node has chosen to wait that long.
+    round_trip: Option<Duration>,
     debt: Duration,
     slow_since: Option<Time>,
 }
 
 impl Pace {
     pub(super) fn new(now: Time) -> Self {
-        Self { updated: now, awaited: None, due: None, debt: Duration::ZERO, slow_since: None }
+        Self {
+            updated: now,
+            awaited: None,
+            waited: None,
+            round_trip: None,
+            debt: Duration::ZERO,
+            slow_since: None,
+        }
+    }
+
+    /// The node has answered a message after so long. Some answers do not wait for its disk.
+    pub(super) fn handle_round_trip(&mut self, time: Duration) {
+        self.round_trip = Some(self.round_trip.map_or(time, |shortest| shortest.min(time)));
     }
 
     /// `delays_commits`: whether commits wait for the node now. If not, only a slow node is measured.
     pub(super) fn update(&mut self, positions: Positions, delays_commits: bool, now: Time) {
-        let late = self.due.map_or(Duration::ZERO, |due| now.since(due.max(self.updated)));
-        let in_time = now.since(self.updated).saturating_sub(late);
-        self.debt = (self.debt.saturating_sub(in_time) + late.min(2 * STEP)).min(SLOW_DEBT);
-        self.updated = now;
+        self.charge(now);
         if self.debt.is_zero() {
             self.slow_since = None;
-        } else if self.debt >= DEBT_MAX && !self.is_slow() {
+        }
+        let hangs = delays_commits
+            && self.waited.is_some_and(|waited| waited >= WAIT_MAX)
+            && self.awaited.is_some_and(|index| positions.stored < index);
+        if (hangs || self.debt >= DEBT_MAX) && !self.is_slow() {
             self.slow_since = Some(now);
             self.debt = SLOW_DEBT;
         }
@@ -67,15 +86,27 @@ impl Pace {
         let is_measured = delays_commits || self.is_slow();
         if !is_measured || self.awaited.is_none_or(|index| index <= positions.stored) {
             self.awaited = (is_measured && positions.stored < positions.last).then_some(positions.last);
-            self.due = None;
+            self.waited = None;
         }
-        if self.due.is_none() && self.awaited.is_some_and(|index| index <= positions.majority) {
-            self.due = Some(now.after(GRACE));
+        if self.waited.is_none() && self.awaited.is_some_and(|index| index <= positions.majority) {
+            self.waited = Some(Duration::ZERO);
         }
     }
 
+    /// Accounts for the time since the last update.
+    fn charge(&mut self, now: Time) {
+        let passed = now.since(self.updated);
+        let allowed = GRACE + self.round_trip.unwrap_or_default();
+        let in_time = self.waited.map_or(passed, |waited| passed.min(allowed.saturating_sub(waited)));
+        let late = passed.saturating_sub(in_time).min(2 * STEP);
+        self.debt = (self.debt.saturating_sub(in_time) + late).min(SLOW_DEBT);
+        self.waited = self.waited.map(|waited| waited + passed.min(2 * STEP));
+        self.updated = now;
+    }
+
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        self.due.filter(|_| !self.is_slow()).map(|_| self.updated.after(STEP))
+        let waited = self.waited.filter(|_| !self.is_slow())?;
+        Some(self.updated.after(STEP.min(WAIT_MAX.saturating_sub(waited))))
     }
 
     pub(super) fn has_debt(&self) -> bool {
@@ -86,8 +117,10 @@ impl Pace {
         self.slow_since.is_some()
     }
 
+    /// Whether it has been slow for long, and has not begun to pay its debt.
     pub(super) fn stays_slow(&self) -> bool {
         self.slow_since.is_some_and(|since| self.updated.since(since) >= LASTING)
+            && self.debt + DEBT_MAX > SLOW_DEBT
     }
 }
 
@@ -138,11 +171,50 @@ mod tests {
             ([40, 40, 0], false, "equally slow disks that sync in turn"),
             ([1, 150, 5], true, "a slow disk"),
             ([1, 150, 200], false, "a slow disk among few writes"),
-            ([1, 400, 1000], false, "a stall now and then"),
+            ([1, 190, 1000], false, "a short stall now and then"),
         ] {
             let mut writer = Writer::new();
             writer.write(1000, times);
             assert_eq!(writer.pace.is_slow(), is_slow, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_shortest_round_trip_does_not_count() {
+        for (round_trip, longer, is_slow) in [(100, 105, false), (20, 25, false), (20, 150, true)] {
+            let mut writer = Writer::new();
+            for millis in [longer, round_trip, longer] {
+                writer.pace.handle_round_trip(Duration::from_millis(millis));
+            }
+            writer.write(100, [1, longer, 0]);
+            assert_eq!(writer.pace.is_slow(), is_slow, "{longer} ms, of which {round_trip} are distance");
+        }
+    }
+
+    #[test]
+    fn a_commit_waits_200_ms_for_a_hung_disk_at_any_distance() {
+        let waiting = Positions { last: Index(1), majority: Index(1), stored: Index(0) };
+        for round_trip in [0, 100, 300] {
+            let mut pace = Pace::new(Time(0));
+            pace.handle_round_trip(Duration::from_millis(round_trip));
+            pace.update(waiting, true, Time(0));
+            pace.update(waiting, true, Time(0).after(Duration::from_millis(7)));
+            while let Some(now) = pace.poll_timeout() {
+                pace.update(waiting, true, now);
+            }
+            assert_eq!(pace.slow_since, Some(Time(0).after(Duration::from_millis(200))));
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_caught_up_is_no_problem_while_it_pays_its_debt() {
+        for stall in [6000, 30_000] {
+            let mut writer = Writer::new();
+            writer.write(1, [1, stall, 500]);
+            while writer.pace.is_slow() {
+                assert!(!writer.pace.stays_slow(), "after {stall} ms");
+                writer.pass(100);
+            }
         }
     }
 

@@ -32,6 +32,8 @@ pub(super) struct Net {
     numbers: u64,
     /// The time until which no packet gets from one node to another.
     pub(super) cuts: BTreeMap<(u64, u64), u64>,
+    /// The extra delay of each packet from or to a node.
+    pub(super) distances: BTreeMap<u64, u64>,
 }
 
 pub(super) const MS: u64 = 1000;
@@ -62,6 +64,7 @@ impl Net {
         }
         let conn = conns.last_mut().unwrap();
         let mut due = now + if calm { 5 * MS } else { Self::delay(prng) };
+        due += [way.0, way.1].iter().filter_map(|id| self.distances.get(id)).sum::<u64>();
         if let Some(until) = self.cuts.get(&way).filter(|until| **until > due) {
             due = until + prng.below(200 * MS);
         }

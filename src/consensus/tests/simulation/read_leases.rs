@@ -242,6 +242,24 @@ fn a_holder_that_takes_a_few_ms_longer_keeps_its_lease_while_commits_always_wait
 }
 
 #[test]
+fn a_distant_holder_keeps_its_lease_until_its_disk_is_slow() {
+    let (mut simulation, leader, holder) = Simulation::with_holders(None);
+    simulation.scenario.local_reads = false;
+    simulation.pauses(4);
+    simulation.net.distances.insert(holder, 25 * MS);
+    simulation.scenario.local_reads = true;
+    simulation.pauses(3);
+    for _ in 0..8 {
+        simulation.pauses(1);
+        assert_eq!(simulation.withheld(leader), [0; 0]);
+        assert!(simulation.lease_of(holder).is_some());
+    }
+    simulation.place(holder).slow_disk = true;
+    simulation.pauses(3);
+    assert_eq!(simulation.withheld(leader), [holder]);
+}
+
+#[test]
 fn a_slow_holder_is_judged_anew_after_its_restart() {
     let (mut simulation, leader, holder) = Simulation::with_holders(None);
     simulation.place(holder).slow_disk = true;
