@@ -18,12 +18,12 @@ use crate::runtime::os::threads::{self, DIAL_TIMEOUT};
 /// Delay before the next request to a leader that is busy with another change.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// Timeout for the leader of the last refresh; after it all servers get the request.
+/// Timeout for the leader of the last refresh; after it a search begins.
 const KEPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Members without a vote that one search for the leader asks besides the voters. All members search after a change of
-/// leader, and if each asked all others, the handshakes of a large cluster could starve its voters.
-const NON_VOTERS_ASKED: usize = 3;
+/// Time for which a refresh seeks the leader among the voters alone. All members search after a change of leader, and if
+/// each asked all others at once, the handshakes of a large cluster could starve its voters.
+const VOTERS_BUDGET: Duration = Duration::from_secs(2);
 
 /// Time limit for the search through the servers to join. The known members are not asked meanwhile.
 const FALLBACK_BUDGET: Duration = Duration::from_secs(2);
@@ -105,8 +105,6 @@ pub struct Cluster {
     is_replacement: bool,
     /// The servers to join, and this one.
     fallback: Option<(Vec<Vec<u8>>, ServerInfo)>,
-    /// Searches for the leader since the last list arrived.
-    searches: usize,
 }
 
 impl Cluster {
@@ -126,7 +124,6 @@ impl Cluster {
             shared: LeaderList::default(),
             is_replacement: false,
             fallback: None,
-            searches: 0,
         }
     }
 
@@ -140,16 +137,18 @@ impl Cluster {
         self.fallback = Some((servers.to_vec(), own.clone()));
     }
 
-    /// The addresses for the next search. Only voters know the leader. The others take turns, stand-bys first, since
-    /// the votes may have moved to them.
-    fn next_to_ask(&mut self) -> Vec<Vec<u8>> {
-        let with_role = |role| self.members.iter().filter(move |member| member.role == role);
-        let mut others: Vec<_> = with_role(Role::StandBy).chain(with_role(Role::Spare)).collect();
-        let first = self.searches.wrapping_mul(NON_VOTERS_ASKED).checked_rem(others.len());
-        others.rotate_left(first.unwrap_or(0));
-        others.truncate(NON_VOTERS_ASKED);
-        self.searches = self.searches.wrapping_add(1);
-        with_role(Role::Voter).chain(others).map(|member| member.address.clone()).collect()
+    /// Only voters know the leader, so they come first. But all votes may have moved since the last list.
+    fn find_through_members(&self) -> Result<Client, String> {
+        let address = |member: &Member| member.address.clone();
+        let all: Vec<_> = self.members.iter().map(address).collect();
+        let voters: Vec<_> = self.members.iter().filter(|it| it.role == Role::Voter).map(address).collect();
+        if voters.len() < all.len()
+            && let Ok(leader) =
+                self.describe.find_leader(Known::All(&voters), &self.describe.budget(VOTERS_BUDGET))
+        {
+            return Ok(leader);
+        }
+        self.describe.find_leader(Known::All(&all), &self.describe.budget(BUDGET))
     }
 
     /// The leader counts only if it lists this server at its address. A renumbered copy of a cluster has the identity of
@@ -208,15 +207,10 @@ impl Cluster {
         });
         let mut client = match kept {
             Some(client) => client,
-            None => {
-                let addresses = self.next_to_ask();
-                let found = self.describe.find_leader(Known::All(&addresses), &budget);
-                found.or_else(|text| self.find_through_fallback().ok_or(text))?
-            }
+            None => self.find_through_members().or_else(|text| self.find_through_fallback().ok_or(text))?,
         };
         let members = client.cluster(&self.describe.budget(BUDGET)).map_err(|error| error.to_string())?;
         self.client = Some(client);
-        self.searches = 0;
         let stored = std::fs::read(self.directory.join(NODE_STORE));
         let is_damaged = stored.is_ok_and(|bytes| bytes != encode_store(&self.members).as_bytes());
         self.saved &= members == self.members && !is_damaged;

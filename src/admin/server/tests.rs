@@ -268,33 +268,29 @@ fn the_refresh_follows_the_leader() {
 }
 
 #[test]
-fn the_refresh_of_a_large_cluster_asks_the_voters_and_a_few_others_in_turn() {
-    let place = tempfile::tempdir().unwrap();
-    let (dial, dialled) = std::sync::mpsc::channel();
-    let connector = Connector::concurrent(move |address| {
-        dial.send(address.to_owned()).unwrap();
-        if address == "9" {
-            answering(vec![server(9, "9"), list(9, "9")]).connect(address).map_err(|_| 16)
-        } else {
-            Err(16)
-        }
-    });
-    let role = |id| match id {
-        1 | 2 => Role::Voter,
-        30 => Role::StandBy,
-        _ => Role::Spare,
-    };
-    let member = |id: u64| Member { id: NodeId(id), address: id.to_string().into_bytes(), role: role(id) };
-    let members = (1..=30).map(member).collect();
-    let mut cluster = Cluster::new(place.path().to_owned(), DescribeClient::new(connector), None, members);
-    for expected in [["1", "2", "3", "30", "4"], ["1", "2", "5", "6", "7"]] {
-        cluster.refresh().unwrap_err();
-        let mut found: Vec<String> = dialled.try_iter().collect();
-        found.sort();
-        assert_eq!(found, expected);
+fn the_refresh_asks_the_other_members_only_if_no_voter_leads_to_the_leader() {
+    for (leader, most_asked) in [("2", 3), ("30", 30)] {
+        let place = tempfile::tempdir().unwrap();
+        let (dial, dialled) = std::sync::mpsc::channel();
+        let connector = Connector::concurrent(move |address| {
+            // The search may have ended.
+            let _ = dial.send(address.parse::<u64>().unwrap());
+            if address == leader {
+                answering(vec![server(9, leader), list(9, leader)]).connect(address).map_err(|_| 16)
+            } else {
+                Err(16)
+            }
+        });
+        let role = |id| if id <= 3 { Role::Voter } else { Role::Spare };
+        let member =
+            |id: u64| Member { id: NodeId(id), address: id.to_string().into_bytes(), role: role(id) };
+        let members = (1..=30).map(member).collect();
+        let mut cluster =
+            Cluster::new(place.path().to_owned(), DescribeClient::new(connector), None, members);
+        cluster.refresh().unwrap();
+        assert!(dialled.try_iter().all(|id| id <= most_asked));
+        assert_eq!(read_or_create(place.path(), NODE_STORE).unwrap(), format!("v1\n{leader}\n9\nvoter\n"));
     }
-    cluster.refresh().unwrap();
-    assert_eq!(read_or_create(place.path(), NODE_STORE).unwrap(), "v1\n9\n9\nvoter\n");
 }
 
 #[test]
