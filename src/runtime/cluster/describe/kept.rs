@@ -1,8 +1,8 @@
 //! Connections that a leader keeps between the rounds of role management, so that an idle cluster does not dial.
 //!
 //! They only save dials: a member counts as silent only if a new connection fails too. But an old connection does not
-//! show that a new one would work, as it does not once a certificate has expired or was revoked. So members that do not
-//! answer the leader's appends are dialled in every round, and the others in turn.
+//! show that a new one would work, as it does not once a certificate has expired or was revoked. So they are renewed in
+//! turn, and none is used while a member may have to be replaced.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -40,13 +40,14 @@ struct Kept {
 
 impl KeptConnections {
     /// Closes the connections that this round must not use. `unheard`: members that do not answer the leader's appends.
+    /// While there is one, all are dialled: its replacement must accept a new connection.
     pub fn begin_round(&self, servers: &[Server], unheard: &[NodeId], descriptor_limit: u64) {
         let mut state = lock(&self.0);
         state.round += 1;
         state.descriptor_limit = descriptor_limit;
         state.idle.retain(|id, kept| {
             let is_listed = servers.iter().any(|it| it.id == *id && it.address == kept.client.address());
-            is_listed && !unheard.contains(id)
+            is_listed && unheard.is_empty()
         });
         if state.round.is_multiple_of(RENEWAL_ROUNDS)
             && let Some((&oldest, _)) = state.idle.iter().min_by_key(|(_, kept)| kept.opened)

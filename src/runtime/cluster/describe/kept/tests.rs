@@ -128,13 +128,23 @@ fn a_new_connection_decides_in_the_same_round_if_the_kept_one_fails() {
 }
 
 #[test]
-fn a_member_that_accepts_no_new_connection_is_found_out_at_once_if_the_leader_does_not_hear_it() {
+fn a_member_that_accepts_no_new_connection_is_found_out_at_its_renewal() {
+    let leader = Leader::of(1);
+    leader.round();
+    lock(&leader.network).refuses_dials = true;
+    assert_eq!(leader.round(), (1, dials(&[])));
+    assert!((0..RENEWAL_ROUNDS).any(|_| leader.round().0 == 0));
+}
+
+#[test]
+fn no_candidate_counts_by_an_old_connection_while_the_leader_does_not_hear_a_member() {
     let mut leader = Leader::of(2);
+    leader.servers[0].role = Role::Spare;
     leader.round();
     lock(&leader.network).refuses_dials = true;
     leader.unheard = vec![NodeId(2)];
-    assert_eq!(leader.round(), (1, dials(&["node2"])));
-    assert!((0..RENEWAL_ROUNDS).any(|_| leader.round().0 == 0), "the other at its renewal");
+    let (answers, dialled) = leader.round();
+    assert_eq!((answers, dialled.len()), (0, 2));
 }
 
 #[test]
