@@ -46,7 +46,7 @@ pub(super) struct Pace {
     awaited: Option<Index>,
     /// For how long a majority has had it; `None` until then.
     waited: Option<Duration>,
-    /// The shortest so far. Whoever turns leases on at a distant node has chosen to wait that long.
+    /// The shortest so far. Distance is a documented cost of read leases, so it does not count.
     round_trip: Option<Duration>,
     debt: Duration,
     slow_since: Option<Time>,
