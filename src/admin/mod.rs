@@ -23,6 +23,7 @@ pub use fork::try_hold_process_locks;
 pub use node::Node;
 pub use server::ManagedServer;
 
+pub use crate::base::crc::page_checksum;
 pub use crate::base::{Index, NodeId, ProcessMutex, sql_tokens};
 pub use crate::runtime::access::{LocalNode, unlocked_writer};
 pub use crate::runtime::event_loop::WriteGate;

@@ -1,6 +1,6 @@
 //! The names of the files of a data directory.
 
-pub use dqlite_cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS};
+pub use dqlite_cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, PAGES};
 
 use crate::base::{Index, Term};
 
@@ -8,8 +8,6 @@ use crate::base::{Index, Term};
 pub const LOCK: &str = "dqlite-lock";
 /// The two halves of the metadata; odd versions go to the first, even ones to the second.
 pub const METADATA: [&str; 2] = ["metadata1", "metadata2"];
-/// The page file of a node with a memory budget. No release of the C library reads or deletes it.
-pub const PAGES: &str = "pages";
 /// From this length on C ignores a name.
 const NAME_BYTES_MAX: usize = 128;
 const META_SUFFIX: &str = ".meta";

@@ -8,12 +8,14 @@
 //!   for one image, as long as anything can reach it.
 //! * The cache has lost the image that a slot had before, when a version names the slot.
 //! * One thread at a time writes to the file.
+//! * Other processes are told before a slot is written again: see `outside`.
 //! * An image with a wrong checksum is given to nobody.
 
 mod cache;
 #[cfg(test)]
 #[cfg(feature = "test-doubles")]
 pub mod memory_file;
+mod outside;
 mod release;
 mod retained;
 mod scrub;
@@ -35,6 +37,7 @@ use super::{Database, Page, View};
 use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_pool, slot_offset};
 use cache::PageCache;
+use outside::OutsideReaders;
 pub use retained::{Import, RetainedSlots, StoredPage};
 pub use scrub::{PageDamage, PageScrub};
 use space::{Claim, FreeSpace, Usage};
@@ -197,6 +200,7 @@ pub struct PageStore {
     usage: Mutex<Usage>,
     /// Held by the versions that are new since the last sweep.
     claim: Mutex<Arc<Claim>>,
+    outside: OutsideReaders,
     #[cfg(test)]
     seeded_bug: Option<seeded_bugs::SeededBug>,
 }
@@ -214,6 +218,11 @@ impl StoreAccess {
     /// Bytes of the file that are not free because of the versions with this store access, and newer old ones.
     pub(super) fn kept_bytes(&self) -> u64 {
         bytes_of_slots(self.claim.kept.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn request_addresses(&self) {
+        self.store.outside.note_wanted(&self.database);
+        self.store.file.request_spill();
     }
 }
 
@@ -243,6 +252,7 @@ impl PageStore {
             space: Mutex::default(),
             usage: Mutex::default(),
             claim: Mutex::new(Claim::new(&file)),
+            outside: OutsideReaders::default(),
             file,
             #[cfg(test)]
             seeded_bug: None,
@@ -252,6 +262,12 @@ impl PageStore {
     #[must_use]
     pub fn budget(&self) -> MemoryBudget {
         self.budget
+    }
+
+    /// From now on `listener` is called whenever slots become free, before any of them is written or returned to the file
+    /// system. The calls do not overlap. It replaces an earlier listener.
+    pub fn set_free_listener(&self, listener: impl Fn() + Send + 'static) {
+        self.outside.set_listener(Box::new(listener));
     }
 
     /// The statistics. This looks at the whole cache.

@@ -145,6 +145,13 @@ impl Version {
         }
     }
 
+    /// Asks for the database's pages to be evicted soon, so that other processes can read them from the page file.
+    pub fn request_addresses(&self) {
+        if let Some(access) = &self.access {
+            access.request_addresses();
+        }
+    }
+
     /// The stored image of a page that SQLite may read in place. Not page 1, which SQLite sees in another
     /// form, nor a page that would make it read beyond the end, nor one that cannot be read.
     /// The caller has checked [`Self::lends_pages`].

@@ -69,6 +69,24 @@ pub(crate) fn memory_file() -> io::Result<File> {
     std::fs::remove_file(path).map(|()| file)
 }
 
+/// Whether `out` was filled from the system's cache, without waiting for the disk. `None` if the system has no such call.
+#[cfg(target_os = "linux")]
+pub(crate) fn read_cached(file: &File, offset: u64, out: &mut [u8]) -> Option<bool> {
+    use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+    let len = out.len();
+    match preadv2(file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => None,
+        read => Some(read == Ok(len)),
+    }
+}
+
+/// Only Linux can read without waiting for the disk.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn read_cached(_file: &File, _offset: u64, _out: &mut [u8]) -> Option<bool> {
+    None
+}
+
 /// The effective user at the other end of a Unix socket.
 ///
 /// # Errors

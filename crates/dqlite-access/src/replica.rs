@@ -7,10 +7,12 @@
 mod channel;
 mod memory;
 mod message;
+mod page_file;
 mod pin_state;
 mod read_state;
 
 pub use channel::ReplicaChannel;
 pub use message::{Newness, PinnedVersion, ReplicaAnswer, ReplicaCall, VersionKey};
+pub use page_file::{ADDRESSES_PER_BLOCK, PageFileReader};
 pub use pin_state::PinState;
 pub use read_state::{Bucket, Field, ReadState};

@@ -25,6 +25,8 @@ pub mod names {
     pub const CLUSTER_ID_AFTER_RECOVER: &str = "cluster-id-after-recover";
     /// New addresses of members, until the log has them.
     pub const MOVED_MEMBERS: &str = "moved-members";
+    /// The page file of a node with a memory budget. No release of the C library reads or deletes it.
+    pub const PAGES: &str = "pages";
     /// The address and the id of a managed server.
     pub const SERVER_INFO: &str = "server-info";
     /// The members that a managed server last knew.

@@ -44,6 +44,7 @@ pub use local::node::LocalNode;
 /// The name of [`LocalNode`] in release 6.
 pub use local::node::LocalNode as OwnNode;
 pub use local::replica::{Replica, ReplicaReader};
+pub use local::shared::set_page_checksum;
 pub use pages::version::ReplicaVersion;
 pub use sqlite::{Functions, extension_function, set_table};
 pub use stubs::node_folder::{EmbeddedStub, STEM_BYTES_MAX};

@@ -5,4 +5,4 @@ pub mod node;
 pub mod pages;
 pub mod reads;
 pub mod replica;
-mod shared;
+pub mod shared;

@@ -77,6 +77,11 @@ impl Core {
         self.databases.set_page_store(store);
     }
 
+    /// The store, if there is a memory budget.
+    pub fn page_store(&self) -> Option<&Arc<PageStore>> {
+        self.databases.page_store()
+    }
+
     /// The page file has news.
     pub fn handle_page_event(&mut self, event: PageEvent, now: Time) {
         match event {

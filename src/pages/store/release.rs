@@ -33,7 +33,7 @@ impl PageStore {
         }
         let mut space = lock(&self.space);
         let for_tables = self.sweep(&mut space);
-        space.reclaim();
+        space.reclaim(&self.outside);
         let holes = space.take_all_holes();
         self.punch(&holes, &space);
         // A page table has the first page of each database itself.

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use super::PageIo;
+use super::outside::OutsideReaders;
 use super::slot_set::SlotSet;
 
 /// Slots of one hole at most, 64 MiB: reads of the file may wait while it is made.
@@ -149,11 +150,12 @@ impl FreeSpace {
         self.taken_since = 0;
     }
 
-    /// Frees the slots of old versions that are gone.
-    pub(super) fn reclaim(&mut self) {
+    /// Frees the slots of old versions that are gone. If there are any, `outside` is told.
+    pub(super) fn reclaim(&mut self, outside: &OutsideReaders) {
         if self.old.is_empty() {
             return;
         }
+        let taken_before = self.taken.len();
         self.old.retain(|(claim, _)| claim.strong_count() > 0);
         self.taken.clone_from(&self.current);
         let needed = self.taken.len();
@@ -164,6 +166,9 @@ impl FreeSpace {
             }
         }
         (self.next, self.next_on_disk) = (0, 0);
+        if self.taken.len() != taken_before {
+            outside.note_freed();
+        }
     }
 
     pub(super) fn usage(&self) -> Usage {
@@ -197,7 +202,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::Ordering;
 
-    use super::{Claim, FreeSpace, PageIo};
+    use super::{Claim, FreeSpace, OutsideReaders, PageIo};
     use crate::pages::MemoryFile;
 
     fn claim() -> Arc<Claim> {
@@ -233,11 +238,11 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(take(&mut space, 2), [5, 6]);
             sweep(&mut space, [1]);
-            space.reclaim();
+            space.reclaim(&OutsideReaders::default());
         }
         assert_eq!(reader.kept.load(Ordering::Relaxed), 3);
         drop(reader);
-        space.reclaim();
+        space.reclaim(&OutsideReaders::default());
         assert_eq!(take(&mut space, 4), [2, 3, 4, 5]);
     }
 
@@ -260,7 +265,7 @@ mod tests {
         let mut space = FreeSpace::default();
         take(&mut space, 1000);
         sweep(&mut space, [3, 400]);
-        space.reclaim();
+        space.reclaim(&OutsideReaders::default());
         assert_eq!(space.take_holes(1000), []);
         assert_eq!((space.take_holes(10), space.end()), (vec![64..384, 448..1024], 448));
         assert_eq!((space.take_holes(10), space.usage().on_disk), (vec![], 128));

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use super::outside::is_worth_writing;
 use super::seeded_bugs::SeededBug;
 use super::slot_set::SlotSet;
 use super::space::{Claim, FreeSpace};
@@ -121,8 +122,22 @@ impl PageStore {
             }
             self.full.store(spilled.is_err(), Ordering::SeqCst);
         }
+        let requested = self.evict_requested(&mut space);
         *lock(&self.usage) = space.usage();
-        spilled
+        spilled.map(|count| count + requested)
+    }
+
+    /// Evicts the databases whose addresses other processes have asked for. Returns the number of pages.
+    fn evict_requested(self: &Arc<Self>, space: &mut FreeSpace) -> usize {
+        let mut count = 0;
+        for database in self.outside.take_wanted() {
+            let held = database.pin(View::Committed).tree.count_held();
+            if is_worth_writing(held, self.file.free_bytes()) && !self.spills_paused.load(Ordering::SeqCst) {
+                // The budget does not need this, so a failure stops no writer. The processes go on asking for the images.
+                count += self.evict_after(&database, PageNo(1), space).unwrap_or(0);
+            }
+        }
+        count
     }
 
     fn free_slots(self: &Arc<Self>, space: &mut FreeSpace) {
@@ -131,7 +146,7 @@ impl PageStore {
         if is_wanted || space.is_sweep_due() {
             self.sweep(space);
         }
-        space.reclaim();
+        space.reclaim(&self.outside);
         let holes = space.take_holes(2 * self.unspilled_max());
         self.punch(&holes, space);
     }
@@ -186,15 +201,26 @@ impl PageStore {
         for database in &databases {
             // Page 1 stays as a rule: each transaction reads it.
             let after = PageNo(if are_many && database.is_idle() { 0 } else { 1 });
-            // One pass: pages before it that are committed meanwhile are left for the next call.
-            let (mut after, last) = (after, database.pin(View::Committed).n_pages());
-            while after.0 < last {
-                let pages = database.pin(View::Committed).tree.pages_in_memory(after, PAGES_PER_WRITE);
-                let Some((no, _)) = pages.last() else { break };
-                after = *no;
-                self.check_space(pages.len(), space)?;
-                count += self.evict(Some(database), pages, space)?.len();
-            }
+            count += self.evict_after(database, after, space)?;
+        }
+        Ok(count)
+    }
+
+    /// One pass over the committed pages that follow `after`: those committed behind it are left for the next call.
+    fn evict_after(
+        self: &Arc<Self>,
+        database: &Arc<Database>,
+        mut after: PageNo,
+        space: &mut FreeSpace,
+    ) -> io::Result<usize> {
+        let last = database.pin(View::Committed).n_pages();
+        let mut count = 0;
+        while after.0 < last {
+            let pages = database.pin(View::Committed).tree.pages_in_memory(after, PAGES_PER_WRITE);
+            let Some((no, _)) = pages.last() else { break };
+            after = *no;
+            self.check_space(pages.len(), space)?;
+            count += self.evict(Some(database), pages, space)?.len();
         }
         Ok(count)
     }

@@ -502,3 +502,81 @@ fn the_file_shrinks_with_its_databases() {
     store.spill().unwrap();
     assert_eq!((lock(&file.bytes).len(), store.stats().file), (64 * 4096, 64 * 4096));
 }
+
+/// What another process knows: addresses, each with the image that it expects there.
+type Known = Vec<(PageAddress, Page)>;
+
+/// How many slots have another image. No checksum is looked at.
+fn count_overwritten(file: &MemoryFile, known: &Known) -> usize {
+    let bytes = lock(&file.bytes);
+    let slot = |address: &PageAddress| bytes.chunks(SLOT_BYTES).nth(address.slot() as usize);
+    known.iter().filter(|(address, image)| slot(address) != Some(image.as_slice())).count()
+}
+
+#[test]
+fn another_process_is_told_before_a_slot_that_it_knows_gets_another_image() {
+    let file = MemoryFile::default();
+    let store = Arc::new(file.store(16));
+    let db = database();
+    store.attach(&db);
+    let known = Arc::new(std::sync::Mutex::new(Known::new()));
+    store.set_free_listener({
+        let file = file.clone();
+        let known = Arc::clone(&known);
+        move || assert_eq!(count_overwritten(&file, &std::mem::take(&mut lock(&known))), 0)
+    });
+    let mut prng = Prng::for_commit(3);
+    let mut never_told = Known::new();
+    let mut readers = VecDeque::new();
+    for value in 1..=200 {
+        let n_pages = 20 + u32::try_from(prng.below(100)).unwrap();
+        let pages = (2..=n_pages).filter(|_| prng.below(4) == 0).map(|no| (no, value)).collect();
+        drop(db.commit_to(publish(&db, n_pages, &pages).seq()));
+        readers.push_front(db.pin(View::Committed));
+        readers.truncate(usize::try_from(prng.below(4)).unwrap());
+        match prng.below(8) {
+            0 => {
+                store.request_release();
+                store.release().unwrap();
+            }
+            1 => drop(store.write_out([&mut Version::clone(&db.pin(View::Committed))]).unwrap()),
+            2 => drop(store.import().add(image(0, value)).unwrap()),
+            _ => drop(store.spill().unwrap()),
+        }
+        assert_eq!(count_overwritten(&file, &lock(&known)), 0, "step {value}");
+        for version in readers.iter().chain([&db.pin(View::Committed)]) {
+            for no in (2..=version.n_pages()).map(PageNo) {
+                let Some(address) = version.address(no) else { continue };
+                let entry = (address, Page::clone(&version.read(no).unwrap().unwrap()));
+                never_told.push(entry.clone());
+                lock(&known).push(entry);
+            }
+        }
+    }
+    assert!(count_overwritten(&file, &never_told) > never_told.len() / 2, "slots were used again");
+}
+
+#[test]
+fn a_database_within_the_budget_is_evicted_only_on_request_and_a_failure_stops_no_writer() {
+    let file = MemoryFile::default();
+    let store = Arc::new(file.store(8192));
+    let [wanted, other] = [database(), database()];
+    for db in [&wanted, &other] {
+        store.attach(db);
+        commit_all(db, 1500, 1);
+    }
+    let spill_on_request = || {
+        wanted.pin(View::Committed).request_addresses();
+        store.spill().unwrap()
+    };
+    assert_eq!(store.spill().unwrap(), 0);
+    store.pause_spills(true);
+    assert_eq!(spill_on_request(), 0);
+    store.pause_spills(false);
+    file.len_max.store(1, Ordering::Relaxed);
+    assert_eq!(spill_on_request(), 0);
+    assert!(!store.full.load(Ordering::SeqCst));
+    file.len_max.store(0, Ordering::Relaxed);
+    assert_eq!(spill_on_request(), 1499);
+    assert_eq!([&wanted, &other].map(|db| db.pin(View::Committed).tree.count_held()), [1, 1500]);
+}

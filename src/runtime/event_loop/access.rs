@@ -24,7 +24,7 @@ impl EventLoop {
         let served = if is_near_reserve(caller.fd()) {
             Err(std::io::Error::other(FEW_DESCRIPTORS))
         } else {
-            caller.into_unix().and_then(|socket| publisher.serve_process(socket))
+            caller.into_unix().and_then(|socket| publisher.serve_process(socket, &self.core))
         };
         if let Err(error) = served {
             self.sockets.logged.warn(&format!("a local process has to read from the leader: {error}"), now);

@@ -6,6 +6,7 @@
 //! Invariant: the state is published before any message leaves that frees a follower, acknowledges an entry or reports a
 //! commit.
 
+mod addresses;
 mod processes;
 mod publisher;
 mod reader;

@@ -12,9 +12,11 @@ use dqlite_access::replica::{
     Newness, PinState, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel, VersionKey,
 };
 
+use super::addresses::{AddressGeneration, Locator};
 use super::{APPLY_WAIT, LocalReader, LocalReplica};
 use crate::base::Time;
 use crate::base::limits::DRAIN_IDLE_MAX;
+use crate::pages::PageStore;
 use crate::runtime::os::threads;
 
 /// A process has about one connection for each transaction that it runs at once. Further ones read from the leader.
@@ -37,15 +39,18 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Processes {
     state: ReadState,
     file: Arc<File>,
+    /// `None` without a page file.
+    generation: Option<AddressGeneration>,
     connections: Vec<(Weak<UnixStream>, Weak<PinState>)>,
     /// Connections are refused before this.
     paused_until: Time,
 }
 
 impl Processes {
-    pub(super) fn new(private: &ReadState) -> io::Result<Self> {
+    pub(super) fn new(private: &ReadState, store: Option<&PageStore>) -> io::Result<Self> {
         let (state, file) = private.share()?;
-        Ok(Self { state, file: Arc::new(file), connections: Vec::new(), paused_until: Time(0) })
+        let generation = store.map(|store| AddressGeneration::publish(&file, store)).transpose()?;
+        Ok(Self { state, file: Arc::new(file), generation, connections: Vec::new(), paused_until: Time(0) })
     }
 
     pub(super) fn state(&self) -> &ReadState {
@@ -81,10 +86,12 @@ impl Processes {
         let (socket, pin, state_file) = (Arc::new(socket), Arc::new(pin), Arc::clone(&self.file));
         self.connections.push((Arc::downgrade(&socket), Arc::downgrade(&pin)));
         let replica = Arc::clone(replica);
+        let generation = self.generation.clone();
         let new_session = move |lane| {
             let pin = Arc::new(pin.of_lane(lane)?);
             Some(ProcessSession {
                 reader: LocalReader::for_process(&replica, "", &pin),
+                locator: generation.clone().map(Locator::new),
                 replica: Arc::clone(&replica),
                 pin,
             })
@@ -132,6 +139,7 @@ struct ProcessSession {
     replica: Arc<LocalReplica>,
     pin: Arc<PinState>,
     reader: LocalReader,
+    locator: Option<Locator>,
 }
 
 impl ProcessSession {
@@ -170,6 +178,9 @@ impl ProcessSession {
                         .map_or_else(ReplicaAnswer::Failed, ReplicaAnswer::Bytes),
                 );
             }
+            ReplicaCall::Locate { id, pages } => {
+                return self.locate(id, &pages).or_else(|| self.handle(ReplicaCall::Read { id, pages }));
+            }
             ReplicaCall::ReadUnchanged { id, page } => {
                 let mut image = vec![0; self.reader.pinned().map_or(0, |it| it.page_size as usize)];
                 return or_failed(
@@ -203,6 +214,11 @@ impl ProcessSession {
             .read(version.key.id, changed.as_deref().unwrap_or_default(), PIN_BYTES_MAX)
             .unwrap_or_default();
         Some(ReplicaAnswer::Pinned { version, changed, images })
+    }
+
+    fn locate(&mut self, id: (u64, u64), pages: &[u32]) -> Option<ReplicaAnswer> {
+        let version = self.reader.version_with_addresses(id)?;
+        self.locator.as_mut()?.locate(&version, pages)
     }
 
     /// The images of the first pages, up to the limit or to one that cannot be read.

@@ -119,10 +119,10 @@ impl ReplicaPublisher {
     }
 
     /// Serves a connection of another process from now on.
-    pub fn serve_process(&mut self, socket: UnixStream) -> io::Result<()> {
+    pub fn serve_process(&mut self, socket: UnixStream, core: &Core) -> io::Result<()> {
         let processes = match &mut self.processes {
             Some(processes) => processes,
-            none => none.insert(Processes::new(&self.replica.state)?),
+            none => none.insert(Processes::new(&self.replica.state, core.page_store().map(Arc::as_ref))?),
         };
         processes.serve(socket, &self.replica)
     }

@@ -205,6 +205,15 @@ impl LocalReader {
         Some(PinnedVersion { key, epoch, entry, includes, digest, n_pages, page_size })
     }
 
+    /// That version, if it has this ID. While it is the committed one, it has the addresses of pages that were evicted since.
+    pub(super) fn version_with_addresses(&self, id: (u64, u64)) -> Option<Arc<Version>> {
+        let slot = lock(&self.slot);
+        let open = slot.as_ref().filter(|open| self.is_in_epoch() && open.database.instance() == id.0)?;
+        let kept = open.pin().kept().filter(|kept| kept.seq() == id.1)?;
+        let committed = open.database.pin(View::Committed);
+        Some(if committed.seq() == kept.seq() { committed } else { kept })
+    }
+
     /// The pages in which that version differs from `cached`; `None` if any may.
     pub(super) fn changed_since(&self, cached: VersionKey) -> Option<Vec<u32>> {
         let key = self.pinned()?.key;

@@ -86,8 +86,12 @@ def test_benchmark(name, dist, program_path, examples, earlier_release, online, 
 
 @pytest.mark.parametrize(
     ("command", "row"),
-    [("web/run --kinds ours tuned file --only '^transaction, follower'", "transaction, follower |"), ("web/costs", "scans of 120 MB")],
-    ids=["web", "web-costs"],
+    [
+        ("web/run --kinds ours tuned file --only '^transaction, follower'", "transaction, follower |"),
+        ("web/costs", "scans of 120 MB"),
+        ("web/reads --mb=20", "a worker's scans"),
+    ],
+    ids=["web", "web-costs", "web-reads"],
 )
 def test_web(command, row, installation, dist, private_network):
     check_report(run(*shlex.split(command), "--runs", "1", "--seconds", "1", installation, LD_LIBRARY_PATH=str(dist)), row)
@@ -108,7 +112,7 @@ def test_musl(dist, program_path, examples):
 
 def test_each_subcommand_has_a_scenario_and_a_link():
     names = set(re.findall(r"^  (\S+) ", run("run", "--help").stdout, re.MULTILINE))
-    assert names == {command.split()[0].removesuffix("/run") for command, _ in COMMANDS.values()} | {"web", "web-costs", "embedded", "musl"}
+    assert names == {command.split()[0].removesuffix("/run") for command, _ in COMMANDS.values()} | {"web", "web-costs", "web-reads", "embedded", "musl"}
     links = [path for pattern in ("*", "*/*") for path in (ROOT / "benches").glob(pattern) if path.is_symlink()]
     assert {run(link, "--help").stdout.split()[2] for link in links} == names
 

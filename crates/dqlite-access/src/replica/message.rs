@@ -54,6 +54,9 @@ pub enum ReplicaCall {
     Wait { index: u64 },
     /// The leader's address.
     Leader,
+    /// As [`Self::Read`], but answered with [`ReplicaAnswer::Addresses`] if the first page is in the page file. Only for a
+    /// node that publishes a [`super::Field::AddressGeneration`].
+    Locate { id: (u64, u64), pages: Vec<u32> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +69,11 @@ pub enum ReplicaAnswer {
         version: PinnedVersion,
         changed: Option<Vec<u32>>,
         images: Vec<u8>,
+    },
+    /// The [block](super::ADDRESSES_PER_BLOCK) with the page's address. It is valid while the node publishes this generation.
+    Addresses {
+        generation: u64,
+        block: Vec<u8>,
     },
 }
 
@@ -87,6 +95,7 @@ impl ReplicaCall {
             Self::ReadUnchanged { id, page } => vec![5, id.0, id.1, page.into()],
             Self::Wait { index } => vec![6, index],
             Self::Leader => vec![7],
+            Self::Locate { id, ref pages } => with_pages(vec![8, id.0, id.1], pages),
         };
         (words, &[])
     }
@@ -113,6 +122,9 @@ impl ReplicaCall {
             }
             [6, index] => Self::Wait { index },
             [7] => Self::Leader,
+            [8, instance, seq, ref pages @ ..] => {
+                Self::Locate { id: (instance, seq), pages: pages_in(pages)? }
+            }
             _ => return None,
         })
     }
@@ -129,6 +141,7 @@ impl ReplicaAnswer {
                 words.extend([n_pages, page_size, changed.is_some().into()].map(u64::from));
                 (with_pages(words, changed.as_deref().unwrap_or_default()), images)
             }
+            Self::Addresses { generation, block } => (vec![3, *generation], block),
         }
     }
 
@@ -144,6 +157,7 @@ impl ReplicaAnswer {
                 let version = PinnedVersion { key, epoch, entry, includes, digest, n_pages, page_size };
                 Self::Pinned { version, changed: (is_listed == 1).then(|| changed.to_vec()), images: bytes }
             }
+            [3, generation] => Self::Addresses { generation, block: bytes },
             _ => return None,
         })
     }

@@ -36,6 +36,9 @@ pub enum Field {
     AdmitsProcesses,
     /// The last log entry that may have changed any database.
     UnknownChange,
+    /// It rises before a slot of the page file is used again, which ends all addresses. 0 if the node hands out none: it has
+    /// no page file, or is of a release before 8.
+    AddressGeneration,
 }
 
 /// The databases whose names have one hash. A change of one counts as a change of all.

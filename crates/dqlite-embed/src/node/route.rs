@@ -18,6 +18,7 @@ use crate::settings::addresses::NO_ADDRESS;
 /// Makes the program's SQLite open stubs.
 pub fn register() -> Result<(), String> {
     dqlite_vfs_core::record_sockets_with(|socket| crate::connect::sockets::record(socket));
+    dqlite_vfs_core::set_page_checksum(dqlite::admin::page_checksum);
     dqlite_vfs_core::register_linked(dqlite_vfs_core::Host {
         cluster_of: |directory| Ok(Route::to(directory).cluster()),
         replica_of: fork::node_of,

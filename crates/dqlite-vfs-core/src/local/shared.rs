@@ -2,6 +2,7 @@
 //!
 //! This file finds that node. Invariant: a forked child waits for none of its parent's entries, whose mutexes may be locked.
 
+mod addresses;
 mod link;
 mod links;
 mod reader;
@@ -13,6 +14,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::attached_commits;
 use super::node::LocalNode;
 use crate::base::{lock, process};
+pub use addresses::set_page_checksum;
 use replica::{Backoff, SharedReplica};
 
 struct Entry {

@@ -1,6 +1,6 @@
 //! Link: one lane of a connection to the node, with the version that it pinned last. Transactions take turns on it.
 //!
-//! Invariant: all pages in the cache and in the window are of that version.
+//! Invariant: all pages in the cache and in the window, and all addresses, are of that version.
 
 use std::fs::File;
 use std::io;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use dqlite_access::replica::{Newness, PinState, PinnedVersion, ReplicaAnswer, ReplicaCall, ReplicaChannel};
 use dqlite_access::{caller, message};
 
+use super::addresses::{Addresses, Lookup};
 use super::replica::SharedReplica;
 use crate::base::memory;
 use crate::pages::cache::Cache;
@@ -39,6 +40,8 @@ pub struct Link {
     /// The pages that such a scan has fetched last, and their images.
     window: (Vec<u32>, Vec<u8>),
     read_ahead: ReadAhead,
+    /// For a database that is larger than the cache.
+    addresses: Addresses,
 }
 
 impl Link {
@@ -67,6 +70,7 @@ impl Link {
             is_kept: false,
             has_changed: false,
             window: Default::default(),
+            addresses: Addresses::new(cache.empty_copy()),
             cache,
             read_ahead,
         }
@@ -146,12 +150,15 @@ impl Link {
             Some((changed, last)) => {
                 if version.n_pages < last.n_pages {
                     self.cache.truncate(version.n_pages);
+                    self.addresses.clear();
                 }
+                self.addresses.forget(&changed);
                 changed.iter().for_each(|page| self.cache.remove(*page));
                 self.keep(&changed, &images, version.page_size as usize);
             }
             None => {
                 self.cache.clear();
+                self.addresses.clear();
                 self.read_ahead = ReadAhead::default();
             }
         }
@@ -172,8 +179,26 @@ impl Link {
             out.copy_from_slice(image);
             return Ok(());
         }
+        let lookup = self.read_by_address(node, &version, page, out);
+        if lookup == Lookup::Read {
+            return Ok(());
+        }
+        let id = version.key.id;
         let pages = self.pages_to_fetch(page, &version);
-        match node.call(&mut self.channel, &ReplicaCall::Read { id: version.key.id, pages: pages.clone() }) {
+        let read = ReplicaCall::Read { id, pages: pages.clone() };
+        let mut answer = if lookup == Lookup::Unknown {
+            node.call(&mut self.channel, &ReplicaCall::Locate { id, pages: pages.clone() })
+        } else {
+            node.call(&mut self.channel, &read)
+        };
+        if let ReplicaAnswer::Addresses { generation, block } = answer {
+            self.addresses.insert(page, generation, block);
+            if self.read_by_address(node, &version, page, out) == Lookup::Read {
+                return Ok(());
+            }
+            answer = node.call(&mut self.channel, &read);
+        }
+        match answer {
             ReplicaAnswer::Bytes(images) => {
                 out.copy_from_slice(images.get(..out.len()).ok_or("the local node has sent no page")?);
                 if pages.len() < WINDOW_PAGES_MIN || self.can_cache(&version) {
@@ -187,10 +212,32 @@ impl Link {
                 self.is_kept = false;
                 Err(reason)
             }
-            ReplicaAnswer::Pinned { .. } => {
-                Err("pages expected from the local node, found a version".to_owned())
+            ReplicaAnswer::Pinned { .. } | ReplicaAnswer::Addresses { .. } => {
+                Err("pages expected from the local node, found another answer".to_owned())
             }
         }
+    }
+
+    /// Reads from the node's page file, if the database is larger than the cache.
+    fn read_by_address(
+        &mut self,
+        node: &SharedReplica,
+        version: &PinnedVersion,
+        page: u32,
+        out: &mut [u8],
+    ) -> Lookup {
+        // Under the write lock nothing may wait for a disk without a limit.
+        let may_wait = self.timeout != WRITER_TIMEOUT;
+        let open = || if may_wait { node.open_page_file() } else { None };
+        if self.can_cache(version) || self.kept(node).is_none() || !self.addresses.attach(node.state(), open)
+        {
+            return Lookup::Unreadable;
+        }
+        let lookup = self.addresses.read(node.state(), page, out, may_wait, || self.channel.is_idle());
+        if lookup == Lookup::Read && self.addresses.is_read_again(page) {
+            self.cache.insert(page, Box::from(&*out));
+        }
+        lookup
     }
 
     /// A missing page, then those that are likely to be read next.

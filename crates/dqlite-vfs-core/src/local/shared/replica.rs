@@ -10,8 +10,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dqlite_access::file::AccessFile;
-use dqlite_access::replica::{Field, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel};
+use dqlite_access::replica::{Field, PageFileReader, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel};
 
+use super::addresses::SharedPageFile;
 use super::link::{Link, TIMEOUT};
 use super::links::LinkSet;
 use super::reader::SharedReader;
@@ -57,6 +58,7 @@ pub struct SharedReplica {
     /// A killed node cannot close its shared memory, but each successor deletes this file before it serves.
     access_file: File,
     state: ReadState,
+    page_file: SharedPageFile,
     /// The node's clock showed at most `offset` at `origin`. It may be in a container with another time.
     origin: Uptime,
     offset: AtomicU64,
@@ -80,6 +82,7 @@ impl SharedReplica {
             run,
             access_file,
             state: ReadState::open(&state)?,
+            page_file: SharedPageFile::default(),
             origin,
             offset: offset.into(),
             is_lost: false.into(),
@@ -98,6 +101,10 @@ impl SharedReplica {
 
     pub fn state(&self) -> &ReadState {
         &self.state
+    }
+
+    pub fn open_page_file(&self) -> Option<Arc<PageFileReader>> {
+        self.page_file.open(&self.directory, &self.run)
     }
 
     /// The node's time, or a little more. `None` where only the node can tell.

@@ -1,0 +1,73 @@
+//! Addresses in the page file for other processes, which then read those pages without a request.
+//!
+//! Invariant: the published generation rises before a slot is used again. So a process that finds the generation of an
+//! address still published *after* its read has read the right image, whatever has become of its version.
+
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+
+use dqlite_access::replica::{ADDRESSES_PER_BLOCK, Field, ReadState, ReplicaAnswer};
+
+use crate::base::{PageAddress, PageNo};
+use crate::pages::{PageStore, Version};
+
+/// When a connection has asked for so many pages that have no address, the database is evicted.
+const PAGES_BEFORE_EVICTION: usize = 256;
+
+/// The generation in the shared memory. The thread that frees slots raises it.
+#[derive(Clone)]
+pub(super) struct AddressGeneration(Arc<ReadState>);
+
+impl AddressGeneration {
+    /// Offers addresses in the shared state of this file.
+    pub(super) fn publish(state: &File, store: &PageStore) -> io::Result<Self> {
+        let generation = Self(Arc::new(ReadState::open(state)?));
+        generation.raise();
+        let for_store = generation.clone();
+        store.set_free_listener(move || for_store.raise());
+        Ok(generation)
+    }
+
+    fn get(&self) -> u64 {
+        self.0.get(Field::AddressGeneration)
+    }
+
+    fn raise(&self) {
+        self.0.set(Field::AddressGeneration, self.get() + 1);
+    }
+}
+
+/// Answers one connection's requests for addresses.
+pub(super) struct Locator {
+    generation: AddressGeneration,
+    /// Pages that were asked for in vain, since the last request for an eviction.
+    unaddressed: usize,
+}
+
+impl Locator {
+    pub(super) fn new(generation: AddressGeneration) -> Self {
+        Self { generation, unaddressed: 0 }
+    }
+
+    /// The block with the address of the first page, if that has one.
+    pub(super) fn locate(&mut self, version: &Version, pages: &[u32]) -> Option<ReplicaAnswer> {
+        let address = |no: u32| (1..=version.n_pages()).contains(&no).then(|| version.address(PageNo(no)))?;
+        let page = *pages.first()?;
+        if address(page).is_none() {
+            self.unaddressed += pages.len();
+            if self.unaddressed >= PAGES_BEFORE_EVICTION {
+                self.unaddressed = 0;
+                version.request_addresses();
+            }
+            return None;
+        }
+        let first = page - page % ADDRESSES_PER_BLOCK;
+        let mut block = Vec::with_capacity(8 * ADDRESSES_PER_BLOCK as usize);
+        for no in first..=first + (ADDRESSES_PER_BLOCK - 1) {
+            block.extend_from_slice(&address(no).map_or(0, PageAddress::to_bits).to_le_bytes());
+        }
+        // Read while `version` keeps these slots, so it is older than the generation that frees any of them.
+        Some(ReplicaAnswer::Addresses { generation: self.generation.get(), block })
+    }
+}
