@@ -127,6 +127,19 @@ def test_an_open_read_gets_no_page_of_the_next_node(worker, end):
     worker(FILLED, program)
 
 
+def test_a_forked_child_does_not_hide_the_end_of_its_killed_node(worker):
+    program = """
+        begin_by_address(db, 1)
+        child = Agent(parent=host)
+        host.kill()
+        host = start_host()
+        for value in 2, 3, 4:
+            host(f"rows.write(node.database('app'), {value})")
+        assert count_failures(db, 1) == 1
+    """
+    worker(FILLED, program)
+
+
 def test_a_damaged_page_is_not_read_and_quarantines_the_database(worker):
     program = """
         until(lambda: reads_by_address(db, 1))
