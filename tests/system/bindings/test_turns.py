@@ -167,6 +167,62 @@ def test_the_idle_timeout_ends_the_turn_of_a_frozen_worker_and_not_a_long_statem
     scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="3000")
 
 
+def test_groups_go_on_beside_a_frozen_worker(scenario):
+    program = """
+        freeze(first)
+        try:
+            assert second("w.sql('INSERT INTO t VALUES (2)')") == []
+            enter_turn(second, worker("b", connect=1))
+        finally:
+            thaw(first)
+        assert second("w.sql('INSERT INTO t VALUES (3)', 'COMMIT')") == []
+        assert first("w.sql('COMMIT')") in (10, 516)
+        enter_turn(first, second)
+        assert first("w.sql('COMMIT', 'SELECT n FROM t')") == [2, 3]
+        follower.kill(), leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="3000")
+
+
+def test_a_turn_that_was_idle_still_commits_before_those_that_wait(scenario):
+    program = """
+        third = worker("b", connect=1)
+        for n, process in (2, second), (3, third):
+            process(f"w.start(w.sql, 'INSERT INTO t SELECT {n} FROM t WHERE n = 1')")
+        time.sleep(3)
+        assert first("w.sql('COMMIT')") == second("w.result()") == third("w.result()") == []
+        enter_turn(first, second)
+        assert first("w.sql('COMMIT', 'SELECT n FROM t ORDER BY n')") == [1, 2, 3]
+        follower.kill(), leader.kill()
+    """
+    scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="600000")
+
+
+def test_a_turn_is_not_passed_to_a_worker_that_needs_the_lock_of_an_attached_database(scenario):
+    program = """
+        def begins():
+            statements = json.loads(subprocess.check_output(["dqlite-node", "top", "--data", "b", "--json"]))["statements"]
+            return sum(it["calls"] for it in statements if it["sql"] == "(dqlite-run: begin write)")
+
+        leader("run(node.database('other'), 'CREATE TABLE u (n)')")
+        workers = [worker("b") for _ in range(3)]
+        [it("w.db.execute('ATTACH ? AS other', [str(w.node.database('other', provisional=True))])") for it in workers]
+        transactions = 20 * ["BEGIN IMMEDIATE", "INSERT INTO t VALUES (NULL)", "INSERT INTO u VALUES (NULL)", "COMMIT"]
+
+        def takes_no_turns():
+            before, turns = begins(), [it("w.counts()")[0] for it in workers]
+            [it(f"w.start(w.sql, *{transactions})") for it in workers]
+            assert [it("w.result()") for it in workers] == [[]] * 3
+            # One that is passed on has not asked the leader for its lock.
+            assert begins() - before >= 2 * 60
+            return turns == [it("w.counts()")[0] for it in workers]
+
+        until(takes_no_turns)
+        assert at_leader("SELECT count(*) FROM t") == leader("run(node.database('other'), 'SELECT count(*) FROM u')")
+    """
+    scenario(ALONE, program)
+
+
 def test_a_worker_finds_the_commit_whose_answer_its_killed_node_took_along(scenario):
     program = """
         freeze(leader)
@@ -264,6 +320,53 @@ def test_workers_of_dqlite_node_use_their_own_sessions(scenario):
                 server.kill()
     """
     scenario(program)
+
+
+@pytest.mark.soak
+def test_each_result_is_true_while_nodes_with_tls_are_killed(scenario):
+    program = """
+        subprocess.run(["dqlite-node", "certificate", "127.0.0.1"], check=True, capture_output=True)
+        peers = [*sys.argv[1:4]]
+
+        def start(n):
+            process = agent()
+            # An empty node waits for its peers.
+            process(f"w.start(lambda: globals().update(node=Node('{n}', address={peers[n]!r}, peers={peers!r}, cert='1.crt', key='1.key')))")
+            return process
+
+        def wait_for_rows(without=None):
+            for n in {0, 1, 2} - {without}:
+                count = lambda: at_leader(f"SELECT count(*) FROM rows WHERE worker / 3 = {n}")[0]
+                before = count()
+                until(lambda: time.sleep(0.2) or count() > before + 20)
+
+        nodes = [start(n) for n in range(3)]
+        [it("w.result(), node.wait_until_ready(120)") for it in nodes]
+        leader = nodes[0]
+        at_leader("CREATE TABLE rows (worker, n)")
+        workers = [worker(str(n // 3), connect=120) for n in range(9)]
+        [it(f"w.start(w.insert_until_stopped, {n})") for n, it in enumerate(workers)]
+        for n, stops in (0, False), (1, False), (2, False), (0, True), (1, True), (2, True):
+            wait_for_rows()
+            if stops:
+                nodes[n]("node.stop()")
+            nodes[n].kill()
+            leader = nodes[n - 1]
+            wait_for_rows(without=n)
+            nodes[n] = start(n)
+            nodes[n]("w.result()")
+        wait_for_rows()
+        open("stop", "w").close()
+        for n, it in enumerate(workers):
+            tried, failed = it("w.result()")
+            rows = at_leader(f"SELECT n FROM rows WHERE worker = {n} ORDER BY rowid")
+            print(tried, failed, it("w.counts()"))
+            absent = {row for row, code in failed if code != 7690 or row not in rows}
+            assert rows == [row for row in range(tried) if row not in absent]
+        assert any(it("w.counts()")[0] for it in workers) and at_leader("PRAGMA integrity_check") == ["ok"]
+        [it.kill() for it in nodes]
+    """
+    scenario(program, argument=free_address())
 
 
 @pytest.mark.soak

@@ -90,3 +90,14 @@ def has_unread_page(address):
     port = f":{int(address.rpartition(':')[2]):04X}"
     sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     return any(it[1].endswith(port) and int(it[4].partition(":")[2], 16) > 4096 for it in sockets)
+
+
+def insert_until_stopped(name):
+    """Inserts numbered rows. Returns how many were tried, and the code of each that has failed."""
+    tried, failed = 0, []
+    while not Path("stop").exists():
+        insert = f"INSERT INTO rows VALUES ({name}, {tried})"
+        if code := sql(*[[insert], ["BEGIN IMMEDIATE", insert, "COMMIT"]][tried % 2]):
+            failed.append((tried, code))
+        tried += 1
+    return [tried, failed]

@@ -53,6 +53,8 @@ struct Statement {
     image: Vec<u8>,
     /// Whether SQLite may read after it has given the write lock back.
     reads_on: bool,
+    /// The process's other writers wait for this statement in the queue, and not at the leader.
+    holds_queue: bool,
 }
 
 fn left() -> VfsError {
@@ -127,7 +129,7 @@ impl GroupMember {
     pub fn delete(&mut self) -> Result<(), VfsError> {
         if self.is_joined() {
             self.confirm().inspect_err(|_| drop(self.leave_group(None)))?;
-            let Role::Running(Statement { writers, group, .. }) =
+            let Role::Running(Statement { writers, group, holds_queue, .. }) =
                 std::mem::replace(&mut self.role, Role::Left)
             else {
                 return Err(left());
@@ -135,10 +137,9 @@ impl GroupMember {
             let batch = lock(&group.batch).take().ok_or_else(left)?;
             self.session.exchange(&mut batch.into_transaction());
             self.role = Role::None;
-            writers.handle(|queue, now| {
-                queue.handle_statement_end(None, now);
-                queue.handle_finished(true, now);
-            });
+            if holds_queue {
+                writers.give_up_group(true);
+            }
         }
         self.session.delete()
     }
@@ -201,7 +202,15 @@ impl GroupMember {
         let Some(group) = group else { return Ok(false) };
         let version = group.base.changed_in_group(lock(&group.batch).as_ref().ok_or_else(left)?.n_pages());
         let (writers, since, image) = (Arc::clone(writers), Instant::now(), Vec::new());
-        self.role = Role::Running(Statement { writers, group, version, since, image, reads_on: true });
+        self.role = Role::Running(Statement {
+            writers,
+            group,
+            version,
+            since,
+            image,
+            reads_on: true,
+            holds_queue: true,
+        });
         self.session.expire();
         self.counts.begins += 1;
         Ok(true)
@@ -270,13 +279,15 @@ impl GroupMember {
             std::mem::forget(statement);
             return changes.map_or(Ok(()), |_| self.session.check_own());
         }
-        let (Statement { writers, group, reads_on, .. }, commits) = (statement, changes.is_some());
+        let (Statement { writers, group, reads_on, holds_queue, .. }, commits) =
+            (statement, changes.is_some());
         // With `stale`, a later read must not go back behind what a statement without changes has found.
         let reads_on = reads_on || (!commits && !self.session.releases());
         let added = lock(&group.batch).as_mut().map(|batch| (batch.add(changes), batch.takes_more()));
         let (receipt, takes_more) = added.ok_or_else(left)?;
         let next = (takes_more && !reads_on).then(|| Arc::clone(&group));
-        if !writers.handle(|queue, now| queue.handle_statement_end(next, now)) {
+        let is_passed_on = holds_queue && writers.handle(|queue, now| queue.handle_statement_end(next, now));
+        if !is_passed_on {
             let batch = lock(&group.batch).take().ok_or_else(left)?;
             batch.finish(|mut session, has_failed| {
                 if reads_on && !has_failed {
@@ -284,7 +295,9 @@ impl GroupMember {
                     self.role = Role::None;
                 }
                 writers.keep(session);
-                writers.handle(|queue, now| queue.handle_finished(has_failed, now));
+                if holds_queue {
+                    writers.handle(|queue, now| queue.handle_finished(has_failed, now));
+                }
             });
         }
         self.committed =

@@ -114,6 +114,14 @@ impl Writers {
         result
     }
 
+    /// The queue forgets the group of the running statement, and lets the next one ask for the write lock.
+    pub(super) fn give_up_group(&self, pauses: bool) {
+        self.handle(|queue, now| {
+            queue.handle_statement_end(None, now);
+            queue.handle_finished(pauses, now);
+        });
+    }
+
     /// Waits for a statement's order. The only writer of the process needs no group.
     pub(super) fn wait_for_order(&self) -> Order<Arc<Group>> {
         if Arc::strong_count(&self.alone) == 1 && lock(&self.queue).is_idle() {

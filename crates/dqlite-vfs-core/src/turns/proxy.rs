@@ -58,7 +58,12 @@ impl Proxy {
         let mut receiver = Receiver::new(Arc::clone(&self.socket));
         let mut used = Instant::now();
         while self.turn.is_some() || used.elapsed() < IDLE_MAX {
-            let Some(frame) = receiver.receive()? else { continue };
+            let Some(frame) = receiver.receive()? else {
+                if let Some((_, member)) = &mut self.member {
+                    member.leave_queue();
+                }
+                continue;
+            };
             let call = Call::decode(&frame).ok_or(ErrorKind::InvalidData)?;
             match self.handle(call)? {
                 // This process has lost its way to the leader. The worker may still have one.

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::choice::{Choice, ProcessTurns};
+use super::choice::{AFTER_FAILURE, Choice, ProcessTurns};
 use super::link::{Broken, TIMEOUT};
 use super::message::Call;
 use super::turn::{Ended, Failure, Turn};
@@ -20,6 +20,11 @@ use crate::pages::version::Version;
 use crate::session::{Counts, LeaderSession};
 
 const NODE_LOST: &str = "the local node has stopped or does not answer";
+
+thread_local! {
+    /// Each open write that this thread has begun has a clone.
+    static WRITES: Arc<()> = Arc::default();
+}
 
 enum Stage {
     /// The open transaction, if there is one, is the member's.
@@ -39,6 +44,8 @@ pub struct Writer {
     reads_on: bool,
     /// The version on which the turn of the open transaction began.
     base: Option<Version>,
+    /// Counts the open write among those of its thread.
+    write: Option<Arc<()>>,
     /// What it has done in turns.
     counts: Counts,
 }
@@ -65,6 +72,7 @@ impl Writer {
             process: None,
             reads_on: true,
             base: None,
+            write: None,
             counts: Counts::default(),
         }
     }
@@ -121,6 +129,12 @@ impl Writer {
 
     /// Begins a write: in a turn, if it is provisional and other processes of this machine are writing.
     pub fn begin_write(&mut self, is_single: bool, wait: Duration) -> Result<(), VfsError> {
+        self.take_lock(is_single, wait)?;
+        self.write = WRITES.try_with(Arc::clone).ok();
+        Ok(())
+    }
+
+    fn take_lock(&mut self, is_single: bool, wait: Duration) -> Result<(), VfsError> {
         let Some(process) = self.process() else { return self.member.begin_write(is_single, wait) };
         if self.member.may_queue()
             && let Some(turn) = Turn::begin(&process, self.member.session_mut()?, wait)?
@@ -158,6 +172,14 @@ impl Writer {
 
     /// SQLite commits or rolls back. `reads_on` tells whether it may read before its next transaction.
     pub fn note_statement_end(&mut self, reads_on: impl FnOnce() -> bool) {
+        // The group's next statement may need the lock of the thread's other database, and both would wait for a flush.
+        // A statement that reads on ends its group instead.
+        let has_other_write = self.write.as_ref().is_some_and(|write| Arc::strong_count(write) > 2);
+        if has_other_write && let Some(process) = self.process() {
+            // Turns that share no commit only cost time.
+            process.handle(self.session().target(), |choice, now| choice.pause(AFTER_FAILURE, now));
+        }
+        let reads_on = || has_other_write || reads_on();
         match &self.stage {
             Stage::Own => self.member.note_statement_end(reads_on),
             Stage::Writing(_) => self.reads_on = reads_on(),
@@ -351,6 +373,7 @@ impl Writer {
 
     /// No transaction is open.
     pub fn release(&mut self) {
+        self.write = None;
         self.release_turn();
         self.member.release();
     }

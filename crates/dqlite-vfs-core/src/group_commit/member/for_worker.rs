@@ -73,6 +73,16 @@ impl GroupMember {
         self.committed
     }
 
+    /// The worker is silent, perhaps for good. Its statement goes on as the last of its group. Further groups wait for it at
+    /// the leader, whose idle timeout frees them.
+    pub fn leave_queue(&mut self) {
+        if let Role::Running(statement) = &mut self.role
+            && std::mem::take(&mut statement.holds_queue)
+        {
+            statement.writers.give_up_group(false);
+        }
+    }
+
     /// Ends a running statement without changes, although its worker may have sent some.
     pub fn abandon(&mut self) {
         let Role::Running(statement) = &mut self.role else { return };
