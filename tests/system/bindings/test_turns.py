@@ -78,6 +78,20 @@ def test_workers_share_commits_with_each_other_and_with_the_nodes_process(scenar
     scenario(ALONE, program)
 
 
+def test_a_worker_with_many_threads_opens_few_connections_for_turns(scenario):
+    program = """
+        workers, most = [worker("b") for _ in range(2)], 0
+        [it("w.start(w.append_in_threads, 50)") for it in workers]
+        while any(it("w.background.is_alive()") for it in workers):
+            names = subprocess.run(f"cat /proc/{leader.pid}/task/*/comm", shell=True, capture_output=True).stdout
+            most = max(most, names.count(b"dqlite-turns"))
+            time.sleep(0.1)
+        # The thread of a closed connection may not have ended yet.
+        assert most <= 2 * 2 * 16 and at_leader("SELECT n FROM t ORDER BY rowid") == list(range(500))
+    """
+    scenario(ALONE, program)
+
+
 def test_neither_a_lone_writer_nor_the_default_mode_connects_for_turns(scenario):
     program = """
         exact, lone = [worker("b", provisional=False) for _ in range(3)], worker("b")

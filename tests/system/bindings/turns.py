@@ -62,6 +62,20 @@ def append(rounds):
         [db.execute(statement).fetchall() for statement in statements]
 
 
+def append_in_threads(count):
+    """Each has a connection of its own, and all begin at once."""
+    barrier = threading.Barrier(count)
+
+    def run():
+        own = sqlite3.connect(node.database("app", provisional=True), 120, isolation_level=None)
+        own.execute(APPEND)
+        barrier.wait()
+        [own.execute(APPEND) for _ in range(4)]
+
+    threads = [threading.Thread(target=run) for _ in range(count)]
+    [it.start() for it in threads], [it.join() for it in threads]
+
+
 def counts():
     return [counter(db, name) for name in ("turns", "reads", "commits")]
 

@@ -29,6 +29,9 @@ const AFTER_SILENCE: Duration = Duration::from_secs(10);
 const IDLE_MAX: usize = 16;
 const DATABASES_MAX: usize = 64;
 
+/// Limit for the process's turns at once. Each takes a link, and a thread of the node's process.
+const TURNS_MAX: usize = IDLE_MAX;
+
 static PROCESS: Mutex<Option<Arc<ProcessTurns>>> = Mutex::new(None);
 
 /// The choice for one database.
@@ -70,6 +73,8 @@ pub struct ProcessTurns {
     /// Stands for the process at the node, since containers repeat process IDs. It is not 0.
     number: u64,
     state: Mutex<State>,
+    /// Each turn that is open or asked for has a clone.
+    turns: Arc<()>,
 }
 
 #[derive(Default)]
@@ -87,7 +92,12 @@ impl ProcessTurns {
         let mut process = PROCESS.try_lock().ok()?;
         if !process.as_ref().is_some_and(|process| process.is_own()) {
             let number = getrandom::u64().ok()?.max(1);
-            *process = Some(Arc::new(Self { pid: std::process::id(), number, state: Mutex::default() }));
+            *process = Some(Arc::new(Self {
+                pid: std::process::id(),
+                number,
+                state: Mutex::default(),
+                turns: Arc::default(),
+            }));
         }
         process.clone()
     }
@@ -98,6 +108,11 @@ impl ProcessTurns {
 
     pub fn number(&self) -> u64 {
         self.number
+    }
+
+    /// Counts a turn until the result is dropped. `None` if there are so many that the process's own groups are faster.
+    pub fn count_turn(&self) -> Option<Arc<()>> {
+        Some(Arc::clone(&self.turns)).filter(|turns| Arc::strong_count(turns) <= TURNS_MAX + 1)
     }
 
     /// See [`Choice::next_turn`].

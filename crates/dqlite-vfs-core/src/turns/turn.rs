@@ -39,6 +39,7 @@ pub struct Ended {
 
 pub struct Turn {
     process: Arc<ProcessTurns>,
+    _counted: Arc<()>,
     link: Link,
     grant: Grant,
     version: Version,
@@ -61,6 +62,10 @@ impl Turn {
     ) -> Result<Option<Self>, VfsError> {
         let Some(leadership) = session.leadership() else { return Ok(None) };
         let Some(pages) = process.next_turn(session.target()) else { return Ok(None) };
+        let Some(counted) = process.count_turn() else {
+            process.handle(session.target(), |choice, now| choice.pause(AFTER_FAILURE, now));
+            return Ok(None);
+        };
         session.expect_turn();
         let target = session.target();
         let database = Database::of(target);
@@ -70,6 +75,7 @@ impl Turn {
             Some((Answer::Granted(grant, pages), link)) => {
                 return Ok(Some(Self {
                     process: Arc::clone(process),
+                    _counted: counted,
                     link,
                     grant,
                     version: grant.base.changed_in_group(grant.n_pages),
