@@ -403,9 +403,10 @@ fn enter(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
         check_servers(facts, servers, is_known, &mut warnings)?;
     }
     let is_first_peer = settings.peers.iter().all(|peer| canonical(peer) >= canonical(address));
-    // A start stores its options before it begins a log. Without peers there, a script has left that log.
+    // A start stores its options before it begins a log. With another address there, as a script leaves
+    // it, no peer can have seen that cluster.
     let was_founding =
-        facts.directory.has_log_without_identity && facts.kept.join.is_empty() == settings.join.is_empty();
+        facts.directory.has_log_without_identity && facts.kept.address.as_ref() == Some(address);
     let restores = restore_source::option(&settings.options).is_some();
     let way = match start {
         Start::NewCluster => Way::Found,

@@ -156,7 +156,7 @@ fn an_empty_directory_founds_or_joins_only_as_its_options_say() {
         ),
         (start(SERVER, "address = 'a:1'\njoin = 'A:1'", "", empty()), "refuse JoinsItself"),
         (start(SERVER, PEERS, "", empty()), "listen, AwaitPeers"),
-        (start(SERVER, PEERS, "join = 'b:1'", half_founded()), "listen, FinishFounding"),
+        (start(SERVER, PEERS, "address = 'a:1'", half_founded()), "listen, FinishFounding"),
         (start(Caller::Embedded, PEERS, "", half_founded()), "ExpectData, listen, AwaitPeers"),
         (
             start(SERVER, &format!("{PEERS}\nrestore-from = 'x'"), "", half_founded()),

@@ -169,7 +169,7 @@ impl World {
                 facts.kept.join.clear()
             }
             Some(Bug::AnyFoundingIsFinished) if disk.has_stray_log => {
-                facts.kept.join = vec!["b:1".to_owned()]
+                facts.kept.address.clone_from(&given.address)
             }
             _ => {}
         }
