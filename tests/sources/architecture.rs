@@ -484,7 +484,8 @@ fn wrong_inner_imports(source: &Source) -> Vec<String> {
     let Some((module, layout)) = LAYOUTS.iter().find(|(name, _)| *name == source.module) else {
         return Vec::new();
     };
-    let inside = source.path.strip_prefix(Path::new("src").join(module)).unwrap();
+    // The module's own file stands above all its parts.
+    let Ok(inside) = source.path.strip_prefix(Path::new("src").join(module)) else { return Vec::new() };
     let parts: Vec<_> = inside.iter().map(|part| part.to_string_lossy().replace(".rs", "")).collect();
     let depth = parts.len() - usize::from(parts.last().is_some_and(|last| last == "mod"));
     let Some(own) = parts.first().filter(|_| depth > 0) else { return Vec::new() };

@@ -168,7 +168,7 @@ fn the_nightly_service_writes_a_backup_with_the_nodes_own_configuration() {
     let [config, backups] =
         ["node.toml", "backups"].map(|name| place.path().join(name).display().to_string());
     fs::write(&config, format!("data = '/none'\naddress = '{}'\n", node.address)).unwrap();
-    let unit = include_str!("../../../../systemd/dqlite-node-backup.service");
+    let unit = include_str!("../../../systemd/dqlite-node-backup.service");
     let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/dqlite-node ")).unwrap();
     let arguments = command.split(' ').map(|word| match word {
         "/etc/dqlite-node.toml" => &config,
