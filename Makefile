@@ -75,7 +75,7 @@ VFS      := libdqlitevfs.$(SO)
 COWSQL_VERSION  := 1.15.9
 COWSQL_SONAME   := $(call soname,cowsql)
 COWSQL_REALNAME := $(call realname,cowsql)
-SOURCES  := Cargo.toml Cargo.lock build.rs $(shell find src crates/dqlite-access crates/dqlite-btree crates/dqlite-cluster crates/dqlite-protocol crates/dqlite-resolver crates/dqlite-settings -name '*.rs' -o -name Cargo.toml)
+SOURCES  := Cargo.toml Cargo.lock build.rs $(shell find src crates/dqlite-formats crates/dqlite-os -name '*.rs' -o -name Cargo.toml)
 # The links to a library in a folder.
 link_names = for name in $(filter-out $(call realname,$(2)),$(call soname,$(2)) lib$(2).$(SO)); do \
 	ln -sf $(call realname,$(2)) '$(1)/'$$name || exit; done

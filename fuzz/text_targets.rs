@@ -17,9 +17,9 @@ use dqlite::runtime::access::message::{AccessAnswer, AccessToken, REQUEST_BYTES_
 use dqlite::runtime::access::stored_members::members_in_yaml;
 use dqlite::runtime::metrics::http::HttpRequest;
 use dqlite::runtime::net::address::{Place, parse_bind, parse_place};
-use dqlite_cluster::server_files::{ServerInfo, decode_store, encode_store};
-use dqlite_cluster::{ClusterIdentity, moves};
-use dqlite_settings::Unit;
+use dqlite_formats::cluster::server_files::{ServerInfo, decode_store, encode_store};
+use dqlite_formats::cluster::{ClusterIdentity, moves};
+use dqlite_formats::settings::Unit;
 
 type Target = fn(&[u8]);
 

@@ -237,7 +237,7 @@ small-cache-test: shared
 
 # Codecs, formats, and the recorded data directories; random damage to these is left out: it takes too long under qemu.
 format-test: message-test
-	$(CARGO) test --locked -p dqlite-protocol
+	$(CARGO) test --locked -p dqlite-formats
 	$(FILTERED_TEST) --lib -- codec:: format::
 	$(FILTERED_TEST) --test compat -- golden_datadir:: --skip no_flip_or_cut_anywhere
 

@@ -51,7 +51,7 @@ $(MUSL_DIST)/include/%.h: include/%.h
 	$(INSTALL) -D -m 644 $< $@
 
 # They stay right when the folder is moved. With the linker's index of frames, the first panic need not make one.
-$(MUSL_DIST)/pkgconfig/%.pc: pkgconfig/%.pc.in crates/dqlite-protocol/src/lib.rs
+$(MUSL_DIST)/pkgconfig/%.pc: pkgconfig/%.pc.in crates/dqlite-formats/src/protocol.rs
 	@mkdir -p $(@D)
 	sed -e 's|@PREFIX@|$${pcfiledir}/..|' -e 's|@LIBDIR@|$${prefix}|' -e 's|@INCLUDEDIR@|$${prefix}/include|' -e 's|@VERSION@|$(VERSION)|' \
 		-e 's|@COWSQL_VERSION@|$(COWSQL_VERSION)|' -e 's|@PRIVATE_LIBS@|-Wl,--eh-frame-hdr|' -e 's|@RPATH_LINK@||' $< > $@

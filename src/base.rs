@@ -23,8 +23,8 @@ pub mod time;
 
 pub use backlog::Backlog;
 pub use chunk::Chunk;
-pub use dqlite_protocol::sql_tokens;
-pub use dqlite_protocol::{DecodeError, Part, Reader, Writer, bytes, health};
+pub use dqlite_formats::protocol::sql_tokens;
+pub use dqlite_formats::protocol::{DecodeError, Part, Reader, Writer, bytes, health};
 pub use entry::{Entry, EntryKind, Payload, Unread};
 pub use flight_recorder::{Event, FlightRecorder};
 pub use fork_safe::{ProcessMutex, ProcessOnce};

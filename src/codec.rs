@@ -7,4 +7,4 @@ pub mod membership;
 pub mod moves;
 pub mod peer;
 
-pub use dqlite_protocol::{C_API_VERSION, RELEASE};
+pub use dqlite_formats::protocol::{C_API_VERSION, RELEASE};

@@ -65,7 +65,7 @@ pub const PAGE_NO_MAX: u32 = (1 << 31) - 1;
 /// The page that holds SQLite's lock bytes in ordinary files: never written, never replicated.
 #[must_use]
 pub fn pending_page(page_size: u32) -> PageNo {
-    PageNo(dqlite_btree::header::pending_page(page_size))
+    PageNo(dqlite_formats::btree::header::pending_page(page_size))
 }
 
 /// One SQLite connection, as a possible holder of the write lock.

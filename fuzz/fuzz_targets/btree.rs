@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dqlite_btree::{Pages, check, has_wrong_root, header, repack};
+use dqlite_formats::btree::{Pages, check, has_wrong_root, header, repack};
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let old: BTreeMap<u32, Arc<[u8]>> = (1..).zip(data.chunks_exact(512).map(Arc::from)).collect();

@@ -1,19 +1,19 @@
 //! A replica's journal: for each record a byte for its kind, one for its length, and its body. Patches can be repeated.
 #![no_main]
 
-#[path = "../../crates/dqlite-replica/src/digests.rs"]
+#[path = "../../crates/dqlite-archive/src/replica/digests.rs"]
 #[allow(unused)]
 mod digests;
-#[path = "../../crates/dqlite-replica/src/files.rs"]
+#[path = "../../crates/dqlite-archive/src/replica/files.rs"]
 #[allow(unused)]
 mod files;
-#[path = "../../crates/dqlite-replica/src/journal.rs"]
+#[path = "../../crates/dqlite-archive/src/replica/journal.rs"]
 #[allow(unused)]
 mod journal;
 
 use std::fs;
 
-use dqlite_replica::diff;
+use dqlite_archive::replica::diff;
 use journal::{Journal, Side};
 use twox_hash::XxHash3_64;
 

@@ -15,7 +15,7 @@ use crate::codec::client::request::role_code;
 use crate::format::names::METADATA;
 use crate::storage::loader::Loaded;
 
-pub use dqlite_cluster::names::BEFORE_RECOVER as NAME;
+pub use dqlite_formats::cluster::names::BEFORE_RECOVER as NAME;
 
 /// Start of the lines that are parsed again.
 const LAST: &str = "# last entry: index ";

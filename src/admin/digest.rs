@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use dqlite_btree::header;
+use dqlite_formats::btree::header;
 
 use crate::base::{PageNo, crc};
 use crate::pages::content_digest;

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use dqlite_cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
+use dqlite_formats::cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
 
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk, check_directory, probe};
 use crate::format::names::{FileName, PAGES};

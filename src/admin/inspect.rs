@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use dqlite_cluster::ClusterId;
+use dqlite_formats::cluster::ClusterId;
 
 use super::member::Member;
 use crate::base::{Index, NodeId, PageNo, Role, SLOT_BYTES, Term, slot_offset};

@@ -11,7 +11,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use dqlite_btree::header;
+use dqlite_formats::btree::header;
 
 use super::failure::AdminError;
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;

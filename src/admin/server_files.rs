@@ -5,8 +5,8 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-pub use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
-pub use dqlite_cluster::server_files::{ServerInfo, decode_store, encode_store};
+pub use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
+pub use dqlite_formats::cluster::server_files::{ServerInfo, decode_store, encode_store};
 
 use crate::disk::{Disk, RealDisk};
 

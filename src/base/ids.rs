@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-pub use dqlite_cluster::{BOOTSTRAP_IDS, NodeId};
-pub use dqlite_protocol::pages::{CommitId, PageNo};
+pub use dqlite_formats::cluster::{BOOTSTRAP_IDS, NodeId};
+pub use dqlite_formats::protocol::pages::{CommitId, PageNo};
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident, $inner:ty) => {

@@ -10,8 +10,8 @@ pub const IS_32_BIT: bool = usize::BITS == 32;
 /// 1,000,000,000 bytes; a longer message closes the connection before it is buffered.
 pub const CLIENT_REQUEST_BYTES_MAX: u64 = 1_073_741_824;
 
-pub use dqlite_protocol::request::DATABASE_NAME_BYTES_MAX;
-pub use dqlite_protocol::rows::ROWS_MESSAGE_BYTES;
+pub use dqlite_formats::protocol::request::DATABASE_NAME_BYTES_MAX;
+pub use dqlite_formats::protocol::rows::ROWS_MESSAGE_BYTES;
 
 /// The address that another node gives for itself, in bytes. It is kept for answers after the connection, and
 /// any client can send one. A longer one closes the connection.
@@ -62,7 +62,7 @@ pub const KEEPALIVE_PROBES: u32 = 6;
 pub const EARLY_INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
 /// How long a writer waits for the write lock when the program set no busy timeout; then code 5.
-pub const BUSY_TIMEOUT: Duration = Duration::from_millis(dqlite_settings::BUSY_TIMEOUT_MS.default);
+pub const BUSY_TIMEOUT: Duration = Duration::from_millis(dqlite_formats::settings::BUSY_TIMEOUT_MS.default);
 
 /// How long an autocommit statement runs before a busy timeout that was set applies behind it. Short writes stay
 /// below it on a busy machine too.
@@ -312,11 +312,12 @@ pub const READ_AGE_MAX_ELECTION_TIMEOUTS: u32 = 2;
 pub const PROMISE_MAX: Duration = Duration::from_millis(900);
 
 /// How long a reader may use an old version, whatever memory that keeps; see [`READER_BYTES_MAX`].
-pub const READER_AGE_MAX: Duration = Duration::from_millis(dqlite_settings::OLD_READER_GRACE_MS.default);
+pub const READER_AGE_MAX: Duration =
+    Duration::from_millis(dqlite_formats::settings::OLD_READER_GRACE_MS.default);
 
 /// Bytes of replaced pages per database that readers older than [`READER_AGE_MAX`] may keep in memory, or a
 /// quarter of the database where that is more; beyond, the oldest readers are interrupted.
-pub const READER_BYTES_MAX: u64 = dqlite_settings::OLD_READER_MIB_MAX.default << 20;
+pub const READER_BYTES_MAX: u64 = dqlite_formats::settings::OLD_READER_MIB_MAX.default << 20;
 
 /// How long the client of a node with a memory budget may read nothing of a dump; then that is broken off.
 pub const DUMP_IDLE_MAX: Duration = Duration::from_secs(30);

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub use dqlite_protocol::memory::{LARGE_BYTES, concat, reserve};
+pub use dqlite_formats::protocol::memory::{LARGE_BYTES, concat, reserve};
 
 /// The address of the reserve; [`SPENT`], or [`NONE_YET`] in a process without a node.
 static RESERVE: AtomicUsize = AtomicUsize::new(NONE_YET);

@@ -1,15 +1,15 @@
 //! The client protocol, in both directions: managed servers and the tests are clients too.
 //!
-//! The messages are those of `dqlite_protocol`. This module adds what depends on a node's memory and limits.
+//! The messages are those of `dqlite_formats::protocol`. This module adds what depends on a node's memory and limits.
 
 pub mod frame;
 
-pub use dqlite_protocol::{LEGACY_VERSION as PROTOCOL_LEGACY, VERSION as PROTOCOL_VERSION, *};
+pub use dqlite_formats::protocol::{LEGACY_VERSION as PROTOCOL_LEGACY, VERSION as PROTOCOL_VERSION, *};
 pub use frame::{FrameError, FrameReader};
 
 /// Failures: the codes and exact texts that clients get.
 pub mod failure {
-    pub use dqlite_protocol::failure::*;
+    pub use dqlite_formats::protocol::failure::*;
 
     /// `SQLITE_INTERNAL`: the transaction would have made a malformed log entry.
     #[must_use]

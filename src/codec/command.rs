@@ -137,7 +137,7 @@ fn page_number(found: u64, page_size: u32) -> Result<PageNo, DecodeError> {
     if found > PAGE_NUMBER_MAX {
         return Err(DecodeError::Range { field, max: PAGE_NUMBER_MAX, found });
     }
-    if found == u64::from(dqlite_btree::header::pending_page(page_size)) {
+    if found == u64::from(dqlite_formats::btree::header::pending_page(page_size)) {
         return Err(DecodeError::Value { field, expected: "not the page of the pending byte", found });
     }
     let number = u32::try_from(found);

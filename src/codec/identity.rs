@@ -1,10 +1,10 @@
 //! The cluster identity in messages: in a report, and behind the address in a CONNECT request, where the C library and
 //! earlier releases ignore it.
 
-pub use dqlite_cluster::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation, SURVIVORS_MAX};
-use dqlite_protocol::extension::{REPORT_AND_PARTS, decode_offers, decode_report};
-use dqlite_protocol::frame::{begin, finish};
-use dqlite_protocol::{request, response};
+pub use dqlite_formats::cluster::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation, SURVIVORS_MAX};
+use dqlite_formats::protocol::extension::{REPORT_AND_PARTS, decode_offers, decode_report};
+use dqlite_formats::protocol::frame::{begin, finish};
+use dqlite_formats::protocol::{request, response};
 
 use super::client::Frame;
 use crate::base::{NodeId, Reader};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dqlite_cluster::moves::{self, Move};
+use dqlite_formats::cluster::moves::{self, Move};
 
 use super::membership::{Configuration, Server};
 

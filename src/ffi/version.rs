@@ -52,7 +52,7 @@ mod tests {
         // SAFETY: a constant that ends with a NUL.
         let text = unsafe { bytes(dqlite_version_string.0) };
         assert_eq!(text, Some(b"1.18.7@rs".as_slice()));
-        assert_eq!(dqlite_protocol::C_API_VERSION, "1.18.7");
+        assert_eq!(dqlite_formats::protocol::C_API_VERSION, "1.18.7");
     }
 
     #[test]

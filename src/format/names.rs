@@ -1,6 +1,6 @@
 //! The names of the files of a data directory.
 
-pub use dqlite_cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, PAGES};
+pub use dqlite_formats::cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, MOVED_MEMBERS, PAGES};
 
 use crate::base::{Index, Term};
 

@@ -64,7 +64,7 @@ impl TableDatabase {
     /// database.
     #[must_use]
     pub fn n_pages_in_use(&self) -> u32 {
-        let stated = self.images.first().and_then(|first| dqlite_btree::header::page_count(first));
+        let stated = self.images.first().and_then(|first| dqlite_formats::btree::header::page_count(first));
         self.n_pages().min(stated.unwrap_or(u32::MAX))
     }
 }

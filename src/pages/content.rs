@@ -10,7 +10,7 @@
 
 use std::cell::Cell;
 
-use dqlite_btree::header::{COUNTER, SQLITE_VERSION, VALID_FOR, set_field};
+use dqlite_formats::btree::header::{COUNTER, SQLITE_VERSION, VALID_FOR, set_field};
 
 use super::{Freelist, Page, PageError, Version, page1, pending_page};
 use crate::base::{PageNo, Prng, crc};
@@ -72,7 +72,7 @@ impl Version {
 
 #[cfg(test)]
 mod tests {
-    use dqlite_btree::header::{self, set_field};
+    use dqlite_formats::btree::header::{self, set_field};
 
     use super::content_digest;
     use crate::base::{PageNo, crc};

@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use dqlite_btree::header::{
+use dqlite_formats::btree::header::{
     self, CACHE_SIZE, COOKIE, COUNTER, FIRST_TRUNK, FORMATS, FRACTIONS, FREE_PAGES, MAGIC, PAGE_COUNT,
     RESERVED, SCHEMA_FORMAT, SQLITE_VERSION, USER_VERSION, VALID_FOR, field, put, set_field,
 };

@@ -82,7 +82,7 @@ mod tests {
 
     fn database() -> Arc<Database> {
         let mut first = page1::base(4096, 1).as_slice().to_vec();
-        dqlite_btree::header::set_page_count(&mut first, 20);
+        dqlite_formats::btree::header::set_page_count(&mut first, 20);
         let pages = [Page::from_slice(&first)].into_iter().chain((2..=20).map(page));
         Database::from_snapshot(b"a", 4096, (1..).map(PageNo).zip(pages), 20).unwrap()
     }

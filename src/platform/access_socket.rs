@@ -41,7 +41,7 @@ pub fn remove_stale_access_socket(name: &str) {
 /// # Errors
 /// The system's error.
 pub fn send_descriptor(socket: BorrowedFd<'_>, byte: u8, descriptor: BorrowedFd<'_>) -> Result<()> {
-    dqlite_access::platform::send_descriptor(socket, byte, descriptor)?;
+    dqlite_os::access::platform::send_descriptor(socket, byte, descriptor)?;
     if IS_PORTABLE
         && sockopt::set_socket_timeout(socket, sockopt::Timeout::Recv, Some(RECEIPT_TIMEOUT)).is_ok()
     {

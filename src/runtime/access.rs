@@ -15,9 +15,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
-use dqlite_access::folder;
-pub use dqlite_access::{file, message, stored_members};
-use dqlite_cluster::names::ACCESS;
+use dqlite_formats::cluster::names::ACCESS;
+use dqlite_os::access::folder;
+pub use dqlite_os::access::{file, message, stored_members};
 use mio::{Registry, Token};
 use rustix::net::{AddressFamily, listen};
 

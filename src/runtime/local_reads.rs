@@ -20,7 +20,7 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
-use dqlite_access::replica::{Field, ReadState};
+use dqlite_os::access::replica::{Field, ReadState};
 
 use super::os::clock::Clock;
 use crate::base::{Index, Term, lock};

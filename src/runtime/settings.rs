@@ -1,11 +1,11 @@
 //! Environment variables: settings beside the C API, read once when a node is created.
 //!
-//! The crate `dqlite_settings` has their names, ranges and defaults.
+//! The crate `dqlite_formats::settings` has their names, ranges and defaults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dqlite_settings::{self as table, Setting};
+use dqlite_formats::settings::{self as table, Setting};
 
 use super::net::address::parse_bind;
 use crate::base::{SLOT_BYTES, limits};
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn a_given_value_replaces_its_variable_even_an_invalid_one() {
         let mut given = super::SettingValues::default();
-        given.set_number(&dqlite_settings::SQL_WORKERS, 3);
+        given.set_number(&dqlite_formats::settings::SQL_WORKERS, 3);
         let lookup = |name: &str| {
             ["LIBDQLITE_SQL_WORKERS", "LIBDQLITE_BUSY_TIMEOUT_MS"].contains(&name).then(|| "0".to_owned())
         };
@@ -387,7 +387,7 @@ mod tests {
 
     #[test]
     fn sizes_and_durations_take_units() {
-        for setting in dqlite_settings::ALL {
+        for setting in dqlite_formats::settings::ALL {
             for (unit, text, number) in [("_MS", "2s", "2000"), ("_MIB", "1G", "1024")] {
                 if setting.variable.contains(unit) {
                     let settings = |value| format!("{:?}", read(&[(setting.variable, value)]).unwrap());

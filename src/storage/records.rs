@@ -18,7 +18,7 @@
 use std::fmt;
 use std::io::{self, ErrorKind};
 
-use dqlite_cluster::{ClusterId, moves};
+use dqlite_formats::cluster::{ClusterId, moves};
 
 use super::identity::{self, LoadedLog};
 use crate::base::{self, Entry, EntryKind, Index, Lineage, Payload, Term, crc};

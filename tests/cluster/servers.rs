@@ -72,7 +72,7 @@ fn open(directory: &Path) -> ManagedServer {
     let mut server = ManagedServer::new(directory.as_os_str().as_bytes());
     server.set_connector(Some(connector()));
     let mut settings = dqlite::admin::SettingValues::default();
-    settings.set_number(&dqlite_settings::SERVER_REFRESH_MS, 50);
+    settings.set_number(&dqlite_formats::settings::SERVER_REFRESH_MS, 50);
     server.set_settings(settings);
     server
 }

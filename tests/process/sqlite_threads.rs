@@ -133,7 +133,7 @@ const CASES: &[(&str, fn())] = &[
 fn counts_memory_after_node(setting: Option<&str>) -> bool {
     let (folder, mut given) = (tempfile::tempdir().unwrap(), SettingValues::default());
     if let Some(value) = setting {
-        given.set_text(&dqlite_settings::SQLITE_MEMORY_STATISTICS, value);
+        given.set_text(&dqlite_formats::settings::SQLITE_MEMORY_STATISTICS, value);
     }
     let path = folder.path().as_os_str().as_encoded_bytes();
     let (_node, failure) = Node::create_with(NodeId(1), Some(b"1"), Some(path), &given);

@@ -10,7 +10,7 @@ pub mod payload;
 
 use std::fmt;
 
-use dqlite_protocol::bytes::{DecodeError, Reader};
+use dqlite_formats::protocol::bytes::{DecodeError, Reader};
 use dqlite_wire::follow::Position;
 
 pub use self::body::{Decrypt, Encrypt};

@@ -2,7 +2,7 @@
 //!
 //! An [`Archiver`] turns the events of [`dqlite_wire::follow`] into objects of a [`Store`]. An [`Archive`] turns them into
 //! the same events again. Only `archiver` has a clock, only it and `read::prefetch` have threads, and only `store`,
-//! `lineage`, `archiver::live` and the page cache have I/O.
+//! `replica`, `lineage`, `archiver::live` and the page cache have I/O.
 
 #![forbid(unsafe_code)]
 
@@ -15,6 +15,7 @@ mod lineage;
 mod log;
 pub mod ownership;
 mod read;
+pub mod replica;
 mod seeded;
 pub mod store;
 #[cfg(test)]

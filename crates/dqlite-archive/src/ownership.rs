@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 
-use dqlite_replica::DatabaseFiles;
+use crate::replica::DatabaseFiles;
 use dqlite_wire::follow::FollowEvent;
 
 pub(crate) use self::choices::{conflict, export_of, given_up};
@@ -28,7 +28,7 @@ use crate::format::body::OBJECT_BYTES_MAX;
 use crate::format::claim::Claim;
 use crate::log::{self, Log};
 use crate::{Archive, Decrypt, Lineage, Store, Target};
-pub use dqlite_protocol::health::shell_word;
+pub use dqlite_formats::protocol::health::shell_word;
 
 const CLAIMS: &str = "claims";
 const UNCONFIRMED: &str = "unconfirmed";

@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 
-use dqlite_btree::{Node, Payload};
+use dqlite_formats::btree::{Node, Payload};
 
 use crate::owners::Owners;
 use crate::record::{self, Value};

@@ -109,5 +109,5 @@ impl std::error::Error for Error {}
 type Result<T> = std::result::Result<T, Error>;
 
 fn damaged(page: u32, expected: &str, found: impl fmt::Display) -> Error {
-    Error::Damaged(dqlite_btree::unlike(page, expected, found))
+    Error::Damaged(dqlite_formats::btree::unlike(page, expected, found))
 }

@@ -16,7 +16,7 @@
 
 use std::collections::BTreeSet;
 
-use dqlite_btree::Payload;
+use dqlite_formats::btree::Payload;
 
 use crate::state::{State, Tree};
 use crate::{Error, Result, damaged};

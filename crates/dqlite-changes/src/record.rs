@@ -1,6 +1,6 @@
 //! Records and their values, and the text encodings of a database.
 
-use dqlite_btree::{Checked, next_varint, value_bytes};
+use dqlite_formats::btree::{Checked, next_varint, value_bytes};
 
 /// SQLite's limit for the header of a record.
 const HEADER_BYTES_MAX: usize = 98_307;
@@ -79,7 +79,7 @@ pub enum Encoding {
 impl Encoding {
     /// The encoding in the header on page 1.
     pub fn of(first: &[u8]) -> Self {
-        let name = dqlite_btree::header::encoding(first);
+        let name = dqlite_formats::btree::header::encoding(first);
         [Self::Utf16Le, Self::Utf16Be].into_iter().find(|known| known.name() == name).unwrap_or_default()
     }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use dqlite_btree::{DEPTH_MAX, Layout, Node, Payload, header};
+use dqlite_formats::btree::{DEPTH_MAX, Layout, Node, Payload, header};
 
 use crate::record::Encoding;
 use crate::{Error, Result, damaged};

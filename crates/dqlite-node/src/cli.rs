@@ -82,12 +82,16 @@ enum Command {
 
 /// Names the library too, which is part of the program and has its version.
 fn long_version() -> String {
-    version(&format!(" (libdqlite {})", dqlite_protocol::C_API_VERSION))
+    version(&format!(" (libdqlite {})", dqlite_formats::protocol::C_API_VERSION))
 }
 
 /// The release comes last, since scripts read the fields before it.
 fn version(library: &str) -> String {
-    format!("{}{library} release {}", dqlite_protocol::C_API_VERSION, dqlite_protocol::RELEASE)
+    format!(
+        "{}{library} release {}",
+        dqlite_formats::protocol::C_API_VERSION,
+        dqlite_formats::protocol::RELEASE
+    )
 }
 
 /// Runs what the command line asks for. An error is one sentence for the user.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use dqlite_formats::settings::Unit;
 use dqlite_server::connect::local;
 pub use dqlite_server::connect::{catching_up, explain_search, member};
 use dqlite_server::health;
-use dqlite_settings::Unit;
 use dqlite_wire::{Cluster, Connection, Error};
 
 use crate::directory;

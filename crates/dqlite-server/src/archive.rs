@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use dqlite_archive::{Encrypt, Notice};
-use dqlite_settings::Unit;
+use dqlite_formats::settings::Unit;
 use jiff::{Span, SpanRelativeTo};
 
 pub use self::location::Location;

@@ -7,7 +7,7 @@ pub mod sockets;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Server};
 
 /// The nodes that this leader promotes, or sends a snapshot. One of the C library does not tell.

@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use anyhow::{Context, bail, ensure};
-use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
-use dqlite_cluster::server_files::{ServerInfo, decode_store, encode_store};
-use dqlite_cluster::{NodeId, Role};
+use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_formats::cluster::server_files::{ServerInfo, decode_store, encode_store};
+use dqlite_formats::cluster::{NodeId, Role};
 use rustix::fs::{Access, access};
 
 use crate::files;
@@ -40,7 +40,7 @@ const ROLES: [Role; 3] = [Role::Voter, Role::StandBy, Role::Spare];
 pub const LOCK: &str = "dqlite-lock";
 
 /// The subdirectory of programs that embed the node. It has no data, and may be there before the node.
-pub const EMBED: &str = dqlite_access::folder::NAME;
+pub const EMBED: &str = dqlite_os::access::folder::NAME;
 
 /// Files that keep an empty directory in version control.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".gitignore", ".keep"];
@@ -71,13 +71,17 @@ pub struct Member {
 
 impl Member {
     /// The member as the library stores it. An unknown role means a stand-by, as in the C API.
-    pub fn stored(&self) -> dqlite_cluster::Member {
+    pub fn stored(&self) -> dqlite_formats::cluster::Member {
         let role =
             (0..).zip(ROLES).find(|(code, _)| *code == self.role).map_or(Role::StandBy, |(_, role)| role);
-        dqlite_cluster::Member { id: NodeId(self.id), address: self.address.clone().into_bytes(), role }
+        dqlite_formats::cluster::Member {
+            id: NodeId(self.id),
+            address: self.address.clone().into_bytes(),
+            role,
+        }
     }
 
-    fn of_stored(member: &dqlite_cluster::Member) -> Self {
+    fn of_stored(member: &dqlite_formats::cluster::Member) -> Self {
         let role = (0..).zip(ROLES).find(|(_, role)| *role == member.role).map_or(0, |(code, _)| code);
         Self { id: member.id.0, address: String::from_utf8_lossy(&member.address).into_owned(), role }
     }

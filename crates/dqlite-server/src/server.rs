@@ -155,7 +155,7 @@ impl Plan {
         let bind = settings.bind.clone().unwrap_or_else(|| address.clone());
         let identity = settings.tls.node_identity()?;
         if identity.is_none()
-            && !settings.options.is_on(&dqlite_settings::INSECURE)
+            && !settings.options.is_on(&dqlite_formats::settings::INSECURE)
             && address != NO_ADDRESS
             && !is_local(&bind)
         {
@@ -194,8 +194,9 @@ impl Plan {
 
     /// The TCP addresses to listen on.
     fn places(&self) -> Vec<&str> {
-        let all =
-            [self.bind.as_str()].into_iter().chain(self.settings.options.text(&dqlite_settings::METRICS));
+        let all = [self.bind.as_str()]
+            .into_iter()
+            .chain(self.settings.options.text(&dqlite_formats::settings::METRICS));
         all.filter(|it| !matches!(*it, "" | "off") && !it.starts_with('@')).collect()
     }
 

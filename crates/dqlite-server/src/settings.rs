@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Command};
-use dqlite_settings::{ARCHIVE, RESTORE_FROM, RESTORE_IDENTITY, Setting};
+use dqlite_formats::settings::{ARCHIVE, RESTORE_FROM, RESTORE_IDENTITY, Setting};
 use serde::{Deserialize, Serialize};
 use toml::{Spanned, Table, Value};
 
@@ -267,7 +267,7 @@ mod tests {
         for (given, kept) in [("quorum", Some("quorum")), ("local", Some("local")), ("lease", None)] {
             Settings::parse(&format!("reads = '{given}'")).unwrap().keep(place.path()).unwrap();
             let stored = Settings::read(&place.path().join(KEPT), false).unwrap();
-            assert_eq!(stored.options.text(&dqlite_settings::READS), kept);
+            assert_eq!(stored.options.text(&dqlite_formats::settings::READS), kept);
         }
     }
 

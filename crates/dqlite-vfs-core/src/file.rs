@@ -19,7 +19,7 @@ mod source;
 mod transaction;
 mod writes;
 
-use dqlite_btree::header::{self, field};
+use dqlite_formats::btree::header::{self, field};
 
 use crate::base::error::{VfsError, code};
 use crate::stubs::target::Target;

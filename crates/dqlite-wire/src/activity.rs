@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use dqlite_protocol::activity::{Activity, CancelOutcome, OFFERED};
-use dqlite_protocol::request::{ACTIVITY, CANCEL};
-use dqlite_protocol::{Request, extension};
+use dqlite_formats::protocol::activity::{Activity, CancelOutcome, OFFERED};
+use dqlite_formats::protocol::request::{ACTIVITY, CANCEL};
+use dqlite_formats::protocol::{Request, extension};
 
 use crate::codec::answer;
 use crate::connection::Connection;

@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dqlite_resolver::{FIRST_TIMEOUT, is_pending};
+use dqlite_os::resolver::{FIRST_TIMEOUT, is_pending};
 
 use crate::Role;
 use crate::codec::Server;

@@ -1,7 +1,7 @@
-//! The client's own forms of what `dqlite_protocol` decodes: values that outlive their message.
+//! The client's own forms of what `dqlite_formats::protocol` decodes: values that outlive their message.
 
-use dqlite_protocol::{Cell, DecodeError};
-pub use dqlite_protocol::{Role, response as answer};
+use dqlite_formats::protocol::{Cell, DecodeError};
+pub use dqlite_formats::protocol::{Role, response as answer};
 
 /// The bytes of a word, and of a message's header.
 pub const WORD: usize = 8;

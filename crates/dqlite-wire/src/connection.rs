@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
-use dqlite_protocol::archived::{ArchiveHealth, Archived};
-use dqlite_protocol::{
+use dqlite_formats::protocol::archived::{ArchiveHealth, Archived};
+use dqlite_formats::protocol::{
     Context, DecodeError, Frame, Header, NodeId, Params, Part, Request, Response, Schema, ServerEntry,
     VERSION, extension, open,
 };
@@ -252,7 +252,7 @@ impl Connection {
 
     /// Whether [`Self::has_extensions`] has found that the server knows [`Self::flush_pages`].
     pub fn offers_flush(&self) -> bool {
-        self.offers & dqlite_protocol::pages::FLUSH_OFFERED != 0
+        self.offers & dqlite_formats::protocol::pages::FLUSH_OFFERED != 0
     }
 
     /// The server's state, as names and values.

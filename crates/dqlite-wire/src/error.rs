@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-pub use dqlite_protocol::code;
+pub use dqlite_formats::protocol::code;
 
 /// Why a request has no result.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use dqlite_protocol::Part;
+use dqlite_formats::protocol::Part;
 
 use crate::codec::{WORD, answer};
 use crate::connection::Connection;

@@ -18,9 +18,9 @@ mod stream;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-pub use dqlite_protocol::Position;
-pub use dqlite_protocol::follow::CommitTime;
-use dqlite_protocol::follow::{DATABASES_MAX, PACE_MS_MAX, Subscription};
+pub use dqlite_formats::protocol::Position;
+pub use dqlite_formats::protocol::follow::CommitTime;
+use dqlite_formats::protocol::follow::{DATABASES_MAX, PACE_MS_MAX, Subscription};
 
 use self::order::Order;
 use self::search::Servers;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use dqlite_cluster::{ClusterId, ClusterView, Member, NodeId};
-use dqlite_protocol::report::item;
+use dqlite_formats::cluster::{ClusterId, ClusterView, Member, NodeId};
+use dqlite_formats::protocol::report::item;
 
 use crate::cluster::Cluster;
 use crate::codec::Server;

@@ -2,7 +2,7 @@
 //!
 //! [`Cluster`] finds the leader among the servers it was told of, a [`Connection`] has one request at a time, and
 //! `transport` is what they speak over: TCP, with [`tls`], or whatever a program brings as a [`Connector`]. The bytes of
-//! messages are in `dqlite_protocol`.
+//! messages are in `dqlite_formats::protocol`.
 //!
 //! A server is not trusted with the client's memory or time: memory grows with the bytes that arrive, up to limits,
 //! and each wait ends when the server answers nobody any more.
@@ -34,7 +34,7 @@ mod waiting;
 pub use cluster::{Cluster, FoundLeader};
 pub use codec::{Role, Server, Value};
 pub use connection::{Changes, Connection, Statement};
-pub use dqlite_protocol::sql_tokens;
+pub use dqlite_formats::protocol::sql_tokens;
 pub use error::{Error, code};
 pub use files::{CopyError, Files};
 pub use identity::NodeView;

@@ -2,16 +2,16 @@
 
 use std::io::{self, Read, Write};
 
-use dqlite_protocol::load::{LoadRequest, OFFERED};
-use dqlite_protocol::pages::PagesRequest;
-use dqlite_protocol::{Request, extension};
+use dqlite_formats::protocol::load::{LoadRequest, OFFERED};
+use dqlite_formats::protocol::pages::PagesRequest;
+use dqlite_formats::protocol::{Request, extension};
 
 use crate::codec::answer;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::pages::{CommitId, PageSet};
 
-pub use dqlite_protocol::load::{HAS_TABLES, TOO_LARGE};
+pub use dqlite_formats::protocol::load::{HAS_TABLES, TOO_LARGE};
 
 /// Bytes that are read and sent at a time.
 const CHUNK_BYTES: usize = 256 << 10;

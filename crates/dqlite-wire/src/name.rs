@@ -1,6 +1,6 @@
 //! Names of databases.
 
-use dqlite_protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
+use dqlite_formats::protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
 
 use crate::error::Error;
 

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use dqlite_protocol::delta::Delta;
-use dqlite_protocol::pages::{self, LOST, Leadership, PagesRequest, RELEASE_BODY, encode_commit_start};
-use dqlite_protocol::{DecodeError, PageNo, Part, Request};
+use dqlite_formats::protocol::delta::Delta;
+use dqlite_formats::protocol::pages::{
+    self, LOST, Leadership, PagesRequest, RELEASE_BODY, encode_commit_start,
+};
+use dqlite_formats::protocol::{DecodeError, PageNo, Part, Request};
 
 use crate::codec::answer;
 use crate::connection::{Connection, Encoded};
 use crate::error::Error;
 
-pub use dqlite_protocol::pages::{Access, CommitId};
+pub use dqlite_formats::protocol::pages::{Access, CommitId};
 
 /// A larger commit is sent in parts of this size, so that it needs no second copy of its pages.
 const PART_BYTES: usize = 256 << 10;

@@ -1,7 +1,7 @@
 //! Requests for a node's typed report.
 
-use dqlite_protocol::report::Report;
-use dqlite_protocol::{Request, extension, response};
+use dqlite_formats::protocol::report::Report;
+use dqlite_formats::protocol::{Request, extension, response};
 
 use crate::connection::Connection;
 use crate::error::Error;
@@ -12,7 +12,7 @@ impl Connection {
         self.checked_report(0)
     }
 
-    /// The same, after the server has started these [checks](dqlite_protocol::report::check).
+    /// The same, after the server has started these [checks](dqlite_formats::protocol::report::check).
     pub fn checked_report(&mut self, checks: u64) -> Result<Report, Error> {
         if !self.has_extensions()? {
             return Ok(Report::default());

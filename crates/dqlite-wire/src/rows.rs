@@ -2,9 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use dqlite_protocol::rows::{DONE, decode_columns, decode_row};
-use dqlite_protocol::value::CUT_TEXT;
-use dqlite_protocol::{Cell, DecodeError, Part, Reader, RowsEnd};
+use dqlite_formats::protocol::rows::{DONE, decode_columns, decode_row};
+use dqlite_formats::protocol::value::CUT_TEXT;
+use dqlite_formats::protocol::{Cell, DecodeError, Part, Reader, RowsEnd};
 
 use crate::codec::{Value, WORD, answer, describe, string};
 use crate::connection::{Connection, Message};

@@ -131,7 +131,7 @@ impl Connector for Tcp {
 /// the next call.
 pub fn connect_tcp(address: &str, timeout: Duration) -> io::Result<Socket> {
     let deadline = Instant::now() + timeout;
-    let addresses = dqlite_resolver::resolve(&with_port(address), timeout / 2)?;
+    let addresses = dqlite_os::resolver::resolve(&with_port(address), timeout / 2)?;
     let stream = connect_any(&addresses, left(deadline)?)?;
     prepare_client(&stream)?;
     Ok(stream.into())

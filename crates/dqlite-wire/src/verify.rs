@@ -1,8 +1,8 @@
 //! Verify: has one node check its data.
 
-use dqlite_protocol::request::VERIFY;
-use dqlite_protocol::verify::{OFFERED, VerifyRequest, VerifyResponse};
-use dqlite_protocol::{Request, extension};
+use dqlite_formats::protocol::request::VERIFY;
+use dqlite_formats::protocol::verify::{OFFERED, VerifyRequest, VerifyResponse};
+use dqlite_formats::protocol::{Request, extension};
 
 use crate::codec::answer;
 use crate::connection::Connection;

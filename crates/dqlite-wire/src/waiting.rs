@@ -5,7 +5,7 @@ use std::io::{self, BufReader, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::{Request, VERSION};
+use dqlite_formats::protocol::{Request, VERSION};
 
 use crate::codec::WORD;
 use crate::connection::Connection;

@@ -37,7 +37,7 @@ impl Scratch {
 
     /// Takes the next page. Page 1 stays in memory, as do pages that a page file has no slots for.
     pub(super) fn add(&self, image: Arc<[u8]>) -> Result<StoredPage, String> {
-        if image.len() != SLOT_BYTES || image.starts_with(dqlite_btree::header::MAGIC) {
+        if image.len() != SLOT_BYTES || image.starts_with(dqlite_formats::btree::header::MAGIC) {
             return Ok(image.into());
         }
         self.count.set(self.count.get().saturating_add(1));

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use dqlite_cluster::{ClusterIdentity, ClusterView};
+use dqlite_formats::cluster::{ClusterIdentity, ClusterView};
 
 use crate::admin::member::Member;
 use crate::admin::server_files::{NODE_STORE, decode_store};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::base::Backlog;
 
-pub use dqlite_protocol::frame::{Frame, HEADER_BYTES, Header, Schema, begin, finish, finish_head};
+pub use dqlite_formats::protocol::frame::{Frame, HEADER_BYTES, Header, Schema, begin, finish, finish_head};
 
 /// The reason why a stream of messages ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! ignore. A node that knows the word answers with one byte, the only one that ever travels backwards. The agreement
 //! ends with its connection, so a peer that restarts on another library never gets an extension.
 
-use dqlite_protocol::request;
+use dqlite_formats::protocol::request;
 
 use crate::base::Reader;
 use crate::codec::client::Frame;

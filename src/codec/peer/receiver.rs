@@ -4,7 +4,7 @@
 //! The text `to node ID` follows the request's fields and the cluster identity, and precedes the offer. The C library and
 //! releases before 7 ignore it.
 
-use dqlite_protocol::request;
+use dqlite_formats::protocol::request;
 
 use super::offer::extended;
 use crate::base::{NodeId, Reader, Writer};

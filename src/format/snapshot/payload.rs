@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use dqlite_btree::header::{self, BYTES as DATABASE_HEADER_BYTES};
+use dqlite_formats::btree::header::{self, BYTES as DATABASE_HEADER_BYTES};
 
 use super::{FORMAT, SnapshotDatabase};
 use crate::base::limits::DATABASE_NAME_BYTES_MAX;

@@ -15,7 +15,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use dqlite_cluster::PeerAdmission;
+use dqlite_formats::cluster::PeerAdmission;
 
 use super::impostors::identity_warning;
 use crate::base::{Index, NodeId, Role, Time};

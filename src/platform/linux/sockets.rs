@@ -67,7 +67,7 @@ pub fn local_address(name: &[u8]) -> io::Result<SocketAddr> {
 /// # Errors
 /// The system's error.
 pub fn peer_pid(socket: BorrowedFd<'_>) -> Result<u32> {
-    Ok(dqlite_access::platform::peer_credentials(socket)?.pid.unsigned_abs())
+    Ok(dqlite_os::access::platform::peer_credentials(socket)?.pid.unsigned_abs())
 }
 
 /// The address family of a socket.

@@ -23,7 +23,7 @@ pub fn set_ack_timeout(_tcp: BorrowedFd<'_>, _timeout: Duration) -> Result<()> {
 }
 
 pub fn peer_pid(socket: BorrowedFd<'_>) -> Result<u32> {
-    Ok(dqlite_access::platform::peer_credentials(socket)?.pid.unsigned_abs())
+    Ok(dqlite_os::access::platform::peer_credentials(socket)?.pid.unsigned_abs())
 }
 
 /// The second socket of a name: a client that was compiled for Linux, as go-dqlite, never dials the socket file.

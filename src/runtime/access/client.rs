@@ -6,8 +6,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dqlite_access::caller;
-use dqlite_cluster::names::ACCESS;
+use dqlite_formats::cluster::names::ACCESS;
+use dqlite_os::access::caller;
 
 use super::file::{AccessFile, open_regular};
 use super::stored_members;

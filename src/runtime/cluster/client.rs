@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-pub use dqlite_cluster::Member;
+pub use dqlite_formats::cluster::Member;
 use rustix::io::Errno;
 
 use crate::base::{NodeId, Part, Role, Time};

@@ -104,7 +104,7 @@ impl EventLoop {
             meters.dropped.refresh(&mut directory);
             let used = directory.list().map(|files| files.iter().map(|(_, bytes)| bytes).sum());
             let free = directory.free_bytes().ok().filter(|free| *free < u64::MAX);
-            let is_embedded = directory.open(dqlite_access::folder::LOCK).is_ok();
+            let is_embedded = directory.open(dqlite_os::access::folder::LOCK).is_ok();
             let space = DirectorySpace { free, used: used.ok(), is_embedded };
             handle.deliver(Message::Space(space));
         };

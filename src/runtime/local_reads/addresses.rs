@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-use dqlite_access::replica::{ADDRESSES_PER_BLOCK, Field, ReadState, ReplicaAnswer};
+use dqlite_os::access::replica::{ADDRESSES_PER_BLOCK, Field, ReadState, ReplicaAnswer};
 
 use crate::base::{PageAddress, PageNo};
 use crate::pages::{PageStore, Version};

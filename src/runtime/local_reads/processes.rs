@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dqlite_access::replica::{
+use dqlite_os::access::replica::{
     Newness, PinState, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel, VersionKey,
 };
 

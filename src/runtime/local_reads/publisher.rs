@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use dqlite_access::replica::{Bucket, Field, ReadState};
+use dqlite_os::access::replica::{Bucket, Field, ReadState};
 
 use super::processes::Processes;
 use super::slot::Slots;

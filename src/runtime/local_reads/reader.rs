@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_access::replica::{Bucket, PinState, PinnedVersion, VersionKey};
+use dqlite_os::access::replica::{Bucket, PinState, PinnedVersion, VersionKey};
 
 use super::slot::{OpenDatabase, Slot};
 use super::{APPLY_WAIT, LocalReplica, has_tables};

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use dqlite_access::replica::PinState;
+use dqlite_os::access::replica::PinState;
 
 use crate::base::lock;
 use crate::pages::{Database, Garbage, Pin, Pinned, View, WriterId};

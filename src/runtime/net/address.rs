@@ -85,7 +85,7 @@ impl Place {
     pub(super) fn resolve_within(&self, patience: Duration) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Ip(address) => Ok(vec![*address]),
-            Self::Host(name, port) => dqlite_resolver::resolve(&format!("{name}:{port}"), patience),
+            Self::Host(name, port) => dqlite_os::resolver::resolve(&format!("{name}:{port}"), patience),
         }
     }
 }

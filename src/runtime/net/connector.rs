@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_resolver::FIRST_TIMEOUT;
+use dqlite_os::resolver::FIRST_TIMEOUT;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::address::parse_place;

@@ -58,7 +58,8 @@ impl<'a> SnapshotPages<'a> {
     /// It cannot be written.
     pub fn add(&self, image: Arc<[u8]>) -> Result<StoredPage, String> {
         // Page 1 stays in memory.
-        let Some(import) = self.import.as_ref().filter(|_| !image.starts_with(dqlite_btree::header::MAGIC))
+        let Some(import) =
+            self.import.as_ref().filter(|_| !image.starts_with(dqlite_formats::btree::header::MAGIC))
         else {
             return Ok(image.into());
         };

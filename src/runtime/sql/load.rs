@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use dqlite_btree::{Pages, header};
+use dqlite_formats::btree::{Pages, header};
 
 use super::pages::{commit_failure, denied, no_version, read};
 use crate::base::PageNo;
@@ -64,6 +64,6 @@ fn check(images: &[u8], old: &Version) -> Result<u32, String> {
     let page = |no: u32| images.chunks_exact(size as usize).nth(no as usize - 1);
     let read = |no| Ok(Arc::from(page(no).unwrap_or_default()));
     let checked =
-        header::check(images).and_then(|()| dqlite_btree::check(Pages { count, size, read: &read }));
+        header::check(images).and_then(|()| dqlite_formats::btree::check(Pages { count, size, read: &read }));
     checked.map(|_unused| count).map_err(|text| format!("the file is damaged: {text}"))
 }

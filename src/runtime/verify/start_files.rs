@@ -2,8 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
-use dqlite_cluster::server_files::{ServerInfo, decode_store};
+use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_formats::cluster::server_files::{ServerInfo, decode_store};
 
 use crate::codec::client::verify::Finding;
 use crate::disk::{Disk, RealDisk};

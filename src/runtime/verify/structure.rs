@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::bounded;
-use dqlite_btree::{Pages, header};
+use dqlite_formats::btree::{Pages, header};
 
 use super::Pace;
 use crate::base::PageNo;
@@ -40,7 +40,7 @@ fn btree_damage(version: &Version, pace: &Pace) -> Option<String> {
         Ok(page.map_or_else(|| Page::zeroed(size).shared(), |page| page.shared()))
     };
     let header = read(1).and_then(|first| header::check(&first));
-    header.and_then(|()| dqlite_btree::check(Pages { count, size, read: &read })).err()
+    header.and_then(|()| dqlite_formats::btree::check(Pages { count, size, read: &read })).err()
 }
 
 /// SQLite runs on another thread, so that this one can interrupt it when the task is cancelled.

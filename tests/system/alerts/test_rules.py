@@ -144,7 +144,7 @@ def test_the_rules_agree_with_the_code_and_the_manual():
     known = {row.split("\t")[0] for row in (ROOT / "docs/metrics.tsv").read_text().splitlines()}
     assert metrics_in_rules() <= known, f"no such metrics: {metrics_in_rules() - known}"
     kinds = {kind for it in re.findall(r'problem=~?"(.*?)"', RULES.read_text()) for kind in it.split("|")}
-    unknown = kinds - set(re.findall(r'= "(\w+)",', (ROOT / "crates/dqlite-protocol/src/health.rs").read_text()))
+    unknown = kinds - set(re.findall(r'= "(\w+)",', (ROOT / "crates/dqlite-formats/src/protocol/health.rs").read_text()))
     assert not unknown, f"no such problems: {unknown}"
     remedies = {rule.split()[0]: re.findall(r"troubleshooting\.html#([\w-]+)", rule)[0] for rule in RULES.read_text().split("- alert: ")[1:]}
     # tools/check-links follows these links.

@@ -9,7 +9,7 @@ from deployments.tunnels import FILE
 from harness import ROOT, free_address, until
 from harness.waiting import TIMEOUT
 
-RELEASE = int(re.search(r"pub const RELEASE: u32 = (\d+);", (ROOT / "crates/dqlite-protocol/src/lib.rs").read_text())[1])
+RELEASE = int(re.search(r"pub const RELEASE: u32 = (\d+);", (ROOT / "crates/dqlite-formats/src/protocol.rs").read_text())[1])
 
 
 def test_the_default_log_has_elections_members_and_a_missing_leader(cluster, server):

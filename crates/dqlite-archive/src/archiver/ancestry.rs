@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
-use dqlite_cluster::Origin;
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::cluster::Origin;
+use dqlite_formats::protocol::archived::Branch;
 use dqlite_wire::follow::{CopyReason, FollowEvent, Position};
 
 use super::context::{CommitStream, Context};

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use dqlite_cluster::Origin;
-use dqlite_protocol::archived::{ArchiveHealth, Archived, Branch};
-use dqlite_protocol::report::Report;
+use dqlite_formats::cluster::Origin;
+use dqlite_formats::protocol::archived::{ArchiveHealth, Archived, Branch};
+use dqlite_formats::protocol::report::Report;
 use dqlite_wire::follow::{FollowError, FollowEvent, Position};
 
 use super::{ArchiverOptions, Host};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_protocol::archived::Branch;
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::archived::Branch;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::follow::{CopyReason, FollowEvent};
 
 use super::context::{Context, history_of};

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use dqlite_cluster::Origin;
-use dqlite_protocol::report::Report;
+use dqlite_formats::cluster::Origin;
+use dqlite_formats::protocol::report::Report;
 use dqlite_wire::follow::{FollowError, FollowEvent, FollowOptions, Follower, Position};
 use dqlite_wire::{Cluster, Connection, NodeView};
 

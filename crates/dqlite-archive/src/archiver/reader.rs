@@ -8,7 +8,7 @@ mod check;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::follow::FollowEvent;
 
 pub use self::check::SourceCheck;

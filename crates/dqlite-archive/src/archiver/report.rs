@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::archived::{ArchiveHealth, Archived};
-use dqlite_protocol::report::{Report, item};
-use dqlite_protocol::verify::Check;
+use dqlite_formats::protocol::archived::{ArchiveHealth, Archived};
+use dqlite_formats::protocol::report::{Report, item};
+use dqlite_formats::protocol::verify::Check;
 use dqlite_wire::{Cluster, Connection, Error, Role, Server};
 
 use super::context::{Context, LastVerification};
@@ -195,7 +195,7 @@ fn tell(
     let (members, leader) = (connection.servers()?, connection.leader()?.map(|(_, address)| address));
     match connection.tell_archived(times, health) {
         // Releases before 4 know no archives.
-        Ok(()) | Err(Error::Refused { code: dqlite_protocol::code::PARSE, .. }) => {}
+        Ok(()) | Err(Error::Refused { code: dqlite_formats::protocol::code::PARSE, .. }) => {}
         Err(error) => return Err(error),
     }
 

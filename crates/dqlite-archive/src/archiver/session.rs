@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::protocol::archived::Branch;
 use dqlite_wire::follow::FollowEvent;
 
 use super::context::{CommitStream, Context, history_of};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary, Branch};
+use dqlite_formats::protocol::archived::{ArchiveHealth, ArchiveSummary, Branch};
 use dqlite_wire::follow::{CopyReason, FollowEvent};
 
 use super::Host;

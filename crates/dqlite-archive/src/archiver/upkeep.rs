@@ -6,7 +6,7 @@ mod priority;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::protocol::archived::Branch;
 
 use self::closing::Closing;
 pub use self::closing::is_check_due;

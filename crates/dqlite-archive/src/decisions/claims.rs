@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::protocol::archived::Branch;
 
 use super::dispute::{Ambiguity, Dispute};
 use crate::Damage;

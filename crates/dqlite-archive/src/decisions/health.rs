@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::time::Duration;
 
-use dqlite_cluster::ClusterIdentity;
-use dqlite_protocol::archived::{ArchiveHealth, Archived, Branch};
+use dqlite_formats::cluster::ClusterIdentity;
+use dqlite_formats::protocol::archived::{ArchiveHealth, Archived, Branch};
 
 use super::TAKEOVER;
 use super::dispute::Dispute;

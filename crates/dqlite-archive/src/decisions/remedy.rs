@@ -1,6 +1,6 @@
 //! The commands with which an operator ends a dispute. Each choice comes after the exports of all that it gives up.
 
-use dqlite_protocol::health::shell_word;
+use dqlite_formats::protocol::health::shell_word;
 
 use super::dispute::Dispute;
 

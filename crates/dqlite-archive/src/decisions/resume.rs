@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::protocol::archived::Branch;
 use dqlite_wire::follow::FollowError;
 
 use super::health::Activity;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary};
+use dqlite_formats::protocol::archived::{ArchiveHealth, ArchiveSummary};
 
 use super::{POLL, TAKEOVER};
 use crate::seeded::{self, ArchiveBug};

@@ -1,7 +1,7 @@
 //! The body of an object: a payload, compressed with zstd and perhaps encrypted, and the checksum of the whole object.
 
 use anyhow::anyhow;
-use dqlite_protocol::bytes::Reader;
+use dqlite_formats::protocol::bytes::Reader;
 use twox_hash::XxHash3_64;
 
 use super::{Flaw, TRUNCATED};

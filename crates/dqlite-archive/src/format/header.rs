@@ -2,7 +2,7 @@
 //!
 //! A record's header has all that the next writer needs, so archivers keep no state of their own.
 
-use dqlite_protocol::bytes::Reader;
+use dqlite_formats::protocol::bytes::Reader;
 use dqlite_wire::follow::Position;
 
 use super::body::checksum;

@@ -5,9 +5,9 @@
 
 use std::io;
 
-use dqlite_protocol::Part;
-use dqlite_protocol::bytes::Reader;
-use dqlite_replica::diff;
+use crate::replica::diff;
+use dqlite_formats::protocol::Part;
+use dqlite_formats::protocol::bytes::Reader;
 use dqlite_wire::follow::{CommitTime, FollowEvent, PageImages, Position};
 
 use super::Flaw;

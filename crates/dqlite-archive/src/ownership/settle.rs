@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::bail;
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::protocol::archived::Branch;
 
 use super::survey::mark_late_writers;
 use super::{Ownership, Scope, mark_unconfirmed, may_have_tables, store_claim, survey, survey_of, unclaimed};

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dqlite_protocol::Part;
-use dqlite_protocol::bytes::Reader;
-use dqlite_replica::DatabaseFiles;
+use crate::replica::DatabaseFiles;
+use dqlite_formats::protocol::Part;
+use dqlite_formats::protocol::bytes::Reader;
 use dqlite_wire::follow::FollowEvent;
 
 use super::prefetch::Prefetch;

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
+use crate::replica::DatabaseFiles;
 use anyhow::{bail, ensure};
-use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::{CopyReason, FollowEvent};
 
 use super::dates::Dates;

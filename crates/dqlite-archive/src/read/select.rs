@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::replica::DatabaseFiles;
 use anyhow::{anyhow, bail, ensure};
-use dqlite_replica::DatabaseFiles;
 use dqlite_wire::follow::Position;
 
 use super::dates::Dates;

@@ -1,6 +1,6 @@
 //! Copies during which commits go on.
 
-use dqlite_replica::DatabaseFiles;
+use crate::replica::DatabaseFiles;
 use dqlite_wire::follow::FollowEvent;
 
 use super::model::{Model, state_of};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::protocol::archived::Branch;
 
 use super::model::{Memory, Model, restore};
 use super::writers::archive;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dqlite_replica::DatabaseFiles;
+use crate::replica::DatabaseFiles;
 use fastrand::Rng;
 
 use super::model::{Memory, Model, Writer, assert_restores, open};

@@ -123,7 +123,7 @@ fn no_content_makes_the_reader_panic_or_loop() {
         *store.objects.lock().unwrap() = intact.clone().into_iter().chain([changed]).collect();
         // Without a database, nothing is written, whatever size one states.
         let directory = tempfile::tempdir().unwrap();
-        let files = dqlite_replica::DatabaseFiles::open(directory.path()).unwrap();
+        let files = crate::replica::DatabaseFiles::open(directory.path()).unwrap();
         let replay = crate::Archive::open(store.clone(), None, None)
             .and_then(|it| it.replay(Target::Newest, Some(b"none")));
         if let Ok(mut replay) = replay {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use dqlite_replica::DatabaseFiles;
+use crate::replica::DatabaseFiles;
 use dqlite_wire::follow::{CommitTime, CopyReason, FollowEvent, PageImages, Position};
 use fastrand::Rng;
 

@@ -12,7 +12,7 @@ mod world;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use dqlite_protocol::archived::ExpectedArchives;
+use dqlite_formats::protocol::archived::ExpectedArchives;
 
 use self::site::{COMMAND, DAY, EPOCH, NOTICE_TICKS, Site};
 

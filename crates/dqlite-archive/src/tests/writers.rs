@@ -117,7 +117,7 @@ fn a_moment_outside_the_archive_is_refused_with_the_nearest_ones() {
         assert!(error.contains(&expected), "{error}");
     }
     let directory = tempfile::tempdir().unwrap();
-    let mut files = dqlite_replica::DatabaseFiles::open(&directory.path().join("files")).unwrap();
+    let mut files = crate::replica::DatabaseFiles::open(&directory.path().join("files")).unwrap();
     let mut replay = open(&store).replay(Target::Time(1000), None).unwrap().until(Target::Newest);
     let error = loop {
         match replay.next_event(&files) {

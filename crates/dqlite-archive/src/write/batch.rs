@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use dqlite_protocol::follow::IMAGE_BYTES_MAX;
+use dqlite_formats::protocol::follow::IMAGE_BYTES_MAX;
 use dqlite_wire::follow::FollowEvent;
 
 use super::cache::Origin;

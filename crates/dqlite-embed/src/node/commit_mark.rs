@@ -47,7 +47,7 @@ impl MarkKeeper {
 }
 
 fn path(data: &Path) -> PathBuf {
-    data.join(dqlite_access::folder::COMMIT_MARK)
+    data.join(dqlite_os::access::folder::COMMIT_MARK)
 }
 
 /// With a checksum: a wrong index would commit entries that the cluster may have dropped.

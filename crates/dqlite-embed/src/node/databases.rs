@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Connection, Error, code};
 
 use super::route::Route;

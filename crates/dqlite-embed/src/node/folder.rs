@@ -37,7 +37,7 @@ pub fn prepare(given: &Path) -> anyhow::Result<PathBuf> {
 }
 
 pub fn check_name(name: &str) -> Result<(), Error> {
-    let escaped = dqlite_access::folder::stem_of(name);
+    let escaped = dqlite_os::access::folder::stem_of(name);
     if escaped.len() > STEM_BYTES_MAX {
         let text = format!(
             "a database name of at most {STEM_BYTES_MAX} bytes expected, found {} with escapes",

@@ -129,7 +129,7 @@ fn process_locks() -> Box<dyn Any> {
     loop {
         let locks = dqlite::admin::try_hold_process_locks();
         if locks.is_some() || begun.elapsed() > LOCKS_TIMEOUT {
-            return Box::new((locks, dqlite_resolver::hold_for_fork()));
+            return Box::new((locks, dqlite_os::resolver::hold_for_fork()));
         }
         dqlite_wire::pause(LOCKS_PAUSE);
     }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use dqlite_archive::ownership::shell_word;
-use dqlite_protocol::health::Problem;
-use dqlite_protocol::report::{Report, item};
+use dqlite_formats::protocol::health::Problem;
+use dqlite_formats::protocol::report::{Report, item};
 use dqlite_server::health;
 use dqlite_wire::{Connection, Error, Server};
 

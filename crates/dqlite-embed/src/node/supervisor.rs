@@ -133,7 +133,7 @@ fn wait_for_node(
             awaited =
                 attach(shared.directory(), options).map_err(|error| Error::of(&error, ErrorKind::Failed))?;
             if awaited.is_none() {
-                let is_remote = dqlite_access::caller::is_in_other_namespace(shared.directory());
+                let is_remote = dqlite_os::access::caller::is_in_other_namespace(shared.directory());
                 shared.change(|it| it.handle_attached(id, is_remote));
                 return Ok(());
             }

@@ -78,7 +78,7 @@ fn a_node_without_an_address_opens_no_port_and_leaves_the_process_alone() {
     let db = open(&node);
     insert(&db, 1);
     assert_eq!((settings(), network_sockets()), before);
-    for name in ["data", "data/dqlite-embed", &format!("data/{}", dqlite_cluster::names::ACCESS)] {
+    for name in ["data", "data/dqlite-embed", &format!("data/{}", dqlite_formats::cluster::names::ACCESS)] {
         assert_eq!(place.join(name).metadata().unwrap().mode() & 0o077, 0, "{name}");
     }
     let _public = start(Node::builder(place.join("public")).address(address()));
@@ -204,7 +204,7 @@ fn a_forked_child_gets_the_locks_that_other_threads_had() {
         meanwhile();
     });
     assert_child_gets(|meanwhile| {
-        let _held = dqlite_resolver::hold_for_fork();
+        let _held = dqlite_os::resolver::hold_for_fork();
         meanwhile();
     });
     insert(&open(&node), 1);

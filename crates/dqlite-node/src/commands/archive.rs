@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::{ArgAction, Args};
 use dqlite_archive::{Archiver, ArchiverOptions, Host, Lineage, forget_archive};
-use dqlite_protocol::report::item;
-use dqlite_settings::Unit;
+use dqlite_formats::protocol::report::item;
+use dqlite_formats::settings::Unit;
 use dqlite_wire::Cluster;
 
 use crate::archive::{

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::{Args, value_parser};
-use dqlite_btree::header;
-use dqlite_protocol::report::item;
+use dqlite_formats::btree::header;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Connection, Error, Parts, code};
 
 use self::partial::Partial;

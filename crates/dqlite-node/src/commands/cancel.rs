@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use dqlite_protocol::activity::CancelOutcome;
+use dqlite_formats::protocol::activity::CancelOutcome;
 use dqlite_wire::Connection;
 
 use crate::connect;

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use dqlite_settings::Unit;
+use dqlite_formats::settings::Unit;
 use dqlite_wire::tls::{AUTHORITY_NAME, Limits};
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,

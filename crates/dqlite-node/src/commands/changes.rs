@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use dqlite_settings::Unit;
+use dqlite_formats::settings::Unit;
 use dqlite_wire::follow::Position;
 
 use crate::sources::archive::{Access, parse_time};

@@ -12,7 +12,7 @@ use clap::Args;
 use dqlite::admin::Index;
 use dqlite::admin::export::{Export, Finding};
 use dqlite_archive::{Place, Target};
-use dqlite_btree::header;
+use dqlite_formats::btree::header;
 
 use crate::files::{parent, sync_names};
 use crate::sources::archive::{self, Access, Choice};

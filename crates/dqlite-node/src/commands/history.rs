@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use dqlite_archive::replica::DatabaseFiles;
 use dqlite_archive::{Archive, Moment, Timeline, time};
-use dqlite_replica::DatabaseFiles;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use dqlite_btree::header;
-use dqlite_protocol::code::NOT_AUTHORIZED;
+use dqlite_formats::btree::header;
+use dqlite_formats::protocol::code::NOT_AUTHORIZED;
 use dqlite_wire::load::{HAS_TABLES, Load, TOO_LARGE};
 use dqlite_wire::{Cluster, CommitId, Connection, Error, PageSet, Value};
 

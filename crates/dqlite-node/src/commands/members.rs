@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Connection, Error, Role, Server, code};
 
 use crate::connect::{self, catching_up, changed};

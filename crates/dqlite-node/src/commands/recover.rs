@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use dqlite::admin::SettingValues;
-use dqlite_cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
-use dqlite_cluster::{Member, NodeId, Role};
+use dqlite_formats::cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
+use dqlite_formats::cluster::{Member, NodeId, Role};
 
 use crate::directory::app_files;
 use crate::directory::journal::Journal;

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use dqlite_cluster::NodeId;
-use dqlite_cluster::moves::{self, Move};
-use dqlite_cluster::names::MOVED_MEMBERS;
+use dqlite_formats::cluster::NodeId;
+use dqlite_formats::cluster::moves::{self, Move};
+use dqlite_formats::cluster::names::MOVED_MEMBERS;
 use dqlite_wire::with_port;
 
 use crate::directory::journal::{Journal, NewFiles};

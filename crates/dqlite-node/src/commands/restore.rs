@@ -40,7 +40,7 @@ pub struct Options {
     id: Option<u64>,
     /// For databases larger than memory: the memory budget for their pages in MiB, during the restore and when the node
     /// runs
-    #[arg(long, value_name = "SIZE", value_parser = |text: &str| dqlite_settings::MEMORY_MIB.parse_option(text))]
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| dqlite_formats::settings::MEMORY_MIB.parse_option(text))]
     memory: Option<u32>,
     /// A directory that `dqlite-node backup --all` made (after --keep, the newest backup in it), or databases with their SQLite files: app=app.db
     #[arg(value_name = "DIR|NAME=FILE", required_unless_present = "from")]
@@ -102,7 +102,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     })?;
     if let Some(mib) = options.memory {
         let mut settings = Settings::default();
-        settings.options.set(&dqlite_settings::MEMORY_MIB, mib);
+        settings.options.set(&dqlite_formats::settings::MEMORY_MIB, mib);
         settings.keep(made.unfinished())?;
     }
     made.finish()?;

@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::Args;
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 use dqlite_server::health::{Member, State, Status, expiry, statements};
 use serde_json::json;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dqlite_protocol::activity::{Activity, WITH_STATEMENTS};
+use dqlite_formats::protocol::activity::{Activity, WITH_STATEMENTS};
 use dqlite_wire::{Cluster, Connection};
 
 use crate::connect;

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dqlite_protocol::verify::Check;
+use dqlite_formats::protocol::verify::Check;
 use dqlite_wire::Role;
 
 use crate::archive::Location;

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use dqlite_btree::{Pages, header};
+use dqlite_formats::btree::{Pages, header};
 
 pub use self::collection::newest_backup;
 pub use self::unfinished::Unfinished;
@@ -32,7 +32,7 @@ pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>
         Ok(image.into())
     };
     let pages = Pages { count: header::page_count(&first).unwrap_or(found), size, read: &read };
-    Ok(header::check(&first).and_then(|()| dqlite_btree::check(pages)).err())
+    Ok(header::check(&first).and_then(|()| dqlite_formats::btree::check(pages)).err())
 }
 
 /// Refuses to replace anything but an older backup that is closed: a stub of `dqlite-run` for example.

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
-use dqlite_btree::{Checked, Pages, header};
+use dqlite_formats::btree::{Checked, Pages, header};
 
 use crate::sqlite;
 use crate::terminal::progress::Progress;
@@ -110,8 +110,8 @@ impl Import {
         let new = self.path.with_extension("repacked");
         let out = (!fits).then(|| File::create_new(&new)).transpose()?;
         let checked = header::check(&first).and_then(|()| match &out {
-            None => dqlite_btree::check(pages).map(drop),
-            Some(out) => dqlite_btree::repack(pages, PAGE_BYTES, &mut |no, image| {
+            None => dqlite_formats::btree::check(pages).map(drop),
+            Some(out) => dqlite_formats::btree::repack(pages, PAGE_BYTES, &mut |no, image| {
                 noted(out.write_all_at(image, u64::from(no - 1) * u64::from(PAGE_BYTES)))
             }),
         });

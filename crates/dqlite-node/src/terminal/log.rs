@@ -6,8 +6,8 @@ use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use dqlite::admin::{LogFormat, WhenFull, install_log, log_output};
-use dqlite_protocol::RELEASE;
-use dqlite_settings::LOG_LEVEL;
+use dqlite_formats::protocol::RELEASE;
+use dqlite_formats::settings::LOG_LEVEL;
 
 use crate::terminal::write_message;
 

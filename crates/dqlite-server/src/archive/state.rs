@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dqlite_archive::ownership::shell_word;
 use dqlite_archive::time::{show, spell};
-use dqlite_protocol::archived::{ArchiveHealth, ArchiveSummary};
-use dqlite_protocol::report::Report;
+use dqlite_formats::protocol::archived::{ArchiveHealth, ArchiveSummary};
+use dqlite_formats::protocol::report::Report;
 use serde_json::{Value, json};
 
 /// An archiver whose report is older, in seconds, has ended or stands by.

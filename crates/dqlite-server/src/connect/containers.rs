@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use dqlite_access::file::AccessFile;
-use dqlite_access::{caller, folder};
+use dqlite_os::access::file::AccessFile;
+use dqlite_os::access::{caller, folder};
 
 use crate::directory::transition::TransitionLock;
 

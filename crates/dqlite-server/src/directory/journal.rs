@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use dqlite_cluster::names::MOVED_MEMBERS;
+use dqlite_formats::cluster::names::MOVED_MEMBERS;
 use serde::{Deserialize, Serialize};
 
 use crate::directory::{Content, Member};

@@ -14,7 +14,7 @@ pub struct TransitionLock {
 
 impl TransitionLock {
     pub fn path(data: &Path) -> PathBuf {
-        data.join(dqlite_access::folder::LOCK)
+        data.join(dqlite_os::access::folder::LOCK)
     }
 
     /// `None` while another handle has it. The file is not created, so a deleted directory gets no new cluster.

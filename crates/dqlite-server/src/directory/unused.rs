@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use dqlite::admin::directory::is_node_file;
 use dqlite::admin::export::Export;
-use dqlite_btree::header;
-use dqlite_cluster::names::{ACCESS, SERVER_INFO};
+use dqlite_formats::btree::header;
+use dqlite_formats::cluster::names::{ACCESS, SERVER_INFO};
 
 use super::offline::{Subject, inspect};
 use super::{APP, Content, EMBED, LOCK, make, names};

@@ -1,8 +1,8 @@
 //! Whether the members agree on who they are, on their cluster, on the leader and on the members.
 
-use dqlite_cluster::{ClusterIdentity, NodeId, Relation};
-use dqlite_protocol::health::ProblemKind;
-use dqlite_protocol::report::item;
+use dqlite_formats::cluster::{ClusterIdentity, NodeId, Relation};
+use dqlite_formats::protocol::health::ProblemKind;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Role, Server};
 
 use super::member::Member;
@@ -83,7 +83,7 @@ pub fn lost_majority(members: &[Member], heard: &[u64]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use dqlite_cluster::{ClusterId, Origin, REPORT_ITEM};
+    use dqlite_formats::cluster::{ClusterId, Origin, REPORT_ITEM};
 
     use super::super::member::View;
     use super::*;

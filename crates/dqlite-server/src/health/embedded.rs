@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use dqlite_access::folder;
 use dqlite_archive::ownership::shell_word;
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
+use dqlite_os::access::folder;
 use dqlite_wire::Role;
 
 use super::member::Member;

@@ -1,6 +1,6 @@
 //! When the members' certificates expire. Members without TLS and those of earlier releases report no dates.
 
-use dqlite_protocol::report::{Item, item};
+use dqlite_formats::protocol::report::{Item, item};
 use dqlite_wire::tls::now;
 use time::OffsetDateTime;
 

@@ -1,6 +1,6 @@
 //! Voters whose SQLite extensions differ: after a failover the same SQL would fail, or mean something else.
 
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::Role;
 
 use super::member::Member;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use dqlite_cluster::ClusterIdentity;
-use dqlite_protocol::activity::ActiveConnection;
-use dqlite_protocol::health::{Health, Problem, ProblemKind, size};
-use dqlite_protocol::report::{Item, ItemValue, Report, check, item};
+use dqlite_formats::cluster::ClusterIdentity;
+use dqlite_formats::protocol::activity::ActiveConnection;
+use dqlite_formats::protocol::health::{Health, Problem, ProblemKind, size};
+use dqlite_formats::protocol::report::{Item, ItemValue, Report, check, item};
 use dqlite_wire::{Connection, Error, Role, Server};
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Statements that block writers or run for long.
 
-use dqlite_protocol::activity::{ActiveConnection, State};
+use dqlite_formats::protocol::activity::{ActiveConnection, State};
 use dqlite_wire::{Connection, Error, code};
 
 use super::member::Member;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::thread;
 
-use dqlite_protocol::report::{check, item};
+use dqlite_formats::protocol::report::{check, item};
 use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
 use super::member::Member;

@@ -1,6 +1,6 @@
 //! Given servers that were not asked as members. Such an address may be another name of a member, or lead to a clone.
 
-use dqlite_protocol::report::{Report, item};
+use dqlite_formats::protocol::report::{Report, item};
 use dqlite_wire::Cluster;
 
 use super::member::Member;

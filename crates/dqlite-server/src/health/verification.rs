@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dqlite_protocol::report::item;
-use dqlite_protocol::verify::Check;
+use dqlite_formats::protocol::report::item;
+use dqlite_formats::protocol::verify::Check;
 
 use super::member::Member;
 

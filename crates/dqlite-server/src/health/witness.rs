@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::health::ProblemKind;
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::health::ProblemKind;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::Role;
 
 use super::agreement;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use dqlite_archive::{Archiver, ArchiverOptions, Host, Lineage, Store, forget_archive};
-use dqlite_settings::{
+use dqlite_formats::settings::{
     ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT, RESTORE_IDENTITY,
 };
 use dqlite_wire::Cluster;

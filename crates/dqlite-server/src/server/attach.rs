@@ -6,7 +6,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use dqlite_settings::{EXTENSION, METRICS};
+use dqlite_formats::settings::{EXTENSION, METRICS};
 use dqlite_wire::with_port;
 
 use super::start::Attempt;

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use dqlite_settings::{ARCHIVE, PAGES};
+use dqlite_formats::settings::{ARCHIVE, PAGES};
 
 use super::{Options, Plan};
 use crate::archive::Location;

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use dqlite::admin::{SettingValues, node_id};
 use dqlite_archive::{Target, ownership};
-use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
-use dqlite_settings::RESTORE_IDENTITY;
+use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_formats::settings::RESTORE_IDENTITY;
 
 use super::{Host, Plan, Start, restore_source};
 use crate::archive::{Location, optional};

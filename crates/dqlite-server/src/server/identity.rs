@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use dqlite_cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER};
-use dqlite_cluster::{BOOTSTRAP_IDS, ClusterIdentity, ClusterView, NodeId, Relation};
+use dqlite_formats::cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER};
+use dqlite_formats::cluster::{BOOTSTRAP_IDS, ClusterIdentity, ClusterView, NodeId, Relation};
 use dqlite_wire::{Cluster, NodeView};
 
 use crate::directory::{Content, Member};

@@ -6,7 +6,7 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use dqlite_resolver::FIRST_TIMEOUT;
+use dqlite_os::resolver::FIRST_TIMEOUT;
 use dqlite_wire::with_port;
 
 use super::{Plan, Start};
@@ -27,7 +27,7 @@ pub fn servers(plan: &Plan) -> Vec<String> {
 
 /// A name that is not found stays in the list, and its dial reports why.
 fn resolve(name: &str, patience: Duration) -> Vec<SocketAddr> {
-    dqlite_resolver::resolve(&with_port(name), patience).unwrap_or_default()
+    dqlite_os::resolver::resolve(&with_port(name), patience).unwrap_or_default()
 }
 
 fn expand(name: &str, found: &[SocketAddr], own: &[SocketAddr]) -> Vec<String> {

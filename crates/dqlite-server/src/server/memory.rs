@@ -2,7 +2,7 @@
 //! gives the default.
 
 use dqlite::admin::SettingValues;
-use dqlite_settings::{MEMORY_MIB, MEMORY_MIB_MIN};
+use dqlite_formats::settings::{MEMORY_MIB, MEMORY_MIB_MIN};
 
 use crate::messages::log;
 use crate::platform;

@@ -3,12 +3,12 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use dqlite_resolver::FIRST_TIMEOUT;
+use dqlite_os::resolver::FIRST_TIMEOUT;
 use dqlite_wire::with_port;
 
 /// The addresses of `HOST:PORT`; the last good ones if the look-up is slow or fails.
 pub async fn resolve(place: String) -> io::Result<std::vec::IntoIter<SocketAddr>> {
-    let found = tokio::task::spawn_blocking(move || dqlite_resolver::resolve(&place, FIRST_TIMEOUT));
+    let found = tokio::task::spawn_blocking(move || dqlite_os::resolver::resolve(&place, FIRST_TIMEOUT));
     Ok(found.await??.into_iter())
 }
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use dqlite::admin::SettingValues;
-use dqlite_settings::METRICS;
+use dqlite_formats::settings::METRICS;
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::{Founding, NOT_RESTORED};

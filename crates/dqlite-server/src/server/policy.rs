@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use dqlite::admin::SettingValues;
-use dqlite_protocol::report::{Item, item};
-use dqlite_settings::{
+use dqlite_formats::protocol::report::{Item, item};
+use dqlite_formats::settings::{
     FAILURE_DOMAIN, FAILURE_DOMAIN_NAME, LOG_LEVEL, MEMORY_MIB, METRICS, ROLE_GRACE, ROLE_GRACE_MS,
     ROLES_MAX, SERVER_REFRESH_MS, STANDBYS, VOTERS,
 };

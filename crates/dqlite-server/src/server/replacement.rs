@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::report::item;
-use dqlite_settings::FORGET_AFTER;
+use dqlite_formats::protocol::report::item;
+use dqlite_formats::settings::FORGET_AFTER;
 use dqlite_wire::{Connection, Error, Role, Server};
 
 use super::cluster::LEADER_TIMEOUT;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use dqlite_settings::{
+use dqlite_formats::settings::{
     ARCHIVE, ARCHIVE_RECIPIENT, RESTORE_FROM, RESTORE_IDENTITY, RESTORE_IF_EMPTY, Setting,
 };
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dqlite::admin::SettingValues;
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 
 pub use self::decision::Choice;
 use self::decision::{Question, Step, Way, choose, decide};
@@ -108,7 +108,7 @@ impl Attempt {
         let mut values = self.plan.settings.options.apply().classify(ErrorKind::InvalidOption)?;
         if self.plan.is_embedded {
             // The program's own connections need it.
-            values.set_number(&dqlite_settings::LOCAL_ACCESS, 1);
+            values.set_number(&dqlite_formats::settings::LOCAL_ACCESS, 1);
         }
         if !is_repeated {
             restore_source::check(&self.plan).classify(ErrorKind::InvalidOption)?;
@@ -117,7 +117,7 @@ impl Attempt {
                 self.expect_data()?;
             }
             host.prepare(&self.plan.places())?;
-            extensions::install(&self.plan.settings.options.paths(&dqlite_settings::EXTENSION))
+            extensions::install(&self.plan.settings.options.paths(&dqlite_formats::settings::EXTENSION))
                 .classify(ErrorKind::InvalidOption)?;
         }
         let mut listener = None;

@@ -1,6 +1,6 @@
 //! The stored form of the archive's durations. Release 4 reads only a number, or what jiff parses, and stops on `1.5d`.
 
-use dqlite_settings::{ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, Unit};
+use dqlite_formats::settings::{ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, Unit};
 use jiff::Span;
 
 use super::Options;

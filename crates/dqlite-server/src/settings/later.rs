@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use dqlite_settings::Stored;
+use dqlite_formats::settings::Stored;
 use toml::Table;
 
 /// The comments that this release reads.

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::fmt::{self, Debug, Formatter};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use dqlite_settings::{ALL, Setting, Values};
+use dqlite_formats::settings::{ALL, Setting, Values};
 use toml::{Table, Value};
 
 use super::Settings;

@@ -1,10 +1,10 @@
-//! The values of the options in the table of `dqlite_settings`: parsed, merged, stored and passed to the library, each
+//! The values of the options in the table of `dqlite_formats::settings`: parsed, merged, stored and passed to the library, each
 //! as its row says.
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dqlite::admin::SettingValues;
-use dqlite_settings::{ALL, Flag, Setting, Stored, Values};
+use dqlite_formats::settings::{ALL, Flag, Setting, Stored, Values};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
@@ -230,7 +230,7 @@ impl FromArgMatches for Options {
 
 #[cfg(test)]
 mod tests {
-    use dqlite_settings::{FAILURE_DOMAIN_NAME, LOG_LEVEL};
+    use dqlite_formats::settings::{FAILURE_DOMAIN_NAME, LOG_LEVEL};
 
     use super::*;
     use crate::settings::later::uncomment;

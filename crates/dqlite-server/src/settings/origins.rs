@@ -101,7 +101,7 @@ impl Sources<'_> {
         let mut settings = self.given();
         super::durations::make_portable(&mut settings.options);
         let mut settings = settings.or(inherited.try_into()?);
-        if self.given().options.is_on(&dqlite_settings::INSECURE) && self.given().tls.is_empty() {
+        if self.given().options.is_on(&dqlite_formats::settings::INSECURE) && self.given().tls.is_empty() {
             settings.tls = crate::settings::tls::Options::default();
         }
         for (key, value) in Table::try_from(&settings)? {

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use dqlite::admin::SettingValues;
-use dqlite_settings::{MEMORY_MIB, Setting, Unit};
+use dqlite_formats::settings::{MEMORY_MIB, Setting, Unit};
 
 pub const NODE_PREFIX: &str = "DQLITE_NODE_";
 

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
+use dqlite_archive::replica::DatabaseFiles;
 use dqlite_archive::{Archive, Moment, Place, Replay, Target};
-use dqlite_replica::DatabaseFiles;
 
 use crate::archive::{Location, optional};
 use crate::messages::progress::Progress;

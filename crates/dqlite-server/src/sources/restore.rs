@@ -8,8 +8,8 @@ use anyhow::{Context, ensure};
 use dqlite::admin::restore::DatabaseFile;
 use dqlite::admin::{NodeId, SettingValues};
 use dqlite_archive::{Archive, Lineage, Moment, Target};
-use dqlite_cluster::ClusterIdentity;
-use dqlite_cluster::names::CLUSTER_ID;
+use dqlite_formats::cluster::ClusterIdentity;
+use dqlite_formats::cluster::names::CLUSTER_ID;
 
 use super::archive;
 use crate::archive::Location;

@@ -1,6 +1,6 @@
 //! The commit of a main file.
 
-use dqlite_btree::header::{self, field};
+use dqlite_formats::btree::header::{self, field};
 
 use super::{Lock, MainFile, Transaction, convert};
 use crate::base::error::{VfsError, code};

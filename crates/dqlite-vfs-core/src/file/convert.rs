@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dqlite_btree::{Checked, Pages, header};
+use dqlite_formats::btree::{Checked, Pages, header};
 
 use super::writes::{Writes, check_size};
 use crate::base::error::{VfsError, code};
@@ -43,7 +43,7 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
     };
     // The count sizes an allocation.
     read(source.count.max(1))
-        .and_then(|_| dqlite_btree::repack(source, page_size, &mut write))
+        .and_then(|_| dqlite_formats::btree::repack(source, page_size, &mut write))
         .map_err(|text| VfsError::new(code, format!("the database cannot be converted {change}: {text}")))?;
     let n_pages = pages.last_key_value().map_or(0, |(page, _)| *page);
     Ok(Some((Writes::new(n_pages, pages), format!("the database is converted {change}"))))

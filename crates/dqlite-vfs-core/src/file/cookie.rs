@@ -3,7 +3,7 @@
 //! It only counts changes, so a database that was recovered, restored or made anew may have another schema under the same
 //! number. Where that may have happened, SQLite is shown a number that it has never seen. What is stored stays as it is.
 
-use dqlite_btree::header::{COOKIE, field, set_field};
+use dqlite_formats::btree::header::{COOKIE, field, set_field};
 
 /// Translates between the stored cookie and the one that a connection's SQLite sees.
 #[derive(Debug, Default)]

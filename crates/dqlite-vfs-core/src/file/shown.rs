@@ -3,7 +3,7 @@
 //! Invariant: the change counter that SQLite is shown never names two contents, and grows when the current version is not
 //! the one that it saw last.
 
-use dqlite_btree::header::{self, field};
+use dqlite_formats::btree::header::{self, field};
 
 use super::cookie::Cookie;
 use crate::pages::version::Version;

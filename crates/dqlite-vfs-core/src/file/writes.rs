@@ -1,6 +1,6 @@
 //! What a write transaction has changed.
 
-use dqlite_btree::header::{self, field};
+use dqlite_formats::btree::header::{self, field};
 
 use crate::base::error::{VfsError, code};
 use crate::base::{memory, messages};

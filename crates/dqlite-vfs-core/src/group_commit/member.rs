@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
-use dqlite_btree::header::{COOKIE, field};
+use dqlite_formats::btree::header::{COOKIE, field};
 
 use super::writers::{CHECK, Group, Writers};
 use super::{Order, Receipt, Transaction};

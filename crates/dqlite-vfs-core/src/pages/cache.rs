@@ -6,7 +6,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock, Weak};
 
-use dqlite_settings::Unit;
+use dqlite_formats::settings::Unit;
 
 use super::pool::{Image, Pool};
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_access::{caller, stored_members};
+use dqlite_os::access::{caller, stored_members};
 use dqlite_wire::{Cluster, Connector, Socket, Stream, prepare_client};
 
 /// The cluster of the node that runs in the directory.

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use dqlite_access::folder;
+use dqlite_os::access::folder;
 use twox_hash::XxHash3_64;
 
 use crate::base::error::{VfsError, code};

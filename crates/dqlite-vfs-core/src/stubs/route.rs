@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dqlite_access::file::AccessFile;
+use dqlite_os::access::file::AccessFile;
 use dqlite_wire::{Cluster, Connection, Error};
 
 use super::local_access;

@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dqlite_settings::Unit;
+use dqlite_formats::settings::Unit;
 use percent_encoding::percent_decode_str;
 
 use super::certificate::Certificate;

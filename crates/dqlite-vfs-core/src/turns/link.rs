@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use dqlite_access::{caller, message};
+use dqlite_os::access::{caller, message};
 use dqlite_wire::CommitId;
 
 use super::channel::{self, Receiver};

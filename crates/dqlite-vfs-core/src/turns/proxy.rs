@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dqlite_access::folder;
+use dqlite_os::access::folder;
 
 use super::channel::{self, BYTES_MAX, Receiver};
 use super::message::{Answer, Call, Database, LockCall};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::Request;
+use dqlite_formats::protocol::Request;
 
 use super::{Connection, Message};
 use crate::codec::answer;

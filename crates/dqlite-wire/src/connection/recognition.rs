@@ -1,6 +1,6 @@
 //! Which node answers on a connection. Behind a forwarded port or a load balancer only its ID tells.
 
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 
 use super::Connection;
 use crate::error::Error;

@@ -1,7 +1,7 @@
 //! Turns records into events, and checks their order, so that callers can rely on it whatever a server sends.
 
-use dqlite_protocol::Position;
-use dqlite_protocol::follow::Record;
+use dqlite_formats::protocol::Position;
+use dqlite_formats::protocol::follow::Record;
 
 use super::{CopyReason, FollowEvent, PageImages};
 

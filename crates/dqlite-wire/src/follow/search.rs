@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
-use dqlite_protocol::{Position, code, failure};
+use dqlite_formats::protocol::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
+use dqlite_formats::protocol::{Position, code, failure};
 
 use super::FollowError;
 use super::stream::RecordStream;

@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::follow::{BODY_BYTES_MAX, HEARTBEAT_MS, Record, Subscription, TYPE};
-use dqlite_protocol::{HEADER_BYTES, Header, Part, response};
+use dqlite_formats::protocol::follow::{BODY_BYTES_MAX, HEARTBEAT_MS, Record, Subscription, TYPE};
+use dqlite_formats::protocol::{HEADER_BYTES, Header, Part, response};
 
 use crate::{Connection, Error};
 

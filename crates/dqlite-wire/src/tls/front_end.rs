@@ -1,7 +1,7 @@
 //! What a TLS front end tells the library behind it. The caller does the I/O.
 
-use dqlite_protocol::front_end::{self, encode_restricted, encode_restriction};
-use dqlite_protocol::{Request, Response, VERSION, code};
+use dqlite_formats::protocol::front_end::{self, encode_restricted, encode_restriction};
+use dqlite_formats::protocol::{Request, Response, VERSION, code};
 
 use super::{Expiry, Limits};
 

@@ -3,8 +3,8 @@
 //! They are a critical extension, so that a server that does not know it refuses the certificate. Its value is a
 //! SEQUENCE OF UTF8String: `read-only` or `read-write`, then the names.
 
-use dqlite_protocol::front_end::DATABASES_MAX;
-use dqlite_protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
+use dqlite_formats::protocol::front_end::DATABASES_MAX;
+use dqlite_formats::protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
 use p521::pkcs8::der::{Decode, Encode};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Extension};
 

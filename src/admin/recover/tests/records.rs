@@ -1,7 +1,7 @@
 //! What a recovery does to the vote, loss marks, identity and moves of a directory.
 
-use dqlite_cluster::PeerAdmission;
-use dqlite_cluster::moves::history_line;
+use dqlite_formats::cluster::PeerAdmission;
+use dqlite_formats::cluster::moves::history_line;
 
 use super::*;
 use crate::codec::identity::{ClusterId, ClusterIdentity, Origin};

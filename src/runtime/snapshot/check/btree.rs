@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use dqlite_btree::{Checked, Pages};
+use dqlite_formats::btree::{Checked, Pages};
 
 /// Reads one of the pages, which may be on disk.
 pub type ReadPage<'a, P> = dyn Fn(&P) -> Checked<Arc<[u8]>> + 'a;
 
-/// As [`dqlite_btree::check`].
+/// As [`dqlite_formats::btree::check`].
 ///
 /// # Errors
 /// The first damage: the page, what was expected there, and what was found.
 pub fn check<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> Checked<usize> {
-    with_pages(pages, page_size, read, dqlite_btree::check)
+    with_pages(pages, page_size, read, dqlite_formats::btree::check)
 }
 
-/// As [`dqlite_btree::has_wrong_root`].
+/// As [`dqlite_formats::btree::has_wrong_root`].
 pub fn has_wrong_root<P>(pages: &[P], page_size: u32, read: &ReadPage<'_, P>) -> bool {
-    with_pages(pages, page_size, read, dqlite_btree::has_wrong_root)
+    with_pages(pages, page_size, read, dqlite_formats::btree::has_wrong_root)
 }
 
 fn with_pages<P, T>(pages: &[P], size: u32, read: &ReadPage<'_, P>, work: fn(Pages<'_>) -> T) -> T {

@@ -29,7 +29,7 @@ fn load(conn: &mut SqlConn, request: LoadRequest) -> Option<String> {
 fn an_open_connection_sees_the_loaded_schema_although_the_cookies_are_equal() {
     let (database, mut other) = with_table();
     let mut new = file("CREATE TABLE first(a); CREATE TABLE t(only)");
-    dqlite_btree::header::set_schema_cookie(&mut new, database.pin(View::Head).schema_cookie());
+    dqlite_formats::btree::header::set_schema_cookie(&mut new, database.pin(View::Head).schema_cookie());
     assert_eq!(load(&mut open(&database, 2), request(true, &new)), None);
     exec(&mut other, "INSERT INTO t(only) VALUES(1); INSERT INTO first VALUES(1)");
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dqlite_protocol::archived::Branch;
+use dqlite_formats::protocol::archived::Branch;
 
 use crate::archiver::context::Context;
 use crate::archiver::pipeline::Pipeline;

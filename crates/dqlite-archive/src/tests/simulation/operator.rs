@@ -44,7 +44,7 @@ pub fn export(site: &Site, text: &str) -> anyhow::Result<Vec<Position>> {
         };
         let archive = Archive::open(store(site, location)?, keys, Some(u64::from_str_radix(timeline, 16)?))?;
         let scratch = tempfile::tempdir()?;
-        let mut files = dqlite_replica::DatabaseFiles::open(&scratch.path().join("files"))?;
+        let mut files = crate::replica::DatabaseFiles::open(&scratch.path().join("files"))?;
         let mut replay = archive.replay(Target::Newest, None)?;
         while let Some(event) = replay.next_event(&files)? {
             files.apply(&event)?;

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use dqlite_cluster::Origin;
+use dqlite_formats::cluster::Origin;
 use fastrand::Rng;
 
 use super::operator::{self, KEY_FILE};
 use super::process::Process;
 use super::world::{Key, Machine, Mount, Nodes, Shared, Volume};
 use crate::archiver::context::Context;
+use crate::replica::DatabaseFiles;
 use crate::tests::model::{Model, State, restore_from, state_of};
 use crate::{ArchiverOptions, Decrypt, Encrypt, Host, Lineage, Moment, Replay, Store, Target, ownership};
-use dqlite_replica::DatabaseFiles;
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 pub const KEEP_FOR: Duration = Duration::from_secs(3 * 86_400);

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use dqlite_cluster::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM};
-use dqlite_protocol::archived::{ArchiveSummary, ExpectedArchives};
-use dqlite_protocol::report::Report;
+use dqlite_formats::cluster::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM};
+use dqlite_formats::protocol::archived::{ArchiveSummary, ExpectedArchives};
+use dqlite_formats::protocol::report::Report;
 use dqlite_wire::follow::{CopyReason, FollowError, FollowEvent, Position};
 
 use crate::archiver::context::{CommitStream, Environment};

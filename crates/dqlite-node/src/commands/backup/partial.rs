@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use dqlite_btree::header;
+use dqlite_formats::btree::header;
 use dqlite_wire::Files;
 
 use super::BROKE_OFF;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use dqlite_archive::replica::{DatabaseFiles, Replica, Rewind, is_same};
 use dqlite_archive::{Archive, Moment, NotKept, Place, Replay, Span, Target, Timeline};
-use dqlite_replica::{DatabaseFiles, Replica, Rewind, is_same};
 use dqlite_wire::follow::{CommitTime, FollowEvent, Position};
 
 use super::feed::Feed;

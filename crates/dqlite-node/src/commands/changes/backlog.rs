@@ -20,7 +20,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
-use dqlite_replica::is_same;
+use dqlite_archive::replica::is_same;
 use dqlite_wire::follow::{FollowEvent, Position};
 
 /// How much a backlog holds.

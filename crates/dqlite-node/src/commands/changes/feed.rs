@@ -5,8 +5,8 @@ use std::io::{self, Stdout, Write};
 use std::sync::Arc;
 
 use anyhow::Context;
+use dqlite_archive::replica::{Snapshot, Step};
 use dqlite_changes::{Change, Decoder, PageSource};
-use dqlite_replica::{Snapshot, Step};
 use dqlite_wire::follow::{CommitTime, Position};
 
 use super::json::{self, Counts, Style};

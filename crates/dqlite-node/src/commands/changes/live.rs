@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use dqlite_replica::{Replica, Rewind};
+use dqlite_archive::replica::{Replica, Rewind};
 use dqlite_wire::Cluster;
 use dqlite_wire::follow::{FollowError, FollowEvent, FollowOptions, Follower, Position};
 use mio::unix::SourceFd;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use dqlite_replica::{Replica, ReplicaError, Rewind};
+use dqlite_archive::replica::{Replica, ReplicaError, Rewind};
 use dqlite_wire::follow::Position;
 
 use super::backlog::{self, LIMITS, Reader, Writer};

@@ -1,8 +1,8 @@
 //! The command line, the settings and the refusals of a start as JSON, from which `tools/reference` writes the manual's reference.
 
 use clap::{Arg, Command};
+use dqlite_formats::settings::{Setting, Unit, Values};
 use dqlite_server::refusal;
-use dqlite_settings::{Setting, Unit, Values};
 use serde_json::{Value, json};
 
 use super::endings::{USUAL_STATUSES, examples, exit_statuses};
@@ -11,7 +11,7 @@ use super::help::COMMAND_GROUPS;
 pub fn describe(program: Command) -> Value {
     let mut program = program.disable_help_subcommand(true);
     program.build();
-    let settings: Value = dqlite_settings::ALL.iter().map(setting).collect();
+    let settings: Value = dqlite_formats::settings::ALL.iter().map(setting).collect();
     let refusals: Value = refusal::catalogue().iter().map(refusal).collect();
     json!({ "program": command(&mut program), "groups": COMMAND_GROUPS, "settings": settings, "refusals": refusals })
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use dqlite_protocol::report::item;
+use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
 use super::c_leader::{self, Precaution};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use dqlite_protocol::{C_API_VERSION, RELEASE};
+use dqlite_formats::protocol::{C_API_VERSION, RELEASE};
 use rustyline::error::ReadlineError;
 use rustyline::history::{DefaultHistory, History};
 use rustyline::{Config, DefaultEditor};

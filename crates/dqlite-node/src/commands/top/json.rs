@@ -1,6 +1,6 @@
 //! A sample for programs.
 
-use dqlite_protocol::activity::{ActiveConnection, StatementTotals};
+use dqlite_formats::protocol::activity::{ActiveConnection, StatementTotals};
 use serde_json::{Value, json};
 
 use super::Sample;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use clap::ValueEnum;
-use dqlite_protocol::activity::{ActiveConnection, StatementTotals, Totals};
+use dqlite_formats::protocol::activity::{ActiveConnection, StatementTotals, Totals};
 use unicode_width::UnicodeWidthStr;
 
 use super::Sample;

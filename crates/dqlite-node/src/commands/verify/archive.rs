@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use dqlite::admin::digest::file_digest;
+use dqlite_archive::replica::DatabaseFiles;
 use dqlite_archive::{Archive, DamagedReplay, Place, Target, Timeline};
-use dqlite_protocol::Position;
-use dqlite_protocol::verify::Finding;
-use dqlite_replica::DatabaseFiles;
+use dqlite_formats::protocol::Position;
+use dqlite_formats::protocol::verify::Finding;
 
 use super::compare::{Comparison, difference};
 use super::owner::{OwnerCheck, end_of};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dqlite_protocol::verify::{Check, Digests, Finding, Outvoted, UNREADABLE};
+use dqlite_formats::protocol::verify::{Check, Digests, Finding, Outvoted, UNREADABLE};
 
 use super::outcome::Outcome;
 use super::structure::Structures;

@@ -1,8 +1,8 @@
 //! Findings for replicas with another history. They apply no entries, so they never reach the entry of the comparison.
 
-use dqlite_protocol::health::{Problem, ProblemKind};
-use dqlite_protocol::report::{Report, item};
-use dqlite_protocol::verify::Finding;
+use dqlite_formats::protocol::health::{Problem, ProblemKind};
+use dqlite_formats::protocol::report::{Report, item};
+use dqlite_formats::protocol::verify::Finding;
 
 use super::compare::Comparison;
 use crate::terminal::visible;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use dqlite_cluster::{ClusterIdentity, NodeId, Relation};
-use dqlite_protocol::health::Problem;
-use dqlite_protocol::report::{Report, item};
-use dqlite_protocol::verify::{Check, TaskState, VerifyRequest, VerifyResponse};
+use dqlite_formats::cluster::{ClusterIdentity, NodeId, Relation};
+use dqlite_formats::protocol::health::Problem;
+use dqlite_formats::protocol::report::{Report, item};
+use dqlite_formats::protocol::verify::{Check, TaskState, VerifyRequest, VerifyResponse};
 use dqlite_wire::{Cluster, Connection, Error, Role, Server, together};
 
 use super::histories;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::process::ExitCode;
 
-use dqlite_protocol::verify::{Check, Finding, Outvoted};
+use dqlite_formats::protocol::verify::{Check, Finding, Outvoted};
 use serde_json::json;
 
 use crate::terminal::{print, print_lines, visible};

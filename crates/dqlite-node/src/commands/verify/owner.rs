@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use dqlite_archive::ownership::{Commands, Dispute};
 use dqlite_archive::{Archive, Target, Timeline};
-use dqlite_cluster::Origin;
-use dqlite_protocol::Position;
-use dqlite_protocol::report::item;
-use dqlite_protocol::verify::Finding;
+use dqlite_formats::cluster::Origin;
+use dqlite_formats::protocol::Position;
+use dqlite_formats::protocol::report::item;
+use dqlite_formats::protocol::verify::Finding;
 use dqlite_wire::Cluster;
 use dqlite_wire::follow::{FollowError, FollowOptions, Follower};
 

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use dqlite_protocol::verify::{Digests, TaskState, VerifyRequest};
+use dqlite_formats::protocol::verify::{Digests, TaskState, VerifyRequest};
 use dqlite_wire::together;
 
 use super::nodes::{Node, Nodes, POLL, failure};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use dqlite_protocol::verify::{TaskState, VerifyRequest};
+use dqlite_formats::protocol::verify::{TaskState, VerifyRequest};
 use dqlite_wire::together;
 
 use super::nodes::{Nodes, POLL, failure};

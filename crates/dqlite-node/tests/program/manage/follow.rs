@@ -8,7 +8,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dqlite_protocol::follow::Record;
+use dqlite_formats::protocol::follow::Record;
 use dqlite_wire::follow::{
     CommitTime, CopyReason, FollowError, FollowEvent, FollowOptions, Follower, Position,
 };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use dqlite_protocol::{HEADER_BYTES, Header, Response, VERSION, code, extension, request};
+use dqlite_formats::protocol::{HEADER_BYTES, Header, Response, VERSION, code, extension, request};
 use dqlite_wire::tls::Identity;
 use dqlite_wire::{prepare, with_port};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};

@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use dqlite_cluster::{ClusterIdentity, Origin};
-use dqlite_settings::ARCHIVE;
+use dqlite_formats::cluster::{ClusterIdentity, Origin};
+use dqlite_formats::settings::ARCHIVE;
 use dqlite_wire::NodeView;
 
 use super::facts::{Caller, FIRST_SEGMENT, Facts, FoundOriginal, Stage};

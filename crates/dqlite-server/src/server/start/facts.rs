@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dqlite_cluster::Origin;
-use dqlite_cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_formats::cluster::Origin;
+use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_wire::NodeView;
 
 use crate::archive::Location;

@@ -8,7 +8,7 @@ use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use dqlite_access::replica::{ADDRESSES_PER_BLOCK, Field, PageFileReader, ReadState};
+use dqlite_os::access::replica::{ADDRESSES_PER_BLOCK, Field, PageFileReader, ReadState};
 
 use crate::base::lock;
 use crate::base::platform::Uptime;

@@ -7,8 +7,10 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use dqlite_access::replica::{Newness, PinState, PinnedVersion, ReplicaAnswer, ReplicaCall, ReplicaChannel};
-use dqlite_access::{caller, message};
+use dqlite_os::access::replica::{
+    Newness, PinState, PinnedVersion, ReplicaAnswer, ReplicaCall, ReplicaChannel,
+};
+use dqlite_os::access::{caller, message};
 
 use super::addresses::{Addresses, Lookup};
 use super::replica::SharedReplica;

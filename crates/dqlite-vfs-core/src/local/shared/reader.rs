@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_access::replica::{Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall};
+use dqlite_os::access::replica::{Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall};
 
 use super::link::{Link, WRITER_TIMEOUT};
 use super::links::LinkSet;

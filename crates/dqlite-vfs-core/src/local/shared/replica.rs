@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dqlite_access::file::AccessFile;
-use dqlite_access::replica::{Field, PageFileReader, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel};
+use dqlite_os::access::file::AccessFile;
+use dqlite_os::access::replica::{
+    Field, PageFileReader, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel,
+};
 
 use super::addresses::SharedPageFile;
 use super::link::{Link, TIMEOUT};

@@ -156,7 +156,7 @@ fn damage_that_sqlite_finds_is_found() {
 fn repacked(pages: &[Arc<[u8]>], from: u32, to: u32) -> Checked<Vec<u8>> {
     let (read, mut file) = (|no: u32| Ok(Arc::clone(&pages[no as usize - 1])), Vec::new());
     let pages = Pages { count: u32::try_from(pages.len()).unwrap(), size: from, read: &read };
-    dqlite_btree::repack(pages, to, &mut |no, image| {
+    dqlite_formats::btree::repack(pages, to, &mut |no, image| {
         let end = no as usize * image.len();
         file.resize(file.len().max(end), 0);
         file[end - image.len()..end].copy_from_slice(image);

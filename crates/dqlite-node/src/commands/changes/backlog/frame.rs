@@ -3,8 +3,8 @@
 
 use std::io::{self, ErrorKind, Read};
 
-use dqlite_protocol::follow::{BODY_BYTES_MAX, Record};
-use dqlite_protocol::{HEADER_BYTES, Header, Part};
+use dqlite_formats::protocol::follow::{BODY_BYTES_MAX, Record};
+use dqlite_formats::protocol::{HEADER_BYTES, Header, Part};
 use dqlite_wire::follow::{FollowEvent, PageImages};
 use twox_hash::XxHash3_64;
 

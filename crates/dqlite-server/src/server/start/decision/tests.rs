@@ -1,6 +1,6 @@
 //! The decision as a table. `tests/system/bindings/start_outcomes.txt` has the messages of real starts.
 
-use dqlite_cluster::{ClusterId, ClusterView, Member, NodeId, Role};
+use dqlite_formats::cluster::{ClusterId, ClusterView, Member, NodeId, Role};
 
 use super::*;
 use crate::server::start::facts::{Answers, Directory};

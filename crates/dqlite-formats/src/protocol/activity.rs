@@ -1,0 +1,238 @@
+//! The requests ACTIVITY, which shows what a node's clients run, and CANCEL, which stops one of them.
+
+use crate::protocol::frame::{begin, finish};
+use crate::protocol::request::{ACTIVITY, CANCEL};
+use crate::protocol::{DecodeError, Reader, Writer};
+
+/// The bit of the welcome's second word that offers both requests.
+pub const OFFERED: u64 = 32;
+
+/// The flag of ACTIVITY that asks for the statistics of statements too.
+pub const WITH_STATEMENTS: u64 = 1;
+
+/// In place of a duration that does not apply.
+const NONE: u64 = u64::MAX;
+
+/// What a connection is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Running,
+    /// It waits for the write lock.
+    Waiting,
+    /// Its response waits for the other nodes or the disk.
+    Committing,
+    /// Its client has rows to read.
+    Sending,
+    /// It has an open transaction, and no request.
+    Idle,
+    /// Its request waits for a change of leader to end.
+    Queued,
+    /// It is in `PRAGMA dqlite_wait`.
+    Watching,
+}
+
+impl State {
+    const ALL: [Self; 7] = [
+        Self::Running,
+        Self::Waiting,
+        Self::Committing,
+        Self::Sending,
+        Self::Idle,
+        Self::Queued,
+        Self::Watching,
+    ];
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Waiting => "waiting",
+            Self::Committing => "committing",
+            Self::Sending => "sending",
+            Self::Idle => "idle",
+            Self::Queued => "queued",
+            Self::Watching => "watching",
+        }
+    }
+}
+
+/// A connection that has a request or a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ActiveConnection {
+    pub id: u64,
+    pub state: State,
+    /// The age of its request, or the time since its last one.
+    pub age_ns: u64,
+    pub transaction_ns: Option<u64>,
+    /// How long it has held the write lock.
+    pub lock_ns: Option<u64>,
+    /// The time since the first writer began to wait for it, of those that still wait or were refused.
+    pub blocking_ns: Option<u64>,
+    pub database: Vec<u8>,
+    /// The normal form of its current or last statement; empty if unknown.
+    pub sql: String,
+    /// That of its first statement with the write lock.
+    pub lock_sql: String,
+}
+
+impl ActiveConnection {
+    fn encode(&self, w: &mut Writer) {
+        w.u64(self.id).u64(self.state as u64).u64(self.age_ns);
+        for time in [self.transaction_ns, self.lock_ns, self.blocking_ns] {
+            w.u64(time.unwrap_or(NONE));
+        }
+        w.text(&self.database).text(self.sql.as_bytes()).text(self.lock_sql.as_bytes());
+    }
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (id, found) = (r.u64("connection")?, r.u64("state")?);
+        let state = State::ALL.into_iter().find(|state| *state as u64 == found);
+        let time = |r: &mut Reader<'_>| r.u64("duration").map(|ns| (ns != NONE).then_some(ns));
+        Ok(Self {
+            id,
+            state: state.ok_or(DecodeError::Range { field: "state", max: State::Watching as u64, found })?,
+            age_ns: r.u64("age")?,
+            transaction_ns: time(r)?,
+            lock_ns: time(r)?,
+            blocking_ns: time(r)?,
+            database: r.text("database")?.to_vec(),
+            sql: read_sql(r)?,
+            lock_sql: read_sql(r)?,
+        })
+    }
+}
+
+macro_rules! totals {
+    ($($name:ident: $merge:ident,)*) => {
+        /// The counters of a statement, in their order on the wire. `docs/reference/top.md` defines each.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        pub struct Totals {
+            $(pub $name: u64,)*
+        }
+
+        impl Totals {
+            /// Includes the calls that `other` has counted.
+            #[inline]
+            pub fn merge(&mut self, other: &Self) {
+                $(self.$name = self.$name.$merge(other.$name);)*
+            }
+
+            fn encode(&self, w: &mut Writer) {
+                $(w.u64(self.$name);)*
+            }
+
+            fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+                Ok(Self { $($name: r.u64(stringify!($name))?,)* })
+            }
+        }
+    };
+}
+
+totals! {
+    calls: saturating_add,
+    total_ns: saturating_add,
+    max_ns: max,
+    rows: saturating_add,
+    lock_wait_ns: saturating_add,
+    lock_held_ns: saturating_add,
+    conflicts: saturating_add,
+    errors: saturating_add,
+    pages_written: saturating_add,
+    full_scan_steps: saturating_add,
+    sorts: saturating_add,
+    auto_index_rows: saturating_add,
+}
+
+/// All calls of one normal form on one database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatementTotals {
+    pub database: Vec<u8>,
+    pub sql: String,
+    pub totals: Totals,
+}
+
+/// The response to ACTIVITY.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// Whether the node keeps texts and statistics.
+    pub has_statistics: bool,
+    /// Active connections beyond the limit of the list.
+    pub connections_omitted: u64,
+    /// Statements that were evicted from the statistics.
+    pub statements_dropped: u64,
+    /// Holders of a write lock first, then by age.
+    pub connections: Vec<ActiveConnection>,
+    pub statements: Vec<StatementTotals>,
+}
+
+impl Activity {
+    /// The whole message.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut w = begin();
+        w.u64(self.has_statistics.into()).u64(self.connections_omitted).u64(self.statements_dropped);
+        w.u64(self.connections.len() as u64);
+        self.connections.iter().for_each(|connection| connection.encode(&mut w));
+        w.u64(self.statements.len() as u64);
+        for StatementTotals { database, sql, totals } in &self.statements {
+            totals.encode(w.text(database).text(sql.as_bytes()));
+        }
+        finish(w, ACTIVITY, 0).unwrap_or_default()
+    }
+
+    pub fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+        let r = &mut Reader::new(body);
+        let statement = |r: &mut Reader<'_>| {
+            Ok(StatementTotals {
+                database: r.text("database")?.to_vec(),
+                sql: read_sql(r)?,
+                totals: Totals::decode(r)?,
+            })
+        };
+        Ok(Self {
+            has_statistics: r.u64("flags")? & 1 != 0,
+            connections_omitted: r.u64("omitted connections")?,
+            statements_dropped: r.u64("dropped statements")?,
+            connections: (0..r.count("connections", u64::MAX, 8)?)
+                .map(|_| ActiveConnection::decode(r))
+                .collect::<Result<_, _>>()?,
+            statements: (0..r.count("statements", u64::MAX, 8)?)
+                .map(|_| statement(r))
+                .collect::<Result<_, DecodeError>>()?,
+        })
+    }
+}
+
+fn read_sql(r: &mut Reader<'_>) -> Result<String, DecodeError> {
+    Ok(String::from_utf8_lossy(r.text("sql")?).into_owned())
+}
+
+/// The response to CANCEL. Nothing is set for a connection that had nothing to cancel.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CancelOutcome {
+    /// Its request has failed.
+    pub stopped: bool,
+    /// The transaction that its client had open was rolled back.
+    pub rolled_back: bool,
+    /// Its request had reached a commit before, which was not undone.
+    pub reached_commit: bool,
+    /// Its database was closed meanwhile, so the other fields may be incomplete.
+    pub closed: bool,
+}
+
+impl CancelOutcome {
+    /// The whole message.
+    #[must_use]
+    pub fn encode(self) -> Vec<u8> {
+        let bits = [self.closed, self.reached_commit, self.rolled_back, self.stopped];
+        let mut w = begin();
+        w.u64(bits.into_iter().fold(0, |word, bit| (word << 1) | u64::from(bit)));
+        finish(w, CANCEL, 0).unwrap_or_default()
+    }
+
+    pub fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+        let word = Reader::new(body).u64("outcome")?;
+        let [stopped, rolled_back, reached_commit, closed] = [1, 2, 4, 8].map(|bit| word & bit != 0);
+        Ok(Self { stopped, rolled_back, reached_commit, closed })
+    }
+}

@@ -1,0 +1,229 @@
+//! The archives that a node expects, and what their archivers have told it. Times are those of a monotonic clock.
+//!
+//! Once an archiver has reported a location, that is expected until a request says otherwise. Invariant: good news hides
+//! neither the silence of another location nor the problem of another archiver. Archivers of releases 4 and 5 name no
+//! location, so their reports count for all that are silent.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{ArchiveHealth, ArchiveSummary, Archived, Branch};
+
+/// How long after a start the first report may take.
+const FIRST_REPORT: Duration = Duration::from_secs(10);
+
+/// An archiver that has not reported for so long has ended or stands by. Each reports every two seconds.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// Limit for locations. Further ones share the entry without a name.
+const LOCATIONS_MAX: usize = 8;
+
+/// Limit for the archivers of one location. The oldest report gives way.
+const ARCHIVERS_MAX: usize = 8;
+
+#[derive(Clone, Debug)]
+struct Received {
+    times: Archived,
+    health: Option<ArchiveHealth>,
+    at: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Expected {
+    branch: Option<Branch>,
+    /// When a report last had this location's name.
+    named_at: Option<Duration>,
+    /// The last of each archiver, oldest first.
+    reports: Vec<Received>,
+}
+
+impl Expected {
+    fn is_silent(&self, now: Duration) -> bool {
+        self.named_at.is_none_or(|at| now.saturating_sub(at) >= SILENCE)
+    }
+
+    fn add(&mut self, new: Received) {
+        let writer = |report: &Received| report.health.as_ref().map(|health| health.writer);
+        self.reports.retain(|old| writer(old) != writer(&new) && new.at.saturating_sub(old.at) < SILENCE);
+        if self.reports.len() >= ARCHIVERS_MAX {
+            self.reports.remove(0);
+        }
+        self.reports.push(new);
+    }
+
+    fn writer(&self) -> Option<&Received> {
+        let is_storing = |report: &Received| report.health.as_ref().is_none_or(|health| health.is_storing);
+        self.reports.iter().max_by_key(|report| (is_storing(report), report.times.commit > 0))
+    }
+
+    fn bad_news(&self) -> impl Iterator<Item = (Archived, &ArchiveHealth)> {
+        let all = self.reports.iter().filter_map(|report| Some((report.times, report.health.as_ref()?)));
+        all.filter(|(_, health)| health.seconds_left == 0)
+    }
+
+    /// Without a report since the start, one has long been due.
+    fn times(&self) -> Archived {
+        let times = self.writer().map_or(Archived { due: 1, ..Archived::default() }, |report| report.times);
+        Archived { due: self.bad_news().map(|(times, _)| times.due).fold(times.due, u64::min), ..times }
+    }
+
+    fn reported(&self, now: Duration) -> Option<(ArchiveHealth, u64)> {
+        let (mut health, at) = self.writer().and_then(|report| Some((report.health.clone()?, report.at)))?;
+        let age = now.saturating_sub(at).as_secs();
+        let mut problems: Vec<&str> = self.bad_news().map(|(_, health)| health.problem.as_str()).collect();
+        health.seconds_left = if problems.is_empty() { health.seconds_left.saturating_sub(age) } else { 0 };
+        problems.retain(|problem| !problem.is_empty());
+        problems.sort_unstable();
+        health.problem = problems.join("\n");
+        Some((health, age))
+    }
+}
+
+/// All of them, by location.
+#[derive(Debug, Default)]
+pub struct ExpectedArchives {
+    locations: BTreeMap<String, Expected>,
+    started: Duration,
+}
+
+impl ExpectedArchives {
+    /// Continues with what [`Self::stored`] gave before a restart. Release 5 stored an empty text.
+    #[must_use]
+    pub fn load(stored: &str, now: Duration) -> Self {
+        let lines = stored.lines().filter_map(|line| line.split_once(' ')).take(LOCATIONS_MAX + 1);
+        let expected = |branch| Expected { branch: Branch::parse(branch), ..Expected::default() };
+        let mut locations: BTreeMap<_, _> =
+            lines.map(|(branch, name)| (ArchiveHealth::clean(name), expected(branch))).collect();
+        if locations.is_empty() {
+            locations.insert(String::new(), Expected::default());
+        }
+        Self { locations, started: now }
+    }
+
+    /// What must outlast a restart; `None` if no archive is expected.
+    #[must_use]
+    pub fn stored(&self) -> Option<String> {
+        let line = |(name, expected): (&String, &Expected)| {
+            format!("{} {name}\n", expected.branch.map_or("-".to_owned(), |branch| branch.to_string()))
+        };
+        (!self.locations.is_empty()).then(|| self.locations.iter().map(line).collect())
+    }
+
+    /// Takes the request ARCHIVED.
+    pub fn handle_archived(&mut self, times: Archived, health: Option<ArchiveHealth>, now: Duration) {
+        let (mut name, mut branch) =
+            health.as_ref().map(|it| (it.location.clone(), it.branch)).unwrap_or_default();
+        if times.due == 0 {
+            self.locations.retain(|known, _| !name.is_empty() && !known.is_empty() && *known != name);
+            return;
+        }
+        self.locations.retain(|known, expected| !known.is_empty() || !expected.is_silent(now));
+        let report = Received { times, health, at: now };
+        if name.is_empty() && self.locations.values().any(|it| it.is_silent(now)) {
+            self.locations.values_mut().filter(|it| it.is_silent(now)).for_each(|it| it.add(report.clone()));
+            return;
+        }
+        if self.locations.len() >= LOCATIONS_MAX && !self.locations.contains_key(&name) {
+            (name, branch) = (String::new(), None);
+        }
+        let expected = self.locations.entry(name).or_default();
+        expected.branch = branch.map(|new| new.or_later(expected.branch)).or(expected.branch);
+        expected.named_at = Some(now);
+        expected.add(report);
+    }
+
+    /// The times of the location that is due first.
+    #[must_use]
+    pub fn times(&self) -> Archived {
+        self.locations.values().map(Expected::times).min_by_key(|times| times.due).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn summaries(&self, now: Duration) -> Vec<ArchiveSummary> {
+        let awaited = FIRST_REPORT.saturating_sub(now.saturating_sub(self.started)).as_secs();
+        let summary = |(name, expected): (&String, &Expected)| {
+            let reported = expected.reported(now);
+            let left = reported.as_ref().map(|(health, _)| health.seconds_left);
+            ArchiveSummary {
+                location: name.clone(),
+                branch: expected.branch,
+                times: expected.times(),
+                seconds_left: if expected.reports.is_empty() { Some(awaited) } else { left },
+                reported,
+            }
+        };
+        self.locations.iter().map(summary).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::report::Report;
+
+    fn tell(all: &mut ExpectedArchives, location: &str, writer: u64, seconds_left: u64, now: u64) {
+        let (location, branch) = (location.to_owned(), Some(Branch { history: 7, number: writer }));
+        let health = ArchiveHealth { writer, seconds_left, location, branch, ..ArchiveHealth::default() };
+        let times = Archived { due: u64::MAX, ..Archived::default() };
+        all.handle_archived(times, Some(health), Duration::from_secs(now));
+    }
+
+    fn reported(all: &ExpectedArchives, now: u64) -> Vec<ArchiveSummary> {
+        Report::from_iter(ArchiveSummary::report_items(&all.summaries(Duration::from_secs(now)))).archives()
+    }
+
+    fn left(all: &ExpectedArchives, now: u64) -> Vec<u64> {
+        reported(all, now).iter().map(|it| it.seconds_left.unwrap()).collect()
+    }
+
+    #[test]
+    fn a_silent_location_is_stuck_whatever_its_clock_said_until_it_is_forgotten() {
+        let mut all = ExpectedArchives::default();
+        tell(&mut all, "a", 1, 30, 2);
+        tell(&mut all, "b", 2, 30, 30);
+        assert_eq!([left(&all, 31), left(&all, 32)], [[1, 29], [0, 28]]);
+        let only = ArchiveHealth { location: "a".to_owned(), ..ArchiveHealth::default() };
+        all.handle_archived(Archived::default(), Some(only), Duration::from_secs(32));
+        assert_eq!(left(&all, 32), [28]);
+        all.handle_archived(Archived::default(), None, Duration::from_secs(32));
+        assert_eq!((left(&all, 32), all.stored()), (vec![], None));
+    }
+
+    #[test]
+    fn one_archiver_does_not_hide_the_trouble_of_another() {
+        let mut all = ExpectedArchives::default();
+        for (writer, seconds_left, now, expected) in
+            [(1, 0, 0, 0), (2, 30, 1, 0), (1, 30, 2, 30), (1, 0, 3, 0), (2, 30, 8, 30)]
+        {
+            tell(&mut all, "a", writer, seconds_left, now);
+            assert_eq!(left(&all, now), [expected], "at {now}");
+        }
+    }
+
+    #[test]
+    fn locations_and_their_latest_branches_outlast_a_restart() {
+        let mut all = ExpectedArchives::default();
+        [2, 1].into_iter().for_each(|writer| tell(&mut all, "a b", writer, 30, 0));
+        let all = ExpectedArchives::load(&all.stored().unwrap(), Duration::from_secs(5));
+        let found = &reported(&all, 5)[0];
+        assert_eq!((found.location.as_str(), found.branch), ("a b", Some(Branch { history: 7, number: 2 })));
+        assert_eq!([left(&all, 5), left(&all, 15)], [[10], [0]]);
+    }
+
+    #[test]
+    fn archivers_of_release_5_and_later_ones_replace_each_other() {
+        let mut all = ExpectedArchives::load("", Duration::ZERO);
+        assert_eq!(left(&all, 10), [0]);
+        for (location, now) in [("", 10), ("a", 50), ("", 100), ("", 150), ("a", 200)] {
+            tell(&mut all, location, now, 30, now);
+            assert_eq!(left(&all, now), [30], "at {now}");
+        }
+    }
+
+    #[test]
+    fn a_location_beyond_the_limit_still_shows_its_trouble() {
+        let mut all = ExpectedArchives::default();
+        (0..20).for_each(|number| tell(&mut all, &number.to_string(), number, 19 - number, 0));
+        assert_eq!(left(&all, 0), [0, 19, 18, 17, 16, 15, 14, 13, 12]);
+    }
+}

@@ -1,0 +1,121 @@
+//! Load: the request that replaces a database with the pages of an SQLite file. Its response is that of a commit of
+//! pages, and so is the request for its outcome.
+
+use crate::protocol::frame::{begin, finish_head};
+use crate::protocol::pages::CommitId;
+
+use crate::protocol::Failure;
+use crate::protocol::failure::{NO_MEMORY, REQUEST_TYPE};
+use crate::protocol::{DecodeError, Reader, Writer, memory};
+
+pub use crate::protocol::request::LOAD;
+
+/// The bit of the welcome's second word that offers the request.
+pub const OFFERED: u64 = 8;
+
+/// Flag: the database may have tables.
+pub const REPLACE: u64 = 1;
+
+/// Flag: no pages follow. The server only says whether it would take so many bytes now.
+pub const DRY_RUN: u64 = 2;
+
+/// The failure code for a file that exceeds one transaction: `SQLITE_TOOBIG`.
+pub const TOO_LARGE: u64 = 18;
+
+/// The failure code for a database that has tables, without [`REPLACE`]: `SQLITE_CONSTRAINT`.
+pub const HAS_TABLES: u64 = 19;
+
+/// A request to load a database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoadRequest {
+    pub id: CommitId,
+    /// The database may have tables.
+    pub replace: bool,
+    /// The length of the file.
+    pub bytes: u64,
+    /// All pages, in order. `None` in a dry run.
+    pub file: Option<Vec<u8>>,
+}
+
+impl LoadRequest {
+    /// Decodes the body of a message of type [`LOAD`].
+    ///
+    /// # Errors
+    /// The failure for the client.
+    pub fn decode(body: &[u8]) -> Result<Self, Failure> {
+        let mut r = Reader::new(body);
+        let mut head = || -> Result<_, DecodeError> {
+            Ok((r.take("commit id", 16)?.try_into().unwrap_or_default(), r.u64("flags")?, r.u64("bytes")?))
+        };
+        let (id, flags, bytes) = head().map_err(invalid)?;
+        if flags & !(REPLACE | DRY_RUN) != 0 {
+            return Err(invalid(format_args!("flags: 0 to 3 expected, found {flags}")));
+        }
+        let (is_dry, found) = (flags & DRY_RUN != 0, r.rest().len() as u64);
+        let expected = if is_dry { 0 } else { bytes };
+        if found != expected {
+            return Err(invalid(format_args!("{expected} bytes of pages expected, found {found}")));
+        }
+        let file = (!is_dry).then(|| memory::concat(&[r.rest()]).ok_or(NO_MEMORY)).transpose()?;
+        Ok(Self { id, replace: flags & REPLACE != 0, bytes, file })
+    }
+
+    /// Appends the body of a message with this request.
+    pub fn encode(&self, w: &mut Writer) {
+        self.encode_fields(w, self.file.is_none());
+        w.bytes(self.file.as_deref().unwrap_or_default());
+    }
+
+    /// The message up to the pages, for a client that streams them instead of giving `file`. `None` unless the pages
+    /// are whole words below 32 GiB.
+    #[must_use]
+    pub fn encode_head(&self) -> Option<Vec<u8>> {
+        let mut w = begin();
+        self.encode_fields(&mut w, false);
+        finish_head(w, LOAD, 0, self.bytes).filter(|_| self.bytes.is_multiple_of(8))
+    }
+
+    fn encode_fields(&self, w: &mut Writer, is_dry: bool) {
+        let flags = if self.replace { REPLACE } else { 0 } | if is_dry { DRY_RUN } else { 0 };
+        w.bytes(&self.id).u64(flags).u64(self.bytes);
+    }
+}
+
+/// The failure for a request that is malformed, or whose file is.
+pub fn invalid(text: impl std::fmt::Display) -> Failure {
+    Failure::new(REQUEST_TYPE.code, format!("load: {text}"))
+}
+
+/// The failure for a file of `found` bytes where `max` are allowed.
+#[must_use]
+pub fn too_large(found: u64, max: u64) -> Failure {
+    let (found, max) = (found.div_ceil(1 << 20), max >> 20);
+    Failure::new(TOO_LARGE, format!("one transaction takes at most {max} MiB, found {found} MiB"))
+}
+
+/// The failure for a database that has tables, and is not to be replaced.
+#[must_use]
+pub fn has_tables() -> Failure {
+    Failure::new(HAS_TABLES, "an empty database expected, found one with tables")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LoadRequest, Writer};
+
+    #[test]
+    fn a_request_is_read_back_and_never_from_other_lengths_or_flags() {
+        for (replace, file) in [(true, None), (false, Some(vec![7; 16]))] {
+            let (request, mut w) = (LoadRequest { id: [3; 16], replace, bytes: 16, file }, Writer::new());
+            request.encode(&mut w);
+            let mut body = w.into_bytes();
+            assert_eq!(LoadRequest::decode(&body), Ok(request));
+            for length in 0..body.len() {
+                LoadRequest::decode(&body[..length]).unwrap_err();
+            }
+            LoadRequest::decode(&[&body[..], &[0; 8]].concat()).unwrap_err();
+            body[16] |= 4;
+            LoadRequest::decode(&body).unwrap_err();
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Frames on a blocking Unix socket: two 32-bit counts, so many 64-bit words, and so many bytes. All is little-endian.
+
+use std::fs::File;
+use std::io::{self, BufReader, ErrorKind, Read};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::io::{Errno, retry_on_intr};
+use rustix::net::{RecvFlags, recv};
+
+use super::message::{ReplicaAnswer, ReplicaCall};
+use crate::access::platform;
+
+const WORDS_MAX: usize = 8192;
+const BYTES_MAX: usize = 2 << 20;
+
+/// One end of a connection. After an error it is of no further use.
+pub struct ReplicaChannel {
+    socket: BufReader<SharedStream>,
+    queued: Vec<u8>,
+    /// Named before the calls of each flush.
+    lane: Option<usize>,
+}
+
+impl ReplicaChannel {
+    /// The node's end. It sends the files of the shared memory.
+    pub fn accept(socket: Arc<UnixStream>, files: [&File; 2]) -> io::Result<Self> {
+        socket.set_nonblocking(false)?;
+        for file in files {
+            retry_on_intr(|| platform::send_descriptor(socket.as_fd(), 0, file.as_fd()))?;
+        }
+        Ok(Self::on(socket, None))
+    }
+
+    /// The reader's end, and the files of the shared memory.
+    pub fn connect(socket: UnixStream) -> io::Result<(Self, [File; 2])> {
+        let receive = || -> io::Result<File> {
+            let (_, file) = retry_on_intr(|| platform::receive_descriptor(socket.as_fd()))?;
+            Ok(file.ok_or(ErrorKind::UnexpectedEof)?.into())
+        };
+        let files = [receive()?, receive()?];
+        Ok((Self::on(Arc::new(socket), None), files))
+    }
+
+    fn on(socket: Arc<UnixStream>, lane: Option<usize>) -> Self {
+        Self { socket: BufReader::new(SharedStream(socket)), queued: Vec::new(), lane }
+    }
+
+    /// Another channel on the reader's socket. Only one of them may be used at a time, and dropping one ends all.
+    pub fn share(&self) -> Self {
+        Self::on(Arc::clone(&self.socket.get_ref().0), None)
+    }
+
+    pub fn with_lane(self, lane: Option<usize>) -> Self {
+        Self { lane, ..self }
+    }
+
+    pub fn socket(&self) -> &UnixStream {
+        &self.socket.get_ref().0
+    }
+
+    /// Whether the other end is open, and has sent nothing.
+    pub fn is_idle(&self) -> bool {
+        recv(self.socket(), &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT) == Err(Errno::AGAIN)
+    }
+
+    /// Returns whether a frame, or the end, arrives within `limit`. Later reads have no timeout.
+    pub fn wait_for_input(&self, limit: Duration) -> io::Result<bool> {
+        if !self.socket.buffer().is_empty() {
+            return Ok(true);
+        }
+        self.socket().set_read_timeout(Some(limit))?;
+        let peeked = retry_on_intr(|| recv(self.socket(), &mut [0; 1], RecvFlags::PEEK));
+        self.socket().set_read_timeout(None).map(|()| peeked != Err(Errno::AGAIN))
+    }
+
+    /// The call leaves with the next [`Self::flush`].
+    pub fn queue(&mut self, call: &ReplicaCall) {
+        if let Some(lane) = self.lane.filter(|_| self.queued.is_empty()) {
+            self.queue_frame(&ReplicaCall::Lane(lane).encode().0, &[]);
+        }
+        let (words, bytes) = call.encode();
+        self.queue_frame(&words, bytes);
+    }
+
+    pub fn flush(&mut self) -> io::Result<()> {
+        let queued = std::mem::take(&mut self.queued);
+        let mut rest = queued.as_slice();
+        while !rest.is_empty() {
+            let count = retry_on_intr(|| platform::send(self.socket().as_fd(), rest))?;
+            rest = rest.get(count..).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Returns the answer, after the node's time when it answered.
+    pub fn call(&mut self, call: &ReplicaCall) -> io::Result<(u64, ReplicaAnswer)> {
+        self.queue(call);
+        self.flush()?;
+        let (mut words, bytes) = self.read_frame()?;
+        words.pop().zip(ReplicaAnswer::decode(&words, bytes)).ok_or(ErrorKind::InvalidData.into())
+    }
+
+    pub fn next_call(&mut self) -> io::Result<ReplicaCall> {
+        let (words, bytes) = self.read_frame()?;
+        ReplicaCall::decode(&words, bytes).ok_or(ErrorKind::InvalidData.into())
+    }
+
+    pub fn answer(&mut self, answer: &ReplicaAnswer, now: u64) -> io::Result<()> {
+        let (mut words, bytes) = answer.encode();
+        words.push(now);
+        self.queue_frame(&words, bytes);
+        self.flush()
+    }
+
+    fn queue_frame(&mut self, words: &[u64], bytes: &[u8]) {
+        self.queued.reserve(8 + 8 * words.len() + bytes.len());
+        let counts = (bytes.len() as u64) << 32 | words.len() as u64;
+        [counts].iter().chain(words).for_each(|word| self.queued.extend_from_slice(&word.to_le_bytes()));
+        self.queued.extend_from_slice(bytes);
+    }
+
+    fn read_frame(&mut self) -> io::Result<(Vec<u64>, Vec<u8>)> {
+        let mut counts = [[0; 4]; 2];
+        self.socket.read_exact(counts.as_flattened_mut())?;
+        let [n_words @ ..=WORDS_MAX, n_bytes @ ..=BYTES_MAX] =
+            counts.map(|it| u32::from_le_bytes(it) as usize)
+        else {
+            return Err(ErrorKind::InvalidData.into());
+        };
+        let (mut words, mut bytes) = (vec![[0; 8]; n_words], vec![0; n_bytes]);
+        self.socket.read_exact(words.as_flattened_mut())?;
+        self.socket.read_exact(&mut bytes)?;
+        Ok((words.into_iter().map(u64::from_le_bytes).collect(), bytes))
+    }
+}
+
+/// Another thread may shut it down. So does a drop, since a forked child may have a copy.
+struct SharedStream(Arc<UnixStream>);
+
+impl Read for SharedStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        (&*self.0).read(buffer)
+    }
+}
+
+impl Drop for SharedStream {
+    fn drop(&mut self) {
+        let _it_may_have_ended = self.0.shutdown(std::net::Shutdown::Both);
+    }
+}

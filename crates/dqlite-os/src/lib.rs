@@ -1,0 +1,6 @@
+//! What the library, the server and their clients need from the operating system.
+//!
+//! This crate is internal to dqlite: its interface changes between releases.
+
+pub mod access;
+pub mod resolver;
