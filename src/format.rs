@@ -38,7 +38,6 @@ pub struct FormatError {
 
 impl FormatError {
     /// Creates a defect of this class.
-    #[must_use]
     pub fn new(class: Class, text: impl Into<String>) -> Self {
         Self { class, text: text.into() }
     }

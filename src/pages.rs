@@ -63,7 +63,6 @@ use crate::base::PageNo;
 pub const PAGE_NO_MAX: u32 = (1 << 31) - 1;
 
 /// The page that holds SQLite's lock bytes in ordinary files: never written, never replicated.
-#[must_use]
 pub fn pending_page(page_size: u32) -> PageNo {
     PageNo(dqlite_formats::btree::header::pending_page(page_size))
 }
@@ -155,13 +154,11 @@ impl fmt::Display for CommitDenied {
 
 impl CommitDenied {
     /// Whether the log takes no entries for now, so that the same write may succeed later.
-    #[must_use]
     pub fn is_shortage(self) -> bool {
         matches!(self, Self::Full | Self::FollowersFull | Self::NoDescriptors)
     }
 
     /// The extended SQLite result code.
-    #[must_use]
     pub fn code(self) -> i32 {
         match self {
             Self::NotLeader => 10_250,
@@ -190,7 +187,6 @@ pub enum WriteLockError {
 
 impl WriteLockError {
     /// The extended SQLite result code.
-    #[must_use]
     pub fn code(self) -> i32 {
         match self {
             Self::Busy => 5,

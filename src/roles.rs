@@ -38,7 +38,6 @@ impl NodeMetadata {
     /// the highest in 32 bits too, which is all that the C library compares.
     pub const NEVER_VOTES: u64 = 0x7fff_ffff_7fff_ffff;
 
-    #[must_use]
     pub fn may_vote(self) -> bool {
         self.weight != Self::NEVER_VOTES
     }
@@ -71,7 +70,6 @@ pub struct Targets {
 
 impl Targets {
     /// The wanted number of servers with this role; no spare is needed.
-    #[must_use]
     pub fn of(self, role: Role) -> usize {
         let wanted = match role {
             Role::Voter => self.voters,

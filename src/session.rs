@@ -26,7 +26,6 @@ pub use rights::Access;
 
 /// Whether a database with this name may be created. A C node crashes on other names in the log, at each
 /// start again. A database that exists already (in a log or a snapshot of C nodes) is served all the same.
-#[must_use]
 pub fn is_name_allowed(name: &[u8]) -> bool {
     let is_uri = name.starts_with(b"file:") && name.iter().any(|byte| matches!(byte, b'?' | b'%'));
     let is_companion = name.ends_with(b"-wal") || name.ends_with(b"-journal");

@@ -16,7 +16,6 @@ const INNER_TEXT_BYTES_MAX: usize = 255;
 const PREFIX: &str = "raft_init(): ";
 
 /// Whether a node would take a file of this name in its directory for a part of its state, or delete it.
-#[must_use]
 pub fn is_node_file(name: &str) -> bool {
     !matches!(FileName::parse(name), FileName::Other | FileName::Corrupt)
         || [PAGES, BEFORE_RECOVER, SERVER_INFO, NODE_STORE].contains(&name)

@@ -51,7 +51,6 @@ pub enum Finding {
 
 impl Finding {
     /// Its name in the C API.
-    #[must_use]
     pub fn name(self) -> &'static CStr {
         match self {
             Self::Position(_) => c"position",

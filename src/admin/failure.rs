@@ -50,7 +50,6 @@ impl AdminError {
     }
 
     /// The text without the name of the C function, which says nothing to users of a program.
-    #[must_use]
     pub fn reason(&self) -> String {
         let text = self.to_string();
         let rest = text.split_once("(): ").filter(|(name, _)| !name.contains(' '));
@@ -58,7 +57,6 @@ impl AdminError {
     }
 
     /// A code that keeps the old error message.
-    #[must_use]
     pub fn silent(code: Code) -> Self {
         Self { code, text: None }
     }

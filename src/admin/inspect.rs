@@ -57,7 +57,6 @@ pub enum Subject {
 
 impl Subject {
     /// Its name in the C API.
-    #[must_use]
     pub fn name(&self) -> &'static CStr {
         match self {
             Self::Log { .. } => c"log",
@@ -82,7 +81,6 @@ pub fn inspect(path: &Path, id: NodeId, mut report: impl FnMut(Subject, String))
 }
 
 /// The copies of dropped writes in the directory at `path`, each with what the operator should do about it.
-#[must_use]
 pub fn dropped_writes(path: &Path) -> Vec<(PathBuf, String)> {
     let names = RealDisk::open(path).and_then(|mut disk| dropped::list(&mut disk)).unwrap_or_default();
     names.into_iter().map(|name| (path.join(&name), dropped::remedy(&path.join(name)))).collect()

@@ -4,7 +4,6 @@ use crate::base::Role;
 pub use crate::runtime::cluster::client::Member;
 
 /// The role for a number of the C API. An unknown number means a stand-by, as in C.
-#[must_use]
 pub fn role_from_api(number: u64) -> Role {
     match number {
         0 => Role::Voter,

@@ -43,7 +43,6 @@ enum Phase {
 impl Node {
     /// Creates a node for the data directory `directory`. After a failure there is a node, too, which has the
     /// error.
-    #[must_use]
     pub fn create(
         id: NodeId,
         address: Option<&[u8]>,
@@ -53,7 +52,6 @@ impl Node {
     }
 
     /// As [`Self::create`], with settings in place of their environment variables.
-    #[must_use]
     pub fn create_with(
         id: NodeId,
         address: Option<&[u8]>,
@@ -110,7 +108,6 @@ impl Node {
     }
 
     /// Whether the environment forbids this node to vote.
-    #[must_use]
     pub fn never_votes(&self) -> bool {
         self.options.settings.core.never_votes
     }
@@ -246,19 +243,16 @@ impl Node {
     }
 
     /// See [`RunningNode::local_replica`].
-    #[must_use]
     pub fn local_replica(&self) -> Option<std::sync::Arc<super::LocalReplica>> {
         self.running("local replica").ok()?.local_replica()
     }
 
     /// The means to end this node's writes ahead of its stop.
-    #[must_use]
     pub fn write_gate(&self) -> WriteGate {
         self.running("write gate").map(RunningNode::write_gate).unwrap_or_default()
     }
 
     /// Takes the leader's list of members, for the health checks of a running node.
-    #[must_use]
     pub fn leader_list(&self) -> LeaderList {
         self.running("leader list").map(RunningNode::leader_list).unwrap_or_default()
     }

@@ -6,14 +6,12 @@ use crate::base::NodeId;
 use crate::runtime::os::clock;
 
 /// Generates an id for a node that is created now.
-#[must_use]
 pub fn generate_now(address: &[u8]) -> NodeId {
     generate(address, clock::wall_ns())
 }
 
 /// Generates the id for a node with this address at this time. It is the end of a SHA-1 hash of both: ids of
 /// different nodes differ, and none is used twice.
-#[must_use]
 pub fn generate(address: &[u8], wall_ns: u64) -> NodeId {
     let digest = Sha1::new().chain_update(address).chain_update(wall_ns.to_le_bytes()).finalize();
     NodeId(digest.iter().rev().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)))

@@ -64,7 +64,6 @@ struct Started {
 
 impl ManagedServer {
     /// A server with its files in the directory `path`, which is not accessed yet.
-    #[must_use]
     pub fn new(path: &[u8]) -> Self {
         Self {
             directory: PathBuf::from(OsStr::from_bytes(path)),
@@ -138,7 +137,6 @@ impl ManagedServer {
     }
 
     /// The node's id; 0 before the first start.
-    #[must_use]
     pub fn id(&self) -> NodeId {
         self.id
     }
@@ -391,13 +389,11 @@ impl ManagedServer {
     }
 
     /// The databases of a server that runs, for readers in this process. Blocks for a moment.
-    #[must_use]
     pub fn local_replica(&self) -> Option<Arc<super::LocalReplica>> {
         self.started.as_ref()?.node.local_replica()
     }
 
     /// The means to end this server's writes ahead of its stop.
-    #[must_use]
     pub fn write_gate(&self) -> WriteGate {
         self.started.as_ref().map(|started| started.node.write_gate()).unwrap_or_default()
     }

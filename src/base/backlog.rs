@@ -46,19 +46,16 @@ impl Backlog {
     }
 
     /// The unread bytes.
-    #[must_use]
     pub fn rest(&self) -> &[u8] {
         self.buffer.part(self.start..)
     }
 
     /// The number of unread bytes.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.buffer.len().saturating_sub(self.start)
     }
 
     /// Whether there are no unread bytes.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -87,14 +84,12 @@ impl Backlog {
     }
 
     /// Returns the unread bytes.
-    #[must_use]
     pub fn into_rest(mut self) -> Vec<u8> {
         self.buffer.drain(..self.start);
         self.buffer
     }
 
     /// The reserved memory.
-    #[must_use]
     pub fn capacity(&self) -> usize {
         self.buffer.capacity()
     }

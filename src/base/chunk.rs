@@ -15,7 +15,6 @@ pub enum Chunk {
 
 impl Chunk {
     /// The bytes.
-    #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match self {
             Self::Owned(bytes) => bytes,

@@ -15,7 +15,6 @@ impl Counter {
     }
 
     /// The present value.
-    #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -51,7 +50,6 @@ impl Sizes {
     }
 
     /// The sum of all numbers.
-    #[must_use]
     pub fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }
@@ -69,7 +67,6 @@ pub struct DiskCounters {
 
 impl DiskCounters {
     /// Counters at zero; `now_ns` returns the time.
-    #[must_use]
     pub fn new(now_ns: fn() -> u64) -> Self {
         Self { syncs: Latency::default(), bytes: Counter::default(), now_ns }
     }

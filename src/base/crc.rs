@@ -13,7 +13,6 @@ use crate::base::Part;
 const CHUNK: usize = 4096;
 
 /// The checksum of `bytes`, continued from `initial` (0 for a new one).
-#[must_use]
 pub fn checksum(initial: u32, bytes: &[u8]) -> u32 {
     // The common CRC-32 begins and ends with an exclusive-or of all bits.
     let mut hasher = Hasher::new_with_initial(!initial.reverse_bits());
@@ -32,7 +31,6 @@ pub fn checksum(initial: u32, bytes: &[u8]) -> u32 {
 }
 
 /// The common CRC-32, for pages in files that no other program reads.
-#[must_use]
 pub fn page_checksum(image: &[u8]) -> u32 {
     crc32fast::hash(image)
 }

@@ -20,7 +20,6 @@ pub enum EntryKind {
 
 impl EntryKind {
     /// The kind with this number, if there is one.
-    #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {
         match code {
             1 => Some(Self::Command),
@@ -31,7 +30,6 @@ impl EntryKind {
     }
 
     /// The number of this kind on disk and on the wire.
-    #[must_use]
     pub fn code(self) -> u8 {
         self as u8
     }
@@ -61,32 +59,27 @@ impl Drop for Parts {
 
 impl Payload {
     /// A payload of these parts, in order.
-    #[must_use]
     pub fn from_parts(parts: Vec<Arc<[u8]>>) -> Self {
         let len = parts.iter().map(|part| part.len()).sum();
         Self { parts: Arc::new(Parts(parts)), len, dropped: None }
     }
 
     /// A payload that owns `bytes`.
-    #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Self {
         Self::from_parts(vec![Arc::from(bytes)])
     }
 
     /// A payload that is only in the log on disk: of its bytes only the number is known.
-    #[must_use]
     pub fn on_disk(len: usize) -> Self {
         Self { parts: Arc::default(), len, dropped: None }
     }
 
     /// The same payload without its bytes. Length and fingerprint stay.
-    #[must_use]
     pub fn without_bytes(&self) -> Self {
         Self { dropped: self.fingerprint(), ..Self::on_disk(self.len) }
     }
 
     /// A checksum of the length and the first bytes; `None` if they were never read.
-    #[must_use]
     pub fn fingerprint(&self) -> Option<u32> {
         if !self.is_here() {
             return self.dropped;
@@ -105,19 +98,16 @@ impl Payload {
     }
 
     /// Whether the bytes are in memory, and not only in the log on disk.
-    #[must_use]
     pub fn is_here(&self) -> bool {
         self.len == 0 || !self.parts.0.is_empty()
     }
 
     /// The number of bytes.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
     /// Whether there are no bytes.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -133,7 +123,6 @@ impl Payload {
     }
 
     /// All bytes in a row: borrowed when there is one part, else copied.
-    #[must_use]
     pub fn contiguous(&self) -> Cow<'_, [u8]> {
         match &*self.parts.0 {
             [] => Cow::Borrowed(&[]),

@@ -119,7 +119,6 @@ impl FlightRecorder {
     }
 
     /// The number of events so far.
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.0.next.load(Ordering::Relaxed)
     }

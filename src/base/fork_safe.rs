@@ -52,7 +52,6 @@ pub struct ProcessOnce<T> {
 }
 
 impl<T> ProcessOnce<T> {
-    #[must_use]
     pub const fn empty() -> Self {
         Self { value: OnceLock::new(), initialising: ProcessMutex::new(()) }
     }

@@ -53,7 +53,6 @@ impl Latency {
     }
 
     /// The durations since the start.
-    #[must_use]
     pub fn read(&self) -> Latencies {
         Latencies {
             counts: self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect(),
@@ -65,32 +64,27 @@ impl Latency {
 
 impl Latencies {
     /// The number of durations.
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
     /// The longest duration.
-    #[must_use]
     pub fn longest(&self) -> Duration {
         self.longest
     }
 
     /// The sum of all durations.
-    #[must_use]
     pub fn total(&self) -> Duration {
         self.total
     }
 
     /// The number of durations below 2 to the power of so many nanoseconds.
-    #[must_use]
     pub fn below_power(&self, power: u32) -> u64 {
         let end = bucket_of(1_u64.checked_shl(power).unwrap_or(u64::MAX));
         self.counts.iter().take(end).sum()
     }
 
     /// A quantile in thousandths, rounded up by a fifth at most.
-    #[must_use]
     pub fn per_mille(&self, share: u64) -> Duration {
         let wanted = (self.count().saturating_mul(share)).div_ceil(1000);
         let mut seen = 0;
@@ -104,7 +98,6 @@ impl Latencies {
     }
 
     /// The number of durations above this one, give or take a fifth of it.
-    #[must_use]
     pub fn beyond(&self, limit: Duration) -> u64 {
         let ns = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
         self.counts.iter().skip(bucket_of(ns) + 1).sum()

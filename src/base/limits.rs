@@ -29,13 +29,11 @@ pub const CONNECTIONS_MAX: usize = if IS_32_BIT { 8192 } else { 65_536 };
 pub const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// How many of its descriptors are reserved in a process that may have so many.
-#[must_use]
 pub fn reserved_descriptors(limit: u64) -> u64 {
     RESERVED_DESCRIPTORS.min(limit / 4)
 }
 
 /// Whether this descriptor is one of the reserved ones. The system gives out the lowest free number.
-#[must_use]
 pub fn is_reserved_descriptor(descriptor: u64, limit: u64) -> bool {
     descriptor >= limit - reserved_descriptors(limit)
 }

@@ -16,13 +16,11 @@ const SPENT: usize = 0;
 const NONE_YET: usize = 1;
 
 /// Whether the reserve was spent.
-#[must_use]
 pub fn is_short() -> bool {
     RESERVE.load(Ordering::Relaxed) == SPENT
 }
 
 /// Whether there is a reserve.
-#[must_use]
 pub fn has_reserve() -> bool {
     RESERVE.load(Ordering::Relaxed) > NONE_YET
 }
@@ -44,7 +42,6 @@ pub fn end_reserve() -> Option<usize> {
 }
 
 /// Whether there is memory for so many bytes in small allocations, which cannot be checked one by one.
-#[must_use]
 pub fn has_room(bytes: usize) -> bool {
     let mut probe = Vec::<u8>::new();
     let found = !is_short() && (bytes < LARGE_BYTES || probe.try_reserve_exact(bytes).is_ok());

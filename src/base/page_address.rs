@@ -13,24 +13,20 @@ pub struct PageAddress(NonZeroU64);
 
 impl PageAddress {
     /// The address of this image in this slot; `None` for slot 0, which has the file's header.
-    #[must_use]
     pub fn new(slot: u32, image: &[u8]) -> Option<Self> {
         Self::from_bits(u64::from(slot) << 32 | u64::from(crc::page_checksum(image)))
     }
 
     /// The reverse of [`Self::to_bits`]; `None` for slot 0.
-    #[must_use]
     pub fn from_bits(bits: u64) -> Option<Self> {
         NonZeroU64::new(bits).map(Self).filter(|address| address.slot() > 0)
     }
 
     /// The slot in the upper half, the checksum in the lower one.
-    #[must_use]
     pub fn to_bits(self) -> u64 {
         self.0.get()
     }
 
-    #[must_use]
     pub fn slot(self) -> u32 {
         let [a, b, c, d, ..] = self.0.get().to_be_bytes();
         u32::from_be_bytes([a, b, c, d])
@@ -56,13 +52,11 @@ impl PageAddress {
 }
 
 /// The position of a slot in the page file, in bytes.
-#[must_use]
 pub fn slot_offset(slot: u32) -> u64 {
     u64::from(slot) * SLOT_BYTES as u64
 }
 
 /// The size of so many slots, in bytes. On 32 bits a file has more than `usize` can count.
-#[must_use]
 pub fn bytes_of_slots(count: usize) -> u64 {
     count as u64 * SLOT_BYTES as u64
 }

@@ -76,7 +76,6 @@ pub struct Use(());
 
 impl Use {
     /// Adds a user.
-    #[must_use]
     pub fn begin() -> Self {
         free().begin_use(std::process::id());
         Self(())
@@ -97,7 +96,6 @@ pub fn has_users() -> bool {
 }
 
 /// A buffer that holds a copy of `bytes`.
-#[must_use]
 pub fn copy_of(bytes: &[u8]) -> Arc<[u8]> {
     if bytes.len() == BUFFER_BYTES {
         if is_zero(bytes) {
@@ -141,7 +139,6 @@ pub fn filled_by<E>(fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Arc
 }
 
 /// The buffer that all pages of zeros share.
-#[must_use]
 pub fn zeros() -> Arc<[u8]> {
     Arc::clone(shared_zeros())
 }
@@ -151,7 +148,6 @@ fn shared_zeros() -> &'static Arc<[u8]> {
 }
 
 /// Whether all bytes are zero. Quick for [`zeros`], and for pages in use, which almost always begin with other bytes.
-#[must_use]
 pub fn is_zero(bytes: &[u8]) -> bool {
     let zeros: &[u8] = shared_zeros();
     std::ptr::eq(bytes, zeros) || bytes.chunks(BUFFER_BYTES).all(|chunk| zeros.starts_with(chunk))
@@ -170,7 +166,6 @@ fn is_reusable(buffer: &mut Arc<[u8]>) -> bool {
 }
 
 /// Bytes of buffers that were freed since [`empty`] was called, as the pool was full.
-#[must_use]
 pub fn freed() -> usize {
     free().freed
 }

@@ -6,14 +6,12 @@ pub struct Prng(u64);
 
 impl Prng {
     /// A generator that is determined by `seed` alone.
-    #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
     /// For property tests: `DQLITE_TEST_SEED` shifts the seed, so each commit tries other inputs.
     #[cfg(test)]
-    #[must_use]
     pub fn for_commit(seed: u64) -> Self {
         Self(seed + std::env::var("DQLITE_TEST_SEED").map_or(0, |text| text.parse::<u64>().unwrap()))
     }

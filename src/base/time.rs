@@ -28,7 +28,6 @@ impl Time {
     }
 
     /// How long ago `earlier` was; zero when it lies in the future.
-    #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

@@ -12,7 +12,6 @@ pub mod failure {
     pub use dqlite_formats::protocol::failure::*;
 
     /// `SQLITE_INTERNAL`: the transaction would have made a malformed log entry.
-    #[must_use]
     pub fn malformed_transaction() -> Failure {
         Failure::new(
             2,
@@ -23,7 +22,6 @@ pub mod failure {
     use crate::base::limits::PREPARED_STATEMENTS_MAX;
 
     /// The error for one prepared statement too many.
-    #[must_use]
     pub fn too_many_statements() -> Failure {
         let text = format!(
             "too many prepared statements: a connection has at most {PREPARED_STATEMENTS_MAX}; finalize some"

@@ -154,7 +154,6 @@ pub struct SharedFrames<'a> {
 
 /// The payload with these bytes, copied once: the pages of a FRAMES command each on its own, so that
 /// [`shared_frames`] finds them and the log and the databases hold them once between them.
-#[must_use]
 pub fn split(kind: EntryKind, bytes: &[u8]) -> Payload {
     let pages = Some(bytes).filter(|_| kind == EntryKind::Command).and_then(pages_of);
     let Some((head, pages, rest)) = pages else { return Payload::from_bytes(bytes) };
@@ -181,7 +180,6 @@ fn starts_frames(reader: &mut Reader<'_>) -> bool {
 
 /// The FRAMES command in a payload whose parts are its head and its pages, as [`encode_frames`] and [`split`]
 /// make them. `None`: it is something else, or no command; [`Command::decode`] decides.
-#[must_use]
 pub fn shared_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
     let mut parts = payload.shared_parts();
     let head = parts.next()?;
@@ -197,7 +195,6 @@ pub fn shared_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
 }
 
 /// The database of a FRAMES command that begins with these bytes.
-#[must_use]
 pub fn frames_filename(start: &[u8]) -> Option<&[u8]> {
     let mut reader = Reader::new(start);
     starts_frames(&mut reader).then(|| filename(&mut reader).ok())?
@@ -216,7 +213,6 @@ pub struct FramesLayout<'a> {
 
 impl<'a> FramesLayout<'a> {
     /// The layout of a command of `length` bytes, from a `start` that has all page numbers.
-    #[must_use]
     pub fn of(start: &'a [u8], length: usize) -> Option<Self> {
         let (mut reader, elsewhere) = (Reader::new(start), length.checked_sub(start.len())?);
         let FramesHead { filename, is_commit, page_size, numbers } =
@@ -230,7 +226,6 @@ impl<'a> FramesLayout<'a> {
 const COMMIT_IDS: &[u8; 8] = b"txn ids:";
 
 /// The payload of a FRAMES command with the ids of the commits in it.
-#[must_use]
 pub fn with_commit_ids(frames: Payload, ids: &[CommitId]) -> Payload {
     if ids.is_empty() {
         return frames;
@@ -245,7 +240,6 @@ pub fn with_commit_ids(frames: Payload, ids: &[CommitId]) -> Payload {
 }
 
 /// The ids of the commits in a payload that [`with_commit_ids`] or [`split`] made.
-#[must_use]
 pub fn commit_ids(payload: &Payload) -> Vec<CommitId> {
     let tail = payload.shared_parts().last().and_then(|last| last.strip_prefix(COMMIT_IDS));
     let Some((count, ids)) = tail.and_then(|tail| tail.split_first_chunk()) else { return Vec::new() };
@@ -256,7 +250,6 @@ pub fn commit_ids(payload: &Payload) -> Vec<CommitId> {
 
 /// Encodes UNDO. Releases of the C library from 1.18.3 on, which know no transactions in several commands,
 /// ignore it.
-#[must_use]
 pub fn encode_undo() -> Payload {
     let mut bytes = Writer::new();
     bytes.u8(FORMAT).u8(UNDO).bytes(&[0; 6]).u64(0);
@@ -267,7 +260,6 @@ pub fn encode_undo() -> Payload {
 ///
 /// # Panics
 /// When a page does not have `page_size` bytes, or the size or count has no place in the command.
-#[must_use]
 pub fn encode_frames(filename: &[u8], page_size: u32, pages: Vec<(PageNo, Arc<[u8]>)>) -> Payload {
     let (size, count) = (u16::try_from(page_size).unwrap_or(0), u32::try_from(pages.len()).unwrap_or(0));
     assert!(

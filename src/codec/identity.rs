@@ -10,7 +10,6 @@ use super::client::Frame;
 use crate::base::{NodeId, Reader};
 
 /// The CONNECT request of a node with this identity.
-#[must_use]
 pub fn encode_connect(identity: &ClusterIdentity, id: NodeId, address: &str) -> Vec<u8> {
     let mut message = begin();
     message.u64(id.0).text(address.as_bytes()).text(identity.encode().as_bytes());
@@ -19,7 +18,6 @@ pub fn encode_connect(identity: &ClusterIdentity, id: NodeId, address: &str) -> 
 }
 
 /// The identity in a message, if that is a CONNECT request with one.
-#[must_use]
 pub fn of_connect(frame: &Frame<'_>) -> Option<ClusterIdentity> {
     let mut body = (frame.header.kind == request::CONNECT).then(|| Reader::new(frame.body))?;
     body.u64("id").and_then(|_| body.text("address")).ok()?;
@@ -27,20 +25,17 @@ pub fn of_connect(frame: &Frame<'_>) -> Option<ClusterIdentity> {
 }
 
 /// The identity in a message, if that is a report with one.
-#[must_use]
 pub fn of_report(frame: &Frame<'_>) -> Option<ClusterIdentity> {
     ClusterIdentity::decode(report_item(frame, REPORT_ITEM)?)
 }
 
 /// The value of an item, if the message is a report with that item.
-#[must_use]
 pub fn report_item<'a>(frame: &Frame<'a>, item: &str) -> Option<&'a [u8]> {
     let items = (frame.header.kind == response::REPORT).then(|| decode_report(frame.body))?.ok()?;
     Some(items.into_iter().find(|(name, _)| *name == item.as_bytes())?.1)
 }
 
 /// Whether a message is the welcome of a node that answers REPORT.
-#[must_use]
 pub fn offers_report(frame: &Frame<'_>) -> bool {
     frame.header.kind == response::WELCOME
         && decode_offers(frame.body).is_ok_and(|bits| bits & REPORT_AND_PARTS != 0)

@@ -82,7 +82,6 @@ impl From<DecodeError> for MembershipError {
 }
 
 /// The number of a role in the log, in snapshots and between peers; the client protocol has others.
-#[must_use]
 pub fn role_code(role: Role) -> u8 {
     match role {
         Role::StandBy => 0,
@@ -92,7 +91,6 @@ pub fn role_code(role: Role) -> u8 {
 }
 
 /// The role with this number in the log.
-#[must_use]
 pub fn role_from_code(code: u8) -> Option<Role> {
     match code {
         0 => Some(Role::StandBy),
@@ -124,7 +122,6 @@ impl Configuration {
     }
 
     /// Encodes the configuration, padded with zeros to a multiple of 8.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new();
         writer.u8(FORMAT).u64(self.servers.len() as u64);
@@ -136,7 +133,6 @@ impl Configuration {
     }
 
     /// The node with this id.
-    #[must_use]
     pub fn get(&self, id: NodeId) -> Option<&Server> {
         self.servers.iter().find(|server| server.id == id)
     }

@@ -23,14 +23,12 @@ impl Moves {
     }
 
     /// The address at which this member is now.
-    #[must_use]
     pub fn address<'a>(&'a self, server: &'a Server) -> &'a String {
         let found = self.0.iter().find(|it| it.id == server.id && it.old == server.address);
         found.map_or(&server.address, |it| &it.new)
     }
 
     /// The configuration with the new addresses; `None` if it has them, or two members would share one.
-    #[must_use]
     pub fn apply(&self, configuration: &Configuration) -> Option<Configuration> {
         let moved = |server: &Server| Server { address: self.address(server).clone(), ..server.clone() };
         let next = Configuration { servers: configuration.servers.iter().map(moved).collect() };

@@ -173,14 +173,12 @@ impl Consensus {
     }
 
     /// Whether this node leads: it may serve reads once [`Consensus::has_applied_own_term`].
-    #[must_use]
     pub fn is_leader(&self) -> bool {
         self.replica.is_running() && self.role.current(&self.replica).leads()
     }
 
     /// Whether this node leads and accepts proposals now. During a transfer, or after it has proposed that it
     /// votes no more, proposals have to wait for the end of that.
-    #[must_use]
     pub fn takes_proposals(&self) -> bool {
         self.may_propose().is_ok()
     }
@@ -190,13 +188,11 @@ impl Consensus {
         self.replica.log_mut().map_or_else(Vec::new, LogView::take_garbage)
     }
 
-    #[must_use]
     pub fn has_garbage(&self) -> bool {
         self.replica.log().is_some_and(LogView::has_garbage)
     }
 
     /// The leader, as far as known.
-    #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.replica.raw()?;
         match self.role.current(&self.replica) {
@@ -207,7 +203,6 @@ impl Consensus {
 
     /// The leader and its address: the one that the leader sends on its connections. The members may have an
     /// old address of the leader.
-    #[must_use]
     pub fn leader_place(&self) -> Option<(NodeId, &str)> {
         let id = self.leader()?;
         let own = (id == self.replica.id()).then_some(&self.replica.config().address);
@@ -216,7 +211,6 @@ impl Consensus {
     }
 
     /// The current term.
-    #[must_use]
     pub fn term(&self) -> Term {
         match (self.replica.raw(), self.role.announced()) {
             (Some(raw), _) => Term(raw.raft.term),
@@ -225,93 +219,78 @@ impl Consensus {
     }
 
     /// The index of the last entry, durable or not.
-    #[must_use]
     pub fn last_index(&self) -> Index {
         self.replica.raw().map_or(self.application.handed_out(), |raw| Index(raw.raft.raft_log.last_index()))
     }
 
     /// The index up to which entries are known to be committed.
-    #[must_use]
     pub fn commit_index(&self) -> Index {
         self.replica.raw().map_or(self.application.handed_out(), |raw| Index(raw.raft.raft_log.committed))
     }
 
     /// The last entry that is committed, and durable here. A snapshot may cover no more.
-    #[must_use]
     pub fn durable_commit_index(&self) -> Index {
         self.replica.durable_commit_index()
     }
 
     /// Whether applied entries may never become durable here: their write has failed, and no leader has committed them
     /// here again. An unavailable node cannot tell.
-    #[must_use]
     pub fn may_lack_applied(&self) -> bool {
         self.applied_index() > self.replica.commit_index()
     }
 
     /// The index up to which entries are applied.
-    #[must_use]
     pub fn applied_index(&self) -> Index {
         self.application.applied()
     }
 
     /// Whether an entry of this leader's own term is applied: until then what is committed may lag behind
     /// what an earlier leader has acknowledged.
-    #[must_use]
     pub fn has_applied_own_term(&self) -> bool {
         self.role.may_read(&self.replica, self.application.applied())
     }
 
     /// The term of an entry of the log, or of the one before its first.
-    #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.replica.term_at(index)
     }
 
     /// The kind and the payload's length of an entry in the log.
-    #[must_use]
     pub fn entry_shape(&self, index: Index) -> Option<(EntryKind, usize)> {
         self.replica.log()?.shape_at(index)
     }
 
     /// The first index that the log in memory knows.
-    #[must_use]
     pub fn first_index(&self) -> Index {
         Index(self.replica.log().map_or(0, LogView::first))
     }
 
     /// An entry of the log, if its payload is in memory.
-    #[must_use]
     pub fn cached_entry(&self, index: Index) -> Option<Entry> {
         self.replica.log()?.entry(index)
     }
 
     /// The newest snapshot that this log knows of.
-    #[must_use]
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.replica.log()?.snapshot_meta()
     }
 
     /// Bytes of payload in memory.
-    #[must_use]
     pub fn cached_bytes(&self) -> usize {
         self.replica.log().map_or(0, LogView::cached_bytes)
     }
 
     /// Bytes of the payloads of all entries that the log still has.
-    #[must_use]
     pub fn log_bytes(&self) -> u64 {
         self.replica.log().map_or(0, LogView::kept_bytes)
     }
 
     /// The configuration in force: the newest in the log.
-    #[must_use]
     pub fn configuration(&self) -> &Configuration {
         self.replica.configuration()
     }
 
     /// The configuration that a snapshot taken now, at the applied index, has to carry.
-    #[must_use]
     pub fn committed_configuration(&self) -> &Placed {
         if self.has_bug(SeededBug::UncommittedSnapshot) {
             return self.replica.configurations().in_force();
@@ -320,51 +299,43 @@ impl Consensus {
     }
 
     /// Whether the configuration in force is not committed yet.
-    #[must_use]
     pub fn has_pending_change(&self) -> bool {
         self.replica.configurations().is_pending()
     }
 
     /// Whether this node is the only voter, in both configurations.
-    #[must_use]
     pub fn is_only_voter(&self) -> bool {
         self.replica.is_only_voter()
     }
 
     /// The reason why this node is unavailable, if it is.
-    #[must_use]
     pub fn unavailable(&self) -> Option<&str> {
         self.replica.unavailable()
     }
 
     /// Whether work for the disk is not done.
-    #[must_use]
     pub fn is_persisting(&self) -> bool {
         !self.persistence.is_idle()
     }
 
     /// Whether a snapshot is being installed.
-    #[must_use]
     pub fn is_installing(&self) -> bool {
         self.follower.is_installing()
     }
 
     /// The last entry that this node had and lost, while its log is shorter than that.
-    #[must_use]
     pub fn lacks(&self) -> Option<(Term, Index)> {
         self.replica.lacks()
     }
 
     /// The last time for which it is known that all entries committed by then are applied here, give or take
     /// an election timeout. For nodes that do not lead.
-    #[must_use]
     pub fn up_to_date_at(&self) -> Option<Time> {
         self.follower.up_to_date_at().filter(|_| !self.may_lack_applied())
     }
 
     /// The end of the promises that this process has made. A node that stops waits until then: the next process on its
     /// directory may be a library that votes at once.
-    #[must_use]
     pub fn promised_until(&self) -> Time {
         self.elections.promise().own_end()
     }

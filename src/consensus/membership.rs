@@ -47,7 +47,6 @@ pub enum ChangeError {
 
 impl ChangeError {
     /// The code of the answer to the client.
-    #[must_use]
     pub fn code(self) -> u64 {
         match self {
             Self::NotLeader => 10250,
@@ -65,7 +64,6 @@ impl ChangeError {
     }
 
     /// The text of the answer to the client.
-    #[must_use]
     pub fn text(self) -> &'static str {
         match self {
             Self::NotLeader => "server is not the leader",
@@ -159,14 +157,12 @@ pub fn transfer_target<K: Ord>(
 }
 
 /// Whether `id` is a voter and no other node is.
-#[must_use]
 pub fn is_only_voter(configuration: &Configuration, id: NodeId) -> bool {
     let mut voters = configuration.voters();
     voters.next().is_some_and(|server| server.id == id) && voters.next().is_none()
 }
 
 /// Whether `id` is a voter.
-#[must_use]
 pub fn is_voter(configuration: &Configuration, id: NodeId) -> bool {
     configuration.get(id).is_some_and(|server| server.role == Role::Voter)
 }

@@ -66,7 +66,6 @@ impl RealDisk {
     }
 
     /// The number of the operation on this directory that has run longest, if any runs.
-    #[must_use]
     pub fn oldest_operation(&self) -> Option<u64> {
         self.pending.oldest()
     }
@@ -104,7 +103,6 @@ impl RealDisk {
     }
 
     /// The same directory; writes and syncs through this value are counted there.
-    #[must_use]
     pub fn metered(&self, meter: &Arc<DiskCounters>) -> Self {
         Self { meter: Some(Arc::clone(meter)), ..self.clone() }
     }

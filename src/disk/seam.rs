@@ -168,19 +168,16 @@ impl<D: Disk + ?Sized> Disk for &mut D {
 
 /// Whether an error means that the disk is full, so that the same may succeed later. File descriptors count
 /// too: clients can use up a process's descriptors, and nothing is written when a file is not opened.
-#[must_use]
 pub fn is_no_space(error: &io::Error) -> bool {
     lacking_resource(error).is_some()
 }
 
 /// Whether an error means that the disk or the quota is full.
-#[must_use]
 pub fn is_full(error: &io::Error) -> bool {
     lacking_resource(error) == Some(Resource::DiskSpace)
 }
 
 /// What is lacking, if [`is_no_space`].
-#[must_use]
 pub fn lacking_resource(error: &io::Error) -> Option<Resource> {
     if matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE)) {
         return Some(Resource::FileDescriptors);

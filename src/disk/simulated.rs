@@ -73,7 +73,6 @@ pub struct SimulatedDisk {
 
 impl SimulatedDisk {
     /// An empty directory; `seed` decides what survives.
-    #[must_use]
     pub fn new(seed: u64) -> Self {
         let state = State {
             model: Model::new(seed),
@@ -103,13 +102,11 @@ impl SimulatedDisk {
     }
 
     /// The number of operations, without reads and lists.
-    #[must_use]
     pub fn operations(&self) -> u64 {
         self.state().operations
     }
 
     /// The number of bytes read.
-    #[must_use]
     pub fn read_bytes(&self) -> u64 {
         self.state().read_bytes
     }
@@ -120,7 +117,6 @@ impl SimulatedDisk {
     }
 
     /// The size of all files together.
-    #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.state().model.used_bytes()
     }
@@ -131,7 +127,6 @@ impl SimulatedDisk {
     }
 
     /// The classes of all syncs so far: what was synced, and what had happened to it since the last one.
-    #[must_use]
     pub fn sync_classes(&self) -> BTreeSet<String> {
         self.state().classes.clone()
     }
@@ -153,7 +148,6 @@ impl SimulatedDisk {
     }
 
     /// A file as a program sees it, for tests.
-    #[must_use]
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
         self.state().model.content(name)
     }
@@ -164,7 +158,6 @@ impl SimulatedDisk {
     }
 
     /// A second disk with the present content; they share nothing.
-    #[must_use]
     pub fn fork(&self, seed: u64) -> Self {
         let copy = Self::new(seed);
         copy.state().model = self.state().model.fork(seed);

@@ -33,7 +33,6 @@ pub struct ActivitySettings {
 }
 
 impl ActivityMonitor {
-    #[must_use]
     pub fn new(settings: ActivitySettings) -> Self {
         Self { table: StatementTable::new(settings.has_statistics), slow_log: SlowLog::new(settings.slow) }
     }

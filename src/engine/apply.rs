@@ -35,7 +35,6 @@ pub struct Applier {
 
 impl Applier {
     /// Whether a transaction has begun and not ended: then the databases do not have all that is applied.
-    #[must_use]
     pub fn is_within_transaction(&self) -> bool {
         !self.unfinished.is_empty()
     }

@@ -53,13 +53,11 @@ impl Fingerprint {
         Self { exact: hash((self.exact, bytes.get(..SCANNED_BYTES).unwrap_or(bytes))), ..self }
     }
 
-    #[must_use]
     pub fn exact(self) -> u64 {
         self.exact
     }
 
     /// Whether both statements are equal apart from literals, parameters and comments.
-    #[must_use]
     pub fn has_shape_of(self, other: Self) -> bool {
         self.shape == other.shape
     }
@@ -67,12 +65,10 @@ impl Fingerprint {
 
 impl StatementClass {
     /// Whether the text does nothing but begin or end a transaction.
-    #[must_use]
     pub fn only_bounds(self) -> bool {
         self.bounds && !self.is_script
     }
 
-    #[must_use]
     pub fn of_text(sql: &[u8]) -> Self {
         let (text, is_cut) = sql.get(..SCANNED_BYTES).map_or((sql, false), |text| (text, true));
         let mut tokens = Tokens::new(text);

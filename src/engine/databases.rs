@@ -82,7 +82,6 @@ pub struct Databases {
 impl Databases {
     /// Creates an empty list. Later databases get pages of `page_size` bytes, and refuse writes until
     /// [`Self::set_writable`] allows them.
-    #[must_use]
     pub fn new(timeouts: Timeouts, page_size: u32, sqlite_version: u32) -> Self {
         Self {
             list: BTreeMap::new(),
@@ -200,7 +199,6 @@ impl Databases {
     }
 
     /// The database with this name, if the node has it.
-    #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<DatabaseId> {
         self.by_name.get(name).copied()
     }
@@ -222,7 +220,6 @@ impl Databases {
     }
 
     /// The state of the database at `db`.
-    #[must_use]
     pub fn get(&self, db: DatabaseId) -> Option<&DatabaseState> {
         self.list.get(&db).map(Box::as_ref)
     }
@@ -240,7 +237,6 @@ impl Databases {
     }
 
     /// The size of all committed databases.
-    #[must_use]
     pub fn size(&self) -> DataSize {
         DataSize { bytes: self.bytes, databases: self.list.len() as u64 }
     }
@@ -272,7 +268,6 @@ impl Databases {
     }
 
     /// The store, if there is a memory budget.
-    #[must_use]
     pub fn page_store(&self) -> Option<&Arc<PageStore>> {
         self.store.as_ref()
     }
@@ -368,7 +363,6 @@ impl Databases {
         }
     }
 
-    #[must_use]
     pub fn has_garbage(&self) -> bool {
         !self.garbage.is_empty()
     }
@@ -440,7 +434,6 @@ impl Databases {
     }
 
     /// Whether [`Self::poll_effect`] has a queue to check.
-    #[must_use]
     pub fn has_touched(&self) -> bool {
         !self.touched.is_empty()
     }
@@ -469,7 +462,6 @@ impl Databases {
     }
 
     /// The earliest timeout of the queues, once [`Self::poll_effect`] has returned `None`.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         self.timed.0.iter().filter_map(|db| self.get(*db)?.queue.poll_timeout()).min()
     }

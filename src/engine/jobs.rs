@@ -53,7 +53,6 @@ pub enum Progress {
 
 impl Progress {
     /// The bytes of rows for the client.
-    #[must_use]
     pub fn rows_bytes(&self) -> usize {
         match self {
             Self::Batch { messages, .. }

@@ -104,7 +104,6 @@ impl Proposer {
     }
 
     /// When transactions have waited long enough for others.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         self.gathering.poll_timeout()
     }
@@ -114,7 +113,6 @@ impl Proposer {
     }
 
     /// Whether [`Self::next`] has anything to look at.
-    #[must_use]
     pub fn may_have_next(&self, databases: &Databases) -> bool {
         self.held.is_some() || databases.unproposed().is_some()
     }
@@ -158,7 +156,6 @@ impl Proposer {
     }
 
     /// Whether [`Self::note_undone`] was called during this leadership.
-    #[must_use]
     pub fn has_undone(&self) -> bool {
         self.undone
     }
@@ -209,13 +206,11 @@ impl Proposer {
     }
 
     /// Number of proposals in flight.
-    #[must_use]
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
     /// Number of committed transactions, and the time from the proposal of their entries to the commit.
-    #[must_use]
     pub fn committed(&self) -> (u64, Latencies) {
         (self.committed, self.latency.read())
     }

@@ -96,7 +96,6 @@ pub struct WriteQueue {
 
 impl WriteQueue {
     /// An empty queue with a free write lock.
-    #[must_use]
     pub fn new(timeouts: Timeouts) -> Self {
         Self {
             timeouts,
@@ -144,7 +143,6 @@ impl WriteQueue {
     }
 
     /// Whether `conn` may ask for a reservation. There are none where the program wants no writer to wait.
-    #[must_use]
     pub fn may_reserve(&self, conn: ConnectionId) -> bool {
         !self.timeouts.wait.is_zero() && self.holder() != Some(conn)
     }
@@ -155,7 +153,6 @@ impl WriteQueue {
         self.grant_next();
     }
 
-    #[must_use]
     pub fn is_reserved_by(&self, conn: ConnectionId) -> bool {
         matches!(self.holder, Holder::Reserved(owner, _) if owner == conn)
     }
@@ -329,7 +326,6 @@ impl WriteQueue {
     }
 
     /// When [`Self::handle_timeout`] has something to do next.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         Time::earliest([
             self.busy_timeout(),
@@ -393,13 +389,11 @@ impl WriteQueue {
     }
 
     /// Number of waiting connections.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.writers.waiting() + self.applicants.len()
     }
 
     /// The connection that has the write lock, or may try to take it.
-    #[must_use]
     pub fn holder(&self) -> Option<ConnectionId> {
         match self.holder {
             Holder::Nobody => None,
@@ -410,20 +404,17 @@ impl WriteQueue {
     }
 
     /// The transaction that idles with the write lock while others wait, and since when.
-    #[must_use]
     pub fn idle_holder(&self) -> Option<(ConnectionId, Time)> {
         let Holder::Transaction(owner, Some(since)) = self.holder else { return None };
         (self.writers.waiting() > 0).then_some((owner, since))
     }
 
     /// Whether a statement outside of an explicit transaction runs or is about to.
-    #[must_use]
     pub fn is_running(&self) -> bool {
         matches!(self.holder, Holder::Running(..))
     }
 
     /// Whether there are no new grants.
-    #[must_use]
     pub fn is_paused(&self) -> bool {
         self.paused
     }

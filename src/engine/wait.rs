@@ -16,7 +16,6 @@ pub enum WaitPragma {
 
 impl WaitPragma {
     /// The PRAGMA that a text begins with, and whether another statement follows.
-    #[must_use]
     pub fn parse(sql: &[u8]) -> Option<(Self, bool)> {
         let mut tokens = Tokens::new(sql);
         if !tokens.next()?.is(&["PRAGMA"]) {
@@ -49,7 +48,6 @@ impl WaitPragma {
     }
 
     /// The position and the timeout of a valid one.
-    #[must_use]
     pub fn arguments(self) -> Option<(u64, Duration)> {
         match self {
             Self::Valid { position, timeout_ms } => {

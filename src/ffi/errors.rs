@@ -18,7 +18,6 @@ pub const NOMEM: c_int = 3;
 const ERROR_TEXT_BYTES: usize = 300;
 
 /// The one map from failures to codes.
-#[must_use]
 pub fn code(failure: &AdminError) -> c_int {
     match failure.code {
         Code::Error => ERROR,
@@ -35,7 +34,6 @@ pub struct ErrorText([AtomicU8; ERROR_TEXT_BYTES]);
 
 impl ErrorText {
     /// The empty text.
-    #[must_use]
     pub fn new() -> Self {
         Self([const { AtomicU8::new(0) }; ERROR_TEXT_BYTES])
     }
@@ -50,7 +48,6 @@ impl ErrorText {
     }
 
     /// What C reads.
-    #[must_use]
     pub fn as_ptr(&self) -> *const c_char {
         self.0.as_ptr().cast()
     }

@@ -64,7 +64,6 @@ pub type dqlite_connect_func =
 
 impl dqlite_node {
     /// A handle that C owns until it gives it back to [`Self::from_raw`].
-    #[must_use]
     pub fn into_raw(node: Node) -> *mut Self {
         let handle =
             Self { node: Mutex::new(node), error: ErrorText::new(), bind_address: AtomicPtr::default() };
@@ -75,20 +74,17 @@ impl dqlite_node {
     ///
     /// # Safety
     /// `handle` came from [`Self::into_raw`], was not taken back yet, and nobody uses it any more.
-    #[must_use]
     pub unsafe fn from_raw(handle: *mut Self) -> Box<Self> {
         // SAFETY: the caller's contract is that of `Box::from_raw`.
         unsafe { Box::from_raw(handle) }
     }
 
     /// The error message, for C to read until the handle is destroyed.
-    #[must_use]
     pub fn error(&self) -> &ErrorText {
         &self.error
     }
 
     /// The bind address, for C to read until the next one is set; null without one.
-    #[must_use]
     pub fn bind_address(&self) -> *const c_char {
         self.bind_address.load(Ordering::Acquire)
     }
@@ -142,7 +138,6 @@ pub unsafe fn with_node(
 
 impl dqlite_server {
     /// A handle that C owns until it gives it back to [`Self::from_raw`].
-    #[must_use]
     pub fn into_raw(server: ManagedServer) -> *mut Self {
         Box::into_raw(Box::new(Self {
             server: Mutex::new(server),
@@ -155,20 +150,17 @@ impl dqlite_server {
     ///
     /// # Safety
     /// `handle` came from [`Self::into_raw`], was not taken back yet, and nobody uses it any more.
-    #[must_use]
     pub unsafe fn from_raw(handle: *mut Self) -> Box<Self> {
         // SAFETY: the caller's contract is that of `Box::from_raw`.
         unsafe { Box::from_raw(handle) }
     }
 
     /// The error message, for C to read until the handle is destroyed.
-    #[must_use]
     pub fn error(&self) -> &ErrorText {
         &self.error
     }
 
     /// The kind of the last failure; 0 if there was none.
-    #[must_use]
     pub fn error_kind(&self) -> c_int {
         self.error_kind.load(Ordering::Relaxed)
     }

@@ -194,7 +194,6 @@ impl Argument {
 }
 
 /// The safe form of a program's connect function.
-#[must_use]
 pub fn connector(f: dqlite_connect_func, arg: *mut c_void) -> Option<Connector> {
     let f = f?;
     let arg = Argument(arg);

@@ -95,7 +95,6 @@ impl<R: Read> Lz4Reader<R> {
     }
 
     /// The content size in the header.
-    #[must_use]
     pub fn content_size(&self) -> u64 {
         self.content_size
     }

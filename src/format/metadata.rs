@@ -20,7 +20,6 @@ pub struct Metadata {
 
 impl Metadata {
     /// The content of the file.
-    #[must_use]
     pub fn encode(&self) -> [u8; METADATA_BYTES] {
         let mut writer = Writer::with_capacity(METADATA_BYTES);
         writer.u64(FORMAT).u64(self.version).u64(self.term.0).u64(self.voted_for.0);

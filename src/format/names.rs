@@ -51,7 +51,6 @@ pub enum FileName {
 
 impl FileName {
     /// Returns the kind of a file with this name. The whole name must match; widths do not matter.
-    #[must_use]
     pub fn parse(name: &str) -> Self {
         if name.len() >= NAME_BYTES_MAX {
             return Self::Other;
@@ -106,61 +105,51 @@ fn decimal(text: &str) -> Option<u64> {
 }
 
 /// The name of the segment under construction with this counter.
-#[must_use]
 pub fn open_name(counter: u64) -> String {
     format!("open-{counter}")
 }
 
 /// The name of the finished segment with these indexes, both included.
-#[must_use]
 pub fn closed_name(first: Index, last: Index) -> String {
     format!("{:016}-{:016}", first.0, last.0)
 }
 
 /// The name of the file which records that the log has lost its entries up to this one.
-#[must_use]
 pub fn lacking_name(term: Term, index: Index) -> String {
     format!("lacking-{term}-{index}")
 }
 
 /// The metadata file of this version.
-#[must_use]
 pub fn metadata_name(version: u64) -> &'static str {
     if version % 2 == 1 { "metadata1" } else { "metadata2" }
 }
 
 /// The name of a snapshot's data.
-#[must_use]
 pub fn snapshot_name(snapshot: SnapshotName) -> String {
     format!("snapshot-{}-{}-{}", snapshot.term, snapshot.index, snapshot.time)
 }
 
 /// The name of a snapshot's metadata.
-#[must_use]
 pub fn snapshot_meta_name(snapshot: SnapshotName) -> String {
     meta_name(&snapshot_name(snapshot))
 }
 
 /// The name of the metadata that belongs to a snapshot's data file.
-#[must_use]
 pub fn meta_name(data: &str) -> String {
     format!("{data}{META_SUFFIX}")
 }
 
 /// The name of the data that belongs to a snapshot's metadata file.
-#[must_use]
 pub fn data_name(meta: &str) -> &str {
     meta.strip_suffix(META_SUFFIX).unwrap_or(meta)
 }
 
 /// The temporary name of a file that will be called `name`; any start deletes it.
-#[must_use]
 pub fn temporary_name(name: &str) -> String {
     format!("tmp-{name}")
 }
 
 /// The name under which a damaged file is kept: no start reads or deletes it.
-#[must_use]
 pub fn corrupt_name(wall_ns: u64, name: &str) -> String {
     format!("corrupt-{wall_ns}-{name}")
 }

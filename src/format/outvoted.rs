@@ -3,14 +3,12 @@
 
 use crate::codec::client::verify::Outvoted;
 
-#[must_use]
 pub fn encode(outvoted: &Outvoted) -> String {
     let name = outvoted.database.iter().map(|byte| u64::from(*byte));
     let numbers = [outvoted.index, 0].into_iter().chain(name);
     numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(" ") + "\n"
 }
 
-#[must_use]
 pub fn decode(text: &str) -> Option<Outvoted> {
     let mut words = text.strip_suffix('\n')?.split(' ');
     // Release 6 stores the difference of the digests there, and overwrites a page unless it is zero.
@@ -19,7 +17,6 @@ pub fn decode(text: &str) -> Option<Outvoted> {
 }
 
 /// The record as a finding of an offline command.
-#[must_use]
 pub fn describe(record: &Outvoted) -> String {
     match record.database.as_slice() {
         [] => "a verification has found that this node's data differs from the majority's".to_owned(),

@@ -33,7 +33,6 @@ pub struct PageFileHeader {
 }
 
 impl PageFileHeader {
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::with_capacity(HEADER_BYTES);
         writer.bytes(&MAGIC).u64(FORMAT).u64(self.id).u64(self.generations.start).u64(self.generations.end);
@@ -43,7 +42,6 @@ impl PageFileHeader {
     }
 
     /// The header with which `bytes` begin, if they do.
-    #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes.get(16..)?);
         let mut field = || reader.u64("").ok();

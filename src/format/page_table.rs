@@ -55,14 +55,12 @@ pub struct TableDatabase<A = Vec<Option<PageAddress>>> {
 }
 
 impl TableDatabase {
-    #[must_use]
     pub fn n_pages(&self) -> u32 {
         u32::try_from(self.images.len() + self.addresses.len()).unwrap_or(u32::MAX)
     }
 
     /// Without the pages beyond the size in page 1. Up to release 6 a table may list such, if the C library had shrunk the
     /// database.
-    #[must_use]
     pub fn n_pages_in_use(&self) -> u32 {
         let stated = self.images.first().and_then(|first| dqlite_formats::btree::header::page_count(first));
         self.n_pages().min(stated.unwrap_or(u32::MAX))

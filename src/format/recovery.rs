@@ -54,7 +54,6 @@ pub struct SnapshotFiles {
 
 impl Listing {
     /// Sorts the files of a directory by their kind.
-    #[must_use]
     pub fn new(files: &[(String, u64)]) -> Self {
         let mut listing = Self::default();
         let size_of = |wanted: &str| files.iter().find(|(name, _)| name == wanted).map(|&(_, size)| size);
@@ -131,7 +130,6 @@ pub struct SegmentFile {
 
 impl SegmentFile {
     /// Copies the content that was decoded from `bytes`.
-    #[must_use]
     pub fn new(name: &str, segment: &Segment<'_>, bytes: &[u8]) -> Self {
         let mut file = Self::with_all_marks(name, segment, bytes);
         file.forget_foreign_marks();
@@ -162,7 +160,6 @@ impl SegmentFile {
     }
 
     /// A file that consists of these batches, without a defect.
-    #[must_use]
     pub fn whole(name: &str, size: u64, entries: Vec<StoredEntry>, batches: Vec<BatchInfo>) -> Self {
         let whole = Segment { batches, used: size, tail_zero: true, format_good: true, ..Segment::default() };
         let mut file = Self { size, entries, ..Self::with_all_marks(name, &whole, &[]) };
@@ -171,7 +168,6 @@ impl SegmentFile {
     }
 
     /// Bytes of all payloads.
-    #[must_use]
     pub fn payload_bytes(&self) -> usize {
         self.entries.iter().map(|entry| entry.payload.len()).sum()
     }
@@ -273,13 +269,11 @@ pub struct LogPlan {
 
 impl LogPlan {
     /// The last index; that before `first_index` when there is no entry.
-    #[must_use]
     pub fn last_index(&self) -> Index {
         self.entries.last().map_or(self.first_index.prev(), |entry| entry.index)
     }
 
     /// The entry at `index`.
-    #[must_use]
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         let at = usize::try_from(index.0.checked_sub(self.first_index.0)?).ok()?;
         self.entries.get(at)

@@ -31,14 +31,12 @@ pub struct ReplayPlan {
 
 impl ReplayPlan {
     /// The last entry of its snapshot; 0 without one.
-    #[must_use]
     pub fn start(&self) -> Index {
         self.snapshot.as_ref().map_or(Index(0), |files| files.name.index)
     }
 }
 
 /// The plans for all snapshots, the newest first; then for the log alone, and for data files without their metadata.
-#[must_use]
 pub fn plans(files: &[(String, u64)], listing: &Listing, log: &Log) -> Vec<ReplayPlan> {
     let orphans = files.iter().filter(|(name, _)| listing.orphans.contains(name));
     let half = |(data, size): &(String, u64)| match FileName::parse(data) {

@@ -76,7 +76,6 @@ impl Default for Segment<'_> {
 }
 
 /// The size of a batch of these entries on disk.
-#[must_use]
 pub fn batch_bytes(entries: &[Entry]) -> u64 {
     let data: u64 = entries.iter().map(|entry| entry.payload.len() as u64).sum();
     PREAMBLE_BYTES + ENTRY_HEADER_BYTES * entries.len() as u64 + data
@@ -129,7 +128,6 @@ pub fn encode_batch_head(entries: &[Entry], before: Before, out: &mut Vec<u8>) {
 }
 
 /// Reads a segment up to its end or its first defect. The text of the defect is C's without the file's name.
-#[must_use]
 pub fn decode(bytes: &[u8]) -> Segment<'_> {
     let blank = is_zero(bytes);
     let mut segment = Segment { blank, tail_zero: blank, ..Segment::default() };

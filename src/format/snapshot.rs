@@ -41,7 +41,6 @@ pub struct SnapshotDatabase<P = Arc<[u8]>> {
 }
 
 /// The content of a `.meta` file.
-#[must_use]
 pub fn encode_meta(configuration_index: Index, configuration: &[u8]) -> Vec<u8> {
     let mut covered = Writer::with_capacity(16 + configuration.len());
     covered.u64(configuration_index.0).u64(configuration.len() as u64).bytes(configuration);
@@ -97,13 +96,11 @@ pub fn set_data_checksum(meta: &mut [u8], sum: u32) {
 }
 
 /// The checksum of the data file, if the content of its `.meta` file has one.
-#[must_use]
 pub fn data_checksum(meta: &[u8]) -> Option<u32> {
     Reader::new(meta.get(DATA_CHECKSUM)?).u32("").ok().filter(|sum| *sum != 0)
 }
 
 /// The first bytes of a payload of `databases` databases.
-#[must_use]
 pub fn encode_payload_header(databases: u64) -> Vec<u8> {
     let mut writer = Writer::with_capacity(16);
     writer.u64(FORMAT).u64(databases);
@@ -111,7 +108,6 @@ pub fn encode_payload_header(databases: u64) -> Vec<u8> {
 }
 
 /// The bytes before the `main_size` bytes of pages of one database.
-#[must_use]
 pub fn encode_database_header(name: &[u8], main_size: u64) -> Vec<u8> {
     let mut writer = Writer::with_capacity(name.len() + 24);
     writer.text(name).u64(main_size).u64(0);

@@ -13,7 +13,6 @@ pub struct StoredVerdict {
 
 impl StoredVerdict {
     /// When the node's storage was last checked, in seconds since 1970; 0 if that is not known.
-    #[must_use]
     pub fn time(&self) -> u64 {
         self.time
     }
@@ -32,19 +31,16 @@ impl StoredVerdict {
     }
 
     /// In place of one that cannot be read, and may have had findings.
-    #[must_use]
     pub fn lost(why: &str) -> Self {
         let text = format!("the result of the last verification is lost: {why}; run dqlite-node verify");
         Self { time: 0, findings: vec![(Check::Storage, text)] }
     }
 
-    #[must_use]
     pub fn encode(&self) -> String {
         let lines = self.findings.iter().map(|(check, text)| format!("{} {text}\n", check.name()));
         [format!("time {}\n", self.time)].into_iter().chain(lines).collect()
     }
 
-    #[must_use]
     pub fn decode(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         let time = lines.next()?.strip_prefix("time ")?.parse().ok()?;

@@ -94,7 +94,6 @@ impl Core {
         self.outbox.pop()
     }
 
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         Time::earliest([
             self.consensus.poll_timeout(),

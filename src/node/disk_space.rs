@@ -133,7 +133,6 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     /// An owner that begins its first round.
-    #[must_use]
     pub fn new() -> Self {
         let mut space =
             Self { growth: Growth { allowance: u64::MAX, ..Growth::default() }, ..Self::default() };
@@ -151,14 +150,12 @@ impl DiskSpace {
     }
 
     /// Whether writers and spills must wait, since a snapshot needs the space that is left.
-    #[must_use]
     pub fn holds_writers(&self) -> bool {
         (self.growth.allowance == 0 && (self.round.is_some() || self.writing.is_some()))
             || self.round.is_some_and(|round| matches!(round.stage, Stage::Unreserving(_)))
     }
 
     /// Whether the disk is full, and the node has found nothing more to free.
-    #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.is_exhausted
     }
@@ -170,7 +167,6 @@ impl DiskSpace {
     }
 
     /// Whether twice the space is free that the next snapshot needs: then the log may keep more than it has to.
-    #[must_use]
     pub fn is_ample(&self, data: DataSize) -> bool {
         let holdings = self.holdings(data);
         !self.is_short && holdings.files.free / 2 >= holdings.wanted()
@@ -178,7 +174,6 @@ impl DiskSpace {
 
     /// The space for entries that only clients need, after a snapshot that begins now: half of what the disk would have
     /// without them, beyond the ample amount. The other half is for the host, and for the databases to grow.
-    #[must_use]
     pub fn spare(&self, data: DataSize) -> u64 {
         let holdings = self.holdings(data);
         let without = holdings.files.free.saturating_add(holdings.files.obsolete);
@@ -218,7 +213,6 @@ impl DiskSpace {
     }
 
     /// The form for a snapshot that is due, or that a peer needs.
-    #[must_use]
     pub fn form(&self, data: DataSize) -> SnapshotForm {
         self.holdings(data).form()
     }

@@ -110,7 +110,6 @@ pub struct StoredState {
 }
 
 impl StoredState {
-    #[must_use]
     pub fn database(&self, name: &[u8]) -> Option<Arc<Database>> {
         self.databases.iter().filter_map(Weak::upgrade).find(|database| database.name() == name)
     }

@@ -49,7 +49,6 @@ impl Database {
     ///
     /// # Panics
     /// If `page_size` is not one of SQLite's: a power of two from 512 to 65536.
-    #[must_use]
     pub fn new(name: &[u8], page_size: u32, sqlite_version: u32) -> Arc<Self> {
         let valid = page_size.is_power_of_two() && (512..=65536).contains(&page_size);
         assert!(valid, "a power of two from 512 to 65536 expected as page size, found {page_size}");
@@ -124,20 +123,17 @@ impl Database {
     }
 
     /// The name that clients open, byte for byte.
-    #[must_use]
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
     /// The size of each page.
-    #[must_use]
     pub fn page_size(&self) -> u32 {
         self.page_size
     }
 
     /// A random number that tells this database's versions apart from those of other databases and of other
     /// runs of the node.
-    #[must_use]
     pub fn instance(&self) -> u64 {
         self.instance.load(Ordering::Relaxed)
     }
@@ -149,13 +145,11 @@ impl Database {
 
     /// Grows when the schema cookie may go back, and then come to stand for another schema: versions were
     /// discarded, or the database was deleted. SQLite would not notice that.
-    #[must_use]
     pub fn schema_epoch(&self) -> u64 {
         self.schema_epoch.load(Ordering::Acquire)
     }
 
     /// Whether clients may write pages, which only SQLite could check in full.
-    #[must_use]
     pub fn takes_pages(&self) -> bool {
         self.takes_pages.load(Ordering::Relaxed)
     }
@@ -166,13 +160,11 @@ impl Database {
     }
 
     /// The version to read now. It does not change while it is held.
-    #[must_use]
     pub fn pin(&self, view: View) -> Arc<Version> {
         self.chain().pin(view)
     }
 
     /// Whether a thread panicked while it changed the versions, which may be half changed since.
-    #[must_use]
     pub fn is_broken(&self) -> bool {
         self.chain.is_poisoned()
     }
@@ -202,19 +194,16 @@ impl Database {
     }
 
     /// The fate of a client's commit; final, once it is called lost. `entry`: a log entry before it, or 0.
-    #[must_use]
     pub fn commit_outcome(&self, id: CommitId, entry: u64) -> CommitOutcome {
         self.chain().outcome(id, entry)
     }
 
     /// Whether this commit was called lost.
-    #[must_use]
     pub fn is_lost(&self, id: CommitId) -> bool {
         self.chain().ids().is_lost(id)
     }
 
     /// The last log entry that may have changed the database, if version `seq` is the committed one; else 0.
-    #[must_use]
     pub fn entry_of(&self, seq: u64) -> u64 {
         self.chain().entry_of(seq)
     }
@@ -238,7 +227,6 @@ impl Database {
     }
 
     /// The holder of the write lock.
-    #[must_use]
     pub fn lock_holder(&self) -> Option<WriterId> {
         self.chain().lock_holder()
     }
@@ -259,7 +247,6 @@ impl Database {
     }
 
     /// The limit of [`Self::limit_transactions`].
-    #[must_use]
     pub fn transaction_max(&self) -> u64 {
         self.chain().transaction_max()
     }
@@ -273,40 +260,34 @@ impl Database {
     }
 
     /// The newest version's position in the order.
-    #[must_use]
     pub fn head_seq(&self) -> u64 {
         self.chain().head().seq
     }
 
     /// The committed version's position in the order. This takes no lock.
-    #[must_use]
     pub fn committed_seq(&self) -> u64 {
         self.committed_seq.load(Ordering::SeqCst)
     }
 
     /// The pages that differ between two versions, ascending; `None`: any page may. Works for versions after
     /// the first call.
-    #[must_use]
     pub fn changed_between(&self, from: u64, to: u64) -> Option<Vec<PageNo>> {
         self.chain().changed_between(from, to)
     }
 
     /// Whether this version was discarded, and so will never be committed. A reply that is held for it must
     /// not be sent then, even if the committed version is beyond it.
-    #[must_use]
     pub fn was_discarded(&self, seq: u64) -> bool {
         self.chain().discard_cause(seq).is_some()
     }
 
     /// Whether this version may be in the log, committed or not, or will be. If not, it is lost for good.
-    #[must_use]
     pub fn may_be_logged(&self, seq: u64) -> bool {
         self.chain().may_be_logged(seq)
     }
 
     /// Merges finished transactions into the pages of one log entry: as many as fit the limits, at least one.
     /// A deletion stays alone. `None` when there is none that was not taken yet.
-    #[must_use]
     pub fn take_group(&self, max_pages: usize, max_bytes: usize) -> Option<Group> {
         self.chain().take_group(max_pages, max_bytes)
     }
@@ -410,14 +391,12 @@ impl Database {
     }
 
     /// Bytes of finished transactions that are not committed yet.
-    #[must_use]
     pub fn speculative_bytes(&self) -> usize {
         self.chain().speculative_bytes()
     }
 
     /// Whether so many bytes are finished and not committed, or committed and not in the page file, that no
     /// transaction should add to them.
-    #[must_use]
     pub fn is_overloaded(&self) -> bool {
         if self.store.get().is_some_and(|store| store.is_behind()) {
             return true;
@@ -428,7 +407,6 @@ impl Database {
     }
 
     /// How many finished transactions are not committed yet.
-    #[must_use]
     pub fn speculative_count(&self) -> usize {
         self.chain().speculative_count()
     }

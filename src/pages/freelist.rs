@@ -25,13 +25,11 @@ pub struct Freelist {
 
 impl Freelist {
     /// The freelist of `version`, of which nothing is read yet.
-    #[must_use]
     pub fn of(version: &Version) -> Self {
         Self::unread(version.n_pages())
     }
 
     /// The whole freelist of a database whose pages `image` returns. A damaged or unreadable list counts as empty.
-    #[must_use]
     pub fn read_from(n_pages: u32, image: impl Fn(PageNo) -> Option<Vec<u8>>) -> Self {
         let mut list = Self::unread(n_pages);
         while let Some(no) = list.next.take() {
@@ -46,7 +44,6 @@ impl Freelist {
     }
 
     /// The page that has to be in memory for [`Self::read`] to go on; `None` when all is read.
-    #[must_use]
     pub fn wanted(&self) -> Option<PageNo> {
         self.next
     }
@@ -77,7 +74,6 @@ impl Freelist {
     }
 
     /// Whether later versions no longer have the wanted page as this list needs it.
-    #[must_use]
     pub fn is_overtaken(&self) -> bool {
         self.next.is_some_and(|no| self.written.contains(no.0))
     }
@@ -116,13 +112,11 @@ impl Freelist {
     }
 
     /// Whether nothing of this page is ever read.
-    #[must_use]
     pub fn is_leaf(&self, no: PageNo) -> bool {
         self.leaves.contains(no.0)
     }
 
     /// The image of a page without deleted data. One that SQLite has erased itself stays as it is.
-    #[must_use]
     pub fn blank(&self, no: PageNo, page: Page) -> Page {
         if self.written.contains(no.0) {
             return page;

@@ -19,20 +19,17 @@ pub struct Garbage {
 
 impl Garbage {
     /// The garbage of a version that was read for long, and that may be the last to hold its pages.
-    #[must_use]
     pub fn of_reader(version: Arc<Version>) -> Self {
         let pages = version.n_pages() as usize;
         Self { versions: vec![version], records: Vec::new(), pages }
     }
 
     /// Whether dropping it would delay a waiting thread noticeably.
-    #[must_use]
     pub fn is_large(&self) -> bool {
         self.pages > LARGE_PAGES
     }
 
     /// The number of pages that are freed at most.
-    #[must_use]
     pub fn pages(&self) -> usize {
         self.pages
     }

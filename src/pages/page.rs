@@ -11,43 +11,36 @@ pub struct Page(Arc<[u8]>);
 
 impl Page {
     /// A page that owns a copy of `bytes`.
-    #[must_use]
     pub fn from_slice(bytes: &[u8]) -> Self {
         Self(page_pool::copy_of(bytes))
     }
 
     /// A page of `size` zero bytes.
-    #[must_use]
     pub fn zeroed(size: u32) -> Self {
         Self(std::iter::repeat_n(0, size as usize).collect())
     }
 
     /// The image as bytes.
-    #[must_use]
     pub fn as_slice(&self) -> &[u8] {
         &self.0
     }
 
     /// The image as a shared buffer, not copied.
-    #[must_use]
     pub fn shared(&self) -> Arc<[u8]> {
         Arc::clone(&self.0)
     }
 
     /// The image as a shared buffer for the caller, not copied.
-    #[must_use]
     pub fn into_shared(mut self) -> Arc<[u8]> {
         std::mem::take(&mut self.0)
     }
 
     /// Whether all bytes are zero.
-    #[must_use]
     pub fn is_zeroed(&self) -> bool {
         page_pool::is_zero(&self.0)
     }
 
     /// Whether both are the same buffer.
-    #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }

@@ -26,7 +26,6 @@ const WAL: [u8; 2] = [2, 2];
 const DELETED: u32 = 0x0100_0000;
 
 /// Page 1 of a new database, as every node makes it by itself.
-#[must_use]
 pub fn base(page_size: u32, sqlite_version: u32) -> Page {
     let mut image = vec![0; page_size as usize];
     put(&mut image, 0, MAGIC);
@@ -49,7 +48,6 @@ fn with_empty_schema(mut image: Vec<u8>) -> Page {
 }
 
 /// Whether an image of page 1 is still the one that [`base`] made, on any node.
-#[must_use]
 pub fn is_base(image: &[u8]) -> bool {
     let size = u32::try_from(image.len()).unwrap_or_default();
     image == base(size, field(image, SQLITE_VERSION)).as_slice()
@@ -66,7 +64,6 @@ pub fn present(stored: &[u8], counter: u32, at: usize, out: &mut [u8]) {
 
 /// The image to store when SQLite wrote `written` over `previous`. `None` when only counters and the version
 /// of SQLite changed: then `previous` stays and need not be replicated.
-#[must_use]
 pub fn normalise(written: &[u8], previous: &[u8], n_pages: u32) -> Option<Page> {
     let same = |range: Range<usize>| written.get(range.clone()) == previous.get(range);
     if same(0..FORMATS)
@@ -92,7 +89,6 @@ pub(super) fn differs_only_in_size(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// The only page of a database that was just deleted: an empty schema, and a mark for the other nodes.
-#[must_use]
 pub fn marker(previous: &[u8]) -> Page {
     let mut image = vec![0; previous.len()];
     put(&mut image, 0, previous.part(..HEADER));
@@ -117,13 +113,11 @@ pub(super) fn reserves_bytes(image: &[u8]) -> bool {
 }
 
 /// Whether an image of page 1 is a deletion mark.
-#[must_use]
 pub fn is_marker(image: &[u8]) -> bool {
     page_count(image) == 0 && field(image, VALID_FOR) == DELETED
 }
 
 /// The page count that the header gives; 0 in a deletion mark.
-#[must_use]
 pub fn page_count(image: &[u8]) -> u32 {
     field(image, PAGE_COUNT)
 }
@@ -144,14 +138,12 @@ pub fn spoil_schema_cookie(image: &mut [u8]) {
 }
 
 /// The change counter in the header.
-#[must_use]
 pub fn counter(image: &[u8]) -> u32 {
     field(image, COUNTER)
 }
 
 /// Whether an image of ours may be stored for a database of `n_pages` pages: its header must have the values
 /// that other nodes expect.
-#[must_use]
 pub fn is_sound(image: &[u8], n_pages: u32) -> bool {
     let counters = (field(image, COUNTER), field(image, VALID_FOR));
     let deleted = is_marker(image) && n_pages == 1;

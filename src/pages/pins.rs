@@ -57,7 +57,6 @@ impl Pin {
     }
 
     /// The version's position in the order of its database.
-    #[must_use]
     pub fn seq(&self) -> Option<u64> {
         Some(self.seq.load(Ordering::Acquire)).filter(|seq| *seq != NONE)
     }
@@ -68,7 +67,6 @@ impl Pin {
     }
 
     /// The version that is held for the connection, unless it was released.
-    #[must_use]
     pub fn kept(&self) -> Option<Arc<Version>> {
         lock(&self.kept).clone()
     }
@@ -97,7 +95,6 @@ impl Pin {
     }
 
     /// The cost of the kept version. Memory is counted only a little beyond `limit`.
-    #[must_use]
     pub fn cost(&self, committed: &Version, limit: u64) -> PinCost {
         let Some(version) = self.kept() else { return PinCost::default() };
         let page_bytes = u64::from(version.page_size());
@@ -109,7 +106,6 @@ impl Pin {
     }
 
     /// The version, unless the connection is just changing it.
-    #[must_use]
     pub fn version(&self) -> Option<Arc<Version>> {
         let seq = self.seq()?;
         lock(&self.version).upgrade().filter(|version| version.seq() == seq)
@@ -140,7 +136,6 @@ pub struct Pinned {
 
 impl Pinned {
     /// The connection's place.
-    #[must_use]
     pub fn pin(&self) -> &Pin {
         &self.pin
     }

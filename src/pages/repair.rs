@@ -13,7 +13,6 @@ pub struct DamagedPage {
 }
 
 impl DamagedPage {
-    #[must_use]
     pub fn is_repaired_by(&self, image: &[u8]) -> bool {
         crc::page_checksum(image) == self.checksum
     }
@@ -21,19 +20,16 @@ impl DamagedPage {
 
 impl Version {
     /// Describes a page that does not match its checksum.
-    #[must_use]
     pub fn damaged_page(&self, no: PageNo) -> Option<DamagedPage> {
         self.tree.checksum(no).map(|checksum| DamagedPage { no, checksum })
     }
 
     /// Whether a page in memory no longer matches its checksum. Pages without one are not read.
-    #[must_use]
     pub fn has_changed_in_memory(&self) -> bool {
         (1..=self.n_pages).any(|no| self.tree.has_changed(PageNo(no)))
     }
 
     /// The page, if one of its copies has this checksum.
-    #[must_use]
     pub fn page_with(&self, no: PageNo, checksum: u32) -> Option<Page> {
         let page = self.scan(no).ok()??;
         (crc::page_checksum(page.as_slice()) == checksum).then(|| Page::clone(&page))

@@ -57,13 +57,11 @@ impl MemoryBudget {
     pub const DEFAULT: Self = Self::new(256 << 20);
 
     /// A budget whose snapshots are the C library's, as long as that takes them from a peer.
-    #[must_use]
     pub const fn new(bytes: usize) -> Self {
         Self { bytes, table_above: PEER_PAYLOAD_BYTES_MAX }
     }
 
     /// Whether a snapshot of databases with so many bytes has a page table.
-    #[must_use]
     pub fn wants_table(self, database_bytes: u64) -> bool {
         database_bytes > self.table_above
     }
@@ -111,7 +109,6 @@ pub struct PageError(pub String);
 
 impl PageError {
     /// The error for the image at `address`, which is this page of this database.
-    #[must_use]
     pub fn of(database: &[u8], no: PageNo, address: PageAddress, why: &str) -> Self {
         let (name, slot) = (String::from_utf8_lossy(database), address.slot());
         Self(format!("page file, slot {slot}: page {} of database '{name}': {why}", no.0))
@@ -236,7 +233,6 @@ pub(super) enum Caching {
 
 impl PageStore {
     /// A store in whose file all slots are free.
-    #[must_use]
     pub fn new(file: Arc<dyn PageIo>, budget: MemoryBudget) -> Self {
         Self {
             budget,
@@ -259,7 +255,6 @@ impl PageStore {
         }
     }
 
-    #[must_use]
     pub fn budget(&self) -> MemoryBudget {
         self.budget
     }
@@ -271,7 +266,6 @@ impl PageStore {
     }
 
     /// The statistics. This looks at the whole cache.
-    #[must_use]
     pub fn stats(&self) -> PageStats {
         let bytes = bytes_of_slots;
         let held = self.count_held();

@@ -46,44 +46,37 @@ impl Deref for PageRef<'_> {
 
 impl Version {
     /// Its position in the order of this database's versions, from 0 for a new database; never used twice.
-    #[must_use]
     pub fn seq(&self) -> u64 {
         self.seq
     }
 
     /// How many pages the database has.
-    #[must_use]
     pub fn n_pages(&self) -> u32 {
         self.n_pages
     }
 
     /// The size of each page.
-    #[must_use]
     pub fn page_size(&self) -> u32 {
         self.page_size
     }
 
     /// The size of the database.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         u64::from(self.n_pages) * u64::from(self.page_size)
     }
 
     /// The change counter for SQLite.
-    #[must_use]
     pub fn counter(&self) -> u32 {
         let [.., a, b, c, d] = self.counter.to_be_bytes();
         u32::from_be_bytes([a, b, c, d])
     }
 
     /// The change counter before it is cut to SQLite's 32 bits: it only grows.
-    #[must_use]
     pub fn full_counter(&self) -> u64 {
         self.counter
     }
 
     /// Whether the transaction that made it changed any page: then a log entry replicates it.
-    #[must_use]
     pub fn changes_pages(&self) -> bool {
         self.changes
     }
@@ -131,13 +124,11 @@ impl Version {
     }
 
     /// Whether its pages can be evicted.
-    #[must_use]
     pub fn has_store(&self) -> bool {
         self.access.is_some()
     }
 
     /// Where a page is in the page file, if it was evicted.
-    #[must_use]
     pub fn address(&self, no: PageNo) -> Option<PageAddress> {
         match self.tree.get(no)? {
             Found::Evicted(address) => Some(address),
@@ -155,7 +146,6 @@ impl Version {
     /// The stored image of a page that SQLite may read in place. Not page 1, which SQLite sees in another
     /// form, nor a page that would make it read beyond the end, nor one that cannot be read.
     /// The caller has checked [`Self::lends_pages`].
-    #[must_use]
     pub fn lendable(&self, no: PageNo) -> Option<PageRef<'_>> {
         if no <= PageNo(1) || no.0 > self.n_pages {
             return None;
@@ -169,13 +159,11 @@ impl Version {
     }
 
     /// Whether any page may be lent. The check of [`Self::lendable`] holds only for pages without reserved bytes.
-    #[must_use]
     pub fn lends_pages(&self) -> bool {
         !page1::reserves_bytes(self.first())
     }
 
     /// The stored image of a page that is in memory, as page 1 is for a connection.
-    #[must_use]
     pub fn held(&self, no: PageNo) -> Option<&Page> {
         if no.0 > self.n_pages { None } else { self.tree.held(no) }
     }
@@ -192,7 +180,6 @@ impl Version {
     }
 
     /// The next pages that were evicted, from `first` on: at most `count`, up to the first one in memory.
-    #[must_use]
     pub fn evicted(&self, first: PageNo, count: u32) -> Vec<PageNo> {
         let end = first.0.saturating_add(count).min(self.n_pages.saturating_add(1));
         let numbers = (first.0..end).map(PageNo);
@@ -210,19 +197,16 @@ impl Version {
     }
 
     /// The number that SQLite changes with the schema.
-    #[must_use]
     pub fn schema_cookie(&self) -> u32 {
         page1::schema_cookie(self.first())
     }
 
     /// Whether both versions have the same schema and settings: page 1 differs only in counters, size and freelist.
-    #[must_use]
     pub fn has_schema_of(&self, other: &Self) -> bool {
         page1::differs_only_in_size(self.first(), other.first())
     }
 
     /// Whether both versions have this page, with the same content. `false` also if it cannot be read.
-    #[must_use]
     pub fn has_page_of(&self, other: &Self, no: PageNo) -> bool {
         no.0 <= self.n_pages.min(other.n_pages)
             && (self.address(no).is_some_and(|address| other.address(no) == Some(address))
@@ -230,14 +214,12 @@ impl Version {
     }
 
     /// Whether this is the stored image of a page. `false` also if that cannot be read.
-    #[must_use]
     pub fn has_image(&self, no: PageNo, image: &[u8]) -> bool {
         matches!(self.read(no), Ok(Some(page)) if page.as_slice() == image)
     }
 
     /// A number that stands for the content: equal on all nodes that have the same pages, and never 0. The first call
     /// for a database reads all of its pages in memory, later ones only those that have changed.
-    #[must_use]
     pub fn digest(&self) -> u64 {
         // Each node makes page 1 of a new database itself, with the version of its own SQLite.
         if self.n_pages == 1 && page1::is_base(self.first()) {
@@ -265,7 +247,6 @@ impl Version {
 }
 
 /// The pages to ask the system for when a caller that reads all in order has come to this one: mostly none.
-#[must_use]
 pub fn prefetched_at(no: PageNo) -> Range<u32> {
     let ahead = |groups: u32| no.0.saturating_add(groups * PREFETCH_PAGES);
     if no.0.is_multiple_of(PREFETCH_PAGES) { ahead(1)..ahead(2) } else { 0..0 }

@@ -17,7 +17,6 @@ const PATH_PREFIX: &str = "/tmp/dqlite-access-";
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The `NAME` of `@NAME`, with these hexadecimal digits.
-#[must_use]
 pub fn access_socket_name(digits: &str) -> String {
     if IS_PORTABLE {
         return format!("{PATH_PREFIX}{digits}");

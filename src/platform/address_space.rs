@@ -10,7 +10,6 @@ pub const MAP_UNRESERVED: i32 = libc::MAP_NORESERVE;
 pub const MAP_UNRESERVED: i32 = 0;
 
 /// The process's limit for writable address space in bytes, if it has one.
-#[must_use]
 pub fn address_space_limit() -> Option<u64> {
     [Resource::As, Resource::Data].into_iter().filter_map(|limit| getrlimit(limit).current).min()
 }

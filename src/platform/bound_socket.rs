@@ -19,13 +19,11 @@ pub struct BoundSocket {
 
 impl BoundSocket {
     /// Wraps a socket that is bound to an IP address.
-    #[must_use]
     pub fn of_ip(socket: OwnedFd) -> Self {
         Self { file: None, socket, alias: None, name: None }
     }
 
     /// The `NAME` of `@NAME`; `None` for an IP address.
-    #[must_use]
     pub fn local_name(&self) -> Option<&[u8]> {
         self.name.as_deref()
     }

@@ -8,7 +8,6 @@ use std::path::Path;
 const WRITABLE: u32 = 0o200;
 
 /// A process that has a file of this directory open for writing, if `is_wanted` accepts the file's name.
-#[must_use]
 pub fn writer_in(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> Option<u32> {
     let identity = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
     let writes = |link: &Path| {

@@ -15,13 +15,11 @@ use crate::base::limits::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES};
 
 /// Whether the error says that the system or file system lacks the operation. `ENOTSUP` is a number of its own on
 /// macOS, and ZFS answers `EINVAL`.
-#[must_use]
 pub fn is_unsupported(error: Errno) -> bool {
     [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INVAL].contains(&error)
 }
 
 /// Whether an optional call cannot be used: it is unsupported, or a sandbox's filter refuses it.
-#[must_use]
 pub fn is_unavailable(error: Errno) -> bool {
     is_unsupported(error) || [Errno::PERM, Errno::ACCESS].contains(&error)
 }
@@ -38,7 +36,6 @@ pub fn keep_alive(tcp: BorrowedFd<'_>) -> rustix::io::Result<()> {
 }
 
 /// Processor time of the calling thread.
-#[must_use]
 pub fn thread_cpu_time() -> Duration {
     read_clock(ClockId::ThreadCPUTime)
 }

@@ -42,7 +42,6 @@ pub struct SocketFile {
 
 impl SocketFile {
     /// The path that stands for `@NAME`.
-    #[must_use]
     pub fn path_of(name: &[u8]) -> PathBuf {
         let in_working_directory = || {
             let flat = name.iter().map(|byte| if *byte == b'/' { b'%' } else { *byte });

@@ -24,7 +24,6 @@ pub struct Capacity {
 }
 
 /// Measures the file system of `file`. `None` if it fails or reports no size.
-#[must_use]
 pub fn capacity(file: &File) -> Option<Capacity> {
     let found = rustix::fs::fstatvfs(file).ok()?;
     let [size, free] =

@@ -21,7 +21,6 @@ pub enum LeadPreference {
 
 impl LeadPreference {
     /// The word in options and reports.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Avoid => "avoid",
@@ -30,7 +29,6 @@ impl LeadPreference {
         }
     }
 
-    #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
         [Self::Avoid, Self::Any, Self::Prefer].into_iter().find(|it| it.name() == word)
     }
@@ -72,7 +70,6 @@ pub struct OwnLead {
 }
 
 impl OwnLead {
-    #[must_use]
     pub fn new(preference: LeadPreference) -> Self {
         Self { preference, ..Self::default() }
     }
@@ -95,7 +92,6 @@ impl OwnLead {
     }
 
     /// What to tell the leader of this term.
-    #[must_use]
     pub fn wish(&self, term: Term, now: Time) -> LeadWish {
         LeadWish {
             preference: self.preference,

@@ -114,7 +114,6 @@ enum State {
 
 impl Manager {
     /// The manager of server `me`; it does nothing unless `enabled`.
-    #[must_use]
     pub fn new(enabled: bool, me: NodeId, targets: Targets) -> Self {
         let state = if enabled { State::Following } else { State::Off };
         let next_transfer = Time::default();
@@ -134,7 +133,6 @@ impl Manager {
     }
 
     /// The wanted numbers of voters and stand-bys; `None` unless this node manages roles.
-    #[must_use]
     pub fn targets(&self) -> Option<Targets> {
         self.enabled.then_some(self.targets)
     }
@@ -181,13 +179,11 @@ impl Manager {
     }
 
     /// Whether the replacements that an earlier leader has named must go on waiting.
-    #[must_use]
     pub fn may_lack_voter(&self) -> bool {
         self.enabled && !self.seen.replacements.are_voters_up()
     }
 
     /// Whether [`Effect::Ask`] is also to request the voters' reports. No voter is better than a preferred leader.
-    #[must_use]
     pub fn wants_reports(&self, now: Time) -> bool {
         self.policy.lead < LeadPreference::Prefer && now >= self.seen.next_reports
     }
@@ -248,7 +244,6 @@ impl Manager {
     }
 
     /// When [`Self::handle_timeout`] has something to do next.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         match self.state {
             State::Waiting(until) | State::Asking(until) => Some(until),

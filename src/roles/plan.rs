@@ -24,7 +24,6 @@ use crate::base::{NodeId, Role};
 /// same goes for stand-bys, except that one that is gone needs no replacement. No server appears twice.
 ///
 /// After each change, a majority of the voters is among the servers that responded, if that was so before.
-#[must_use]
 pub fn plan(
     servers: &[NodeView],
     awaited: &BTreeSet<NodeId>,
@@ -60,7 +59,6 @@ pub enum Resignation {
 
 /// What the leader `me` does about voters that must never vote, when [`plan`] has no change. The voters that remain have
 /// a majority among those that responded.
-#[must_use]
 pub fn resignation(servers: &[NodeView], me: NodeId) -> Option<Resignation> {
     let can_resign = |server: &&NodeView| {
         let others: Vec<NodeView> = servers.iter().filter(|other| other.id != server.id).copied().collect();
@@ -72,7 +70,6 @@ pub fn resignation(servers: &[NodeView], me: NodeId) -> Option<Resignation> {
 
 /// The servers that become voters before `me` gives up its vote: one, and more while the voters that responded lack a
 /// majority. Others may be leaving at the same time, and choose the same successor.
-#[must_use]
 pub fn successors(servers: &[NodeView], me: NodeId) -> Vec<NodeId> {
     let mut others: Vec<NodeView> = servers.iter().filter(|server| server.id != me).copied().collect();
     let mut chosen = Vec::new();
@@ -94,7 +91,6 @@ fn successor(servers: &[NodeView], me: NodeId) -> Option<NodeId> {
 }
 
 /// Whether a majority of the voters responded, without counting `leaving`.
-#[must_use]
 pub fn has_majority_without(servers: &[NodeView], leaving: NodeId) -> bool {
     has_majority(servers, |server| server.id != leaving)
 }

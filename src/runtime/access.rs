@@ -57,7 +57,6 @@ enum SocketFileState {
 
 impl LocalAccess {
     /// Deletes what a killed node has left. Nothing is offered yet.
-    #[must_use]
     pub fn new(path: &Path, disk: &RealDisk, directory_lock: &Arc<DirectoryLock>) -> Self {
         let mut disk = disk.clone();
         if let Ok((stale, _)) = AccessFile::read(path) {

@@ -85,30 +85,25 @@ pub struct LocalReplica {
 }
 
 impl LocalReplica {
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         self.state.is_closed()
     }
 
-    #[must_use]
     pub fn is_readable(&self) -> bool {
         self.readable_epoch().is_some()
     }
 
     /// The last log entry that is applied.
-    #[must_use]
     pub fn applied(&self) -> u64 {
         self.state.get(Field::Applied)
     }
 
     /// For how long commits may have been missed. `None` if the node has not caught up since it started.
-    #[must_use]
     pub fn age(&self) -> Option<Duration> {
         self.state.age(self.clock.now().0)
     }
 
     /// The address of the leader. Blocks for a moment.
-    #[must_use]
     pub fn leader(&self) -> Option<String> {
         self.ask(ReplicaRequest::Leader)
     }
@@ -122,7 +117,6 @@ impl LocalReplica {
     }
 
     /// Returns whether the entry is applied within `limit`.
-    #[must_use]
     pub fn wait_for(&self, index: u64, limit: Duration) -> bool {
         let lacks = || self.applied() < index && self.is_readable();
         if lacks() {
@@ -141,7 +135,6 @@ impl LocalReplica {
     }
 
     /// The last committed entry. Blocks for a moment.
-    #[must_use]
     pub fn mark(&self) -> Option<CommitMark> {
         self.ask(ReplicaRequest::Mark)
     }

@@ -207,7 +207,6 @@ impl<D: Disk> LogWriter<D> {
 
 impl<D: Disk> LogWriter<D> {
     /// A log writer on top of `writer`.
-    #[must_use]
     pub fn new(writer: DirectoryWriter<D>) -> Self {
         Self { writer, batch: Batch::default(), closed: false }
     }

@@ -127,7 +127,6 @@ pub struct StatsSource {
 
 impl StatsSource {
     /// Requests a report from the event loop. `None`: it does not respond, or the node is stopped.
-    #[must_use]
     pub fn ask(&self) -> Option<StatsReport> {
         let (reply, report) = bounded(1);
         (self.request)(reply);

@@ -243,31 +243,26 @@ impl RunningNode {
     }
 
     /// The identity of the node's cluster.
-    #[must_use]
     pub fn identity(&self) -> event_loop::IdentityHandle {
         event_loop::IdentityHandle::new(self.dials.clone(), self.handle.clone())
     }
 
     /// Histogram: durations of the event loop's iterations since the start.
-    #[must_use]
     pub fn loop_latency(&self) -> Latencies {
         self.source.meters.turns.read()
     }
 
     /// The number of statements that [`Self::stop`] gave up waiting for.
-    #[must_use]
     pub fn abandoned_statements(&self) -> u64 {
         self.source.meters.abandoned.load(Ordering::Relaxed)
     }
 
     /// The node's statistics; `None` when it does not answer. Blocks for a moment.
-    #[must_use]
     pub fn report(&self) -> Option<StatsReport> {
         self.source.ask()
     }
 
     /// The reason why the node gave up, if it did: then clients get errors only. Blocks for a moment.
-    #[must_use]
     pub fn failure(&self) -> Option<String> {
         if self.handle.parked.is_closed() {
             return Some("internal error, see the log".to_owned());
@@ -276,13 +271,11 @@ impl RunningNode {
     }
 
     /// Address of the metrics endpoint, if it is an IP address.
-    #[must_use]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         lock(&self.registration).as_ref()?.address()
     }
 
     /// Takes the leader's list of members, for health checks.
-    #[must_use]
     pub fn leader_list(&self) -> LeaderList {
         self.source.meters.leader_list.clone()
     }
@@ -297,7 +290,6 @@ impl RunningNode {
         self.handle.mailbox.post(Message::RoleTargets(Targets { voters, standbys }));
     }
 
-    #[must_use]
     pub fn write_gate(&self) -> event_loop::WriteGate {
         event_loop::WriteGate::new(self.handle.clone())
     }
@@ -310,7 +302,6 @@ impl RunningNode {
     }
 
     /// The databases, for readers in this process; `None` if the node has failed. Blocks for a moment.
-    #[must_use]
     pub fn local_replica(&self) -> Option<Arc<LocalReplica>> {
         let (reply, replica) = bounded(1);
         self.handle.mailbox.post(Message::Replica(ReplicaRequest::Attach(reply)));

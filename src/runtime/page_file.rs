@@ -19,7 +19,6 @@ use crate::sqlite;
 use crate::storage::page_file::{PageFile, PageFileOptions, PageThreads};
 
 /// Options for a page file without a thread.
-#[must_use]
 pub fn offline(budget: MemoryBudget) -> PageFileOptions {
     // It only has to differ from that of other nodes.
     let new_id = getrandom::u64().unwrap_or_else(|_| clock::wall_ns());
@@ -67,14 +66,12 @@ pub struct PageThread {
 
 impl PageThread {
     /// Each thread waits for its pages within `blocking`.
-    #[must_use]
     pub fn new(blocking: Blocking, counters: &Arc<PageCounters>) -> Self {
         let (requests, requested) = bounded(1);
         Self { threads: NodeThreads { requests, blocking, counters: Arc::clone(counters) }, requested }
     }
 
     /// Options for the file that this thread will serve.
-    #[must_use]
     pub fn options(&self, budget: MemoryBudget) -> PageFileOptions {
         let counters = Arc::clone(&self.threads.counters);
         PageFileOptions { threads: Box::new(self.threads.clone()), counters, ..offline(budget) }

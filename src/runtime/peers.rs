@@ -98,13 +98,11 @@ impl Peers {
     }
 
     /// Whether this is an outgoing connection to a peer.
-    #[must_use]
     pub fn owns(&self, conn: ConnectionId) -> bool {
         self.by_conn.contains_key(&conn)
     }
 
     /// When [`Self::handle_time`] has something to do.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         self.peers.values().filter_map(|peer| peer.channel.poll_timeout()).min()
     }

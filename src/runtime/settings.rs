@@ -32,7 +32,6 @@ pub enum MemorySetting {
 
 impl MemorySetting {
     /// For tests: a cache of so many pages, and a page table in each snapshot.
-    #[must_use]
     pub fn with_cache_pages(pages: usize) -> Self {
         Self::Budget(MemoryBudget { bytes: (pages * 4).div_ceil(3) * SLOT_BYTES, table_above: 0 })
     }
@@ -148,7 +147,6 @@ impl Settings {
     }
 
     /// The timeouts of writers. The program's `busy_timeout` goes before the variable's.
-    #[must_use]
     pub fn timeouts(&self, busy_timeout: Option<Duration>) -> Timeouts {
         let wait = busy_timeout.or(self.busy_timeout);
         Timeouts {
@@ -222,7 +220,6 @@ impl SettingValues {
         self.0.insert(setting.variable, Value::Text(text.to_owned()));
     }
 
-    #[must_use]
     pub fn text(&self, setting: &Setting) -> Option<&str> {
         match self.0.get(setting.variable)? {
             Value::Text(text) => Some(text),

@@ -177,7 +177,6 @@ impl SqlConn {
     }
 
     /// Whether this connection has the write lock: other writers wait for its transaction.
-    #[must_use]
     pub fn holds_lock(&self) -> bool {
         self.control.holds_lock() || self.pages.as_ref().is_some_and(|pages| pages.control().holds_lock())
     }
@@ -188,7 +187,6 @@ impl SqlConn {
     ///
     /// The rest of a write's rows cannot be interrupted: SQLite would roll back the client's transaction, and
     /// clients interrupt when they need no more rows. All is written by the first row, so the rest is short.
-    #[must_use]
     pub fn interrupter(&self) -> Interrupter {
         self.conn.clear_interrupt();
         match &self.job {

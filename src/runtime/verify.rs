@@ -24,7 +24,6 @@ use crate::node::effect::PinnedDatabases;
 use crate::pages::PageError;
 
 /// Computes the digests, and releases each version after its own.
-#[must_use]
 pub fn digest(pinned: PinnedDatabases, pace: &Pace) -> TaskState {
     pace.set_total(pinned.versions.iter().map(|(_, version)| version.bytes()).sum());
     let databases = pinned.versions.into_iter().filter_map(|(name, version)| {

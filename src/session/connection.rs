@@ -65,7 +65,6 @@ impl Default for Session {
 
 impl Session {
     /// A session that waits for the protocol version.
-    #[must_use]
     pub fn new() -> Self {
         Self {
             frames: FrameReader::new(CLIENT_REQUEST_BYTES_MAX),
@@ -138,7 +137,6 @@ impl Session {
     }
 
     /// What the client may do with its databases. It does not change while one is open.
-    #[must_use]
     pub fn access(&self) -> Access {
         self.client.rights.access()
     }
@@ -154,13 +152,11 @@ impl Session {
     }
 
     /// Whether the client may use this database, or know of it.
-    #[must_use]
     pub fn may_use(&self, database: &[u8]) -> bool {
         self.client.rights.check_database(database).is_ok()
     }
 
     /// Whether to read from the socket. False only if the client sent many bytes before its replies.
-    #[must_use]
     pub fn wants_read(&self) -> bool {
         match self.state {
             State::Closing(_) | State::Over => false,
@@ -170,7 +166,6 @@ impl Session {
     }
 
     /// Whether the client may send more before its requests are served.
-    #[must_use]
     pub fn has_room(&self) -> bool {
         self.frames.waiting() < CLIENT_PIPELINE_BYTES_MAX
     }
@@ -182,7 +177,6 @@ impl Session {
     }
 
     /// The next contiguous bytes to send; empty if there are none.
-    #[must_use]
     pub fn output(&self) -> &[u8] {
         self.out.first()
     }
@@ -233,7 +227,6 @@ impl Session {
     /// If the client sent both together, it expects all rows of the query, and then the reply to the
     /// interrupt. But the two may only have arrived together, and the request may never end by itself. So the
     /// interrupt takes effect after a while, through [`Session::apply_early_interrupt`].
-    #[must_use]
     pub fn early_interrupt(&self) -> Option<u64> {
         let State::Busy(Job { number, kind: RequestKind::Run, began_at, .. }) = self.state else {
             return None;
@@ -252,7 +245,6 @@ impl Session {
     }
 
     /// Whether the current request is being stopped.
-    #[must_use]
     pub fn is_interrupted(&self) -> bool {
         matches!(&self.state, State::Busy(Job { phase: Phase::Running { interrupted: true }, .. }))
     }

@@ -195,7 +195,6 @@ pub enum Reply {
 }
 
 impl Reply {
-    #[must_use]
     pub fn failure_code(&self) -> Option<u64> {
         if let Self::Failure(failure) = self { Some(failure.code) } else { None }
     }

@@ -48,13 +48,11 @@ pub struct SqlError {
 
 impl SqlError {
     /// An error with this code and text.
-    #[must_use]
     pub fn new(code: i32, message: impl Into<Vec<u8>>) -> Self {
         Self { code, message: message.into() }
     }
 
     /// The code without its extension.
-    #[must_use]
     pub fn primary(&self) -> i32 {
         self.code & 0xff
     }

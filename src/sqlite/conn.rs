@@ -230,7 +230,6 @@ impl Conn {
     }
 
     /// The memory of SQLite's page caches.
-    #[must_use]
     pub fn cache_bytes(&self) -> usize {
         let _guard = threads::enter();
         let (mut bytes, mut peak) = (0, 0);
@@ -255,7 +254,6 @@ impl Conn {
     }
 
     /// Whether a transaction is open: begun by the client, and not rolled back by an error.
-    #[must_use]
     pub fn in_transaction(&self) -> bool {
         let _guard = threads::enter();
         // SAFETY: the handle is open.
@@ -263,7 +261,6 @@ impl Conn {
     }
 
     /// Whether the open transaction has begun to write any database, even a temporary one.
-    #[must_use]
     pub fn has_written(&self) -> bool {
         let _guard = threads::enter();
         // SAFETY: the handle is open; null stands for all its databases.
@@ -271,7 +268,6 @@ impl Conn {
     }
 
     /// The rowid of the last row inserted by this connection.
-    #[must_use]
     pub fn last_insert_rowid(&self) -> i64 {
         let _guard = threads::enter();
         // SAFETY: the handle is open.
@@ -279,7 +275,6 @@ impl Conn {
     }
 
     /// The rows changed by the last INSERT, UPDATE or DELETE of this connection; 32 bits as in C.
-    #[must_use]
     pub fn changes(&self) -> i32 {
         let _guard = threads::enter();
         // SAFETY: the handle is open.
@@ -287,7 +282,6 @@ impl Conn {
     }
 
     /// All rows changed by this connection since it was opened, triggers' too.
-    #[must_use]
     pub fn total_changes(&self) -> i32 {
         let _guard = threads::enter();
         // SAFETY: the handle is open.
@@ -295,13 +289,11 @@ impl Conn {
     }
 
     /// A handle that stops this connection's statements from any thread.
-    #[must_use]
     pub fn interrupter(&self) -> Interrupter {
         Interrupter(Some(Arc::clone(&self.shared)))
     }
 
     /// Whether an interrupt arrived that was not cleared yet.
-    #[must_use]
     pub fn is_interrupted(&self) -> bool {
         self.shared.interrupted.load(Ordering::Relaxed)
     }
@@ -313,7 +305,6 @@ impl Conn {
     }
 
     /// A measure of the work of all statements so far: one for about 1,000 instructions.
-    #[must_use]
     pub fn progress_calls(&self) -> u64 {
         self.shared.progress_calls()
     }
@@ -341,7 +332,6 @@ impl Conn {
     }
 
     /// The error of a rollback that has left its transaction open. Only closing the connection can end that.
-    #[must_use]
     pub fn failed_rollback(&self) -> Option<&SqlError> {
         self.failed_rollback.as_ref()
     }

@@ -15,7 +15,6 @@ impl Conn {
     }
 
     /// The rows that the statement has just changed; 0 unless it is an INSERT, UPDATE or DELETE.
-    #[must_use]
     pub fn changed_rows(&self, id: StmtId) -> u64 {
         if self.writes_rows(id) { self.changes().cast_unsigned().into() } else { 0 }
     }

@@ -36,7 +36,6 @@ impl Conn {
     }
 
     /// Whether running the statement may change a schema.
-    #[must_use]
     pub fn changes_schema(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.changes_schema)
     }

@@ -84,7 +84,6 @@ impl Default for FairLock {
 
 impl FairLock {
     /// A free lock.
-    #[must_use]
     pub const fn new() -> Self {
         Self {
             state: Mutex::new(State {
@@ -168,19 +167,16 @@ impl FairLock {
     }
 
     /// How many threads wait.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.waiting.load(Ordering::Relaxed)
     }
 
     /// Progress of the lock: the number changes unless threads wait and the holder lets none in.
-    #[must_use]
     pub fn moves(&self) -> u64 {
         self.moves.load(Ordering::Relaxed)
     }
 
     /// Whether this thread holds the lock.
-    #[must_use]
     pub fn is_held_here(&self) -> bool {
         self.state().owner == Some(thread::current().id())
     }

@@ -57,7 +57,6 @@ pub struct HostFunctions {
 
 impl HostFunctions {
     /// Whether the list stays right when the schema changes.
-    #[must_use]
     pub fn is_lasting(&self) -> bool {
         !self.has_tables
     }
@@ -65,7 +64,6 @@ impl HostFunctions {
 
 impl Conn {
     /// The text of a statement.
-    #[must_use]
     pub fn text(&self, id: StmtId) -> &[u8] {
         let _guard = threads::enter();
         // SAFETY: the statement is live, so it has its text. That stays where it is until the statement is stepped or
@@ -74,14 +72,12 @@ impl Conn {
     }
 
     /// Whether the statement is an INSERT, UPDATE or DELETE that writes the replicated database.
-    #[must_use]
     pub fn writes_rows(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.is_reusable && effects.writes_rows)
             && !self.readonly(id)
     }
 
     /// Whether the statement reads a table that shows the size of the database or its header.
-    #[must_use]
     pub fn reads_header(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.reads_header)
     }
@@ -127,7 +123,6 @@ impl Conn {
 
     /// Whether a virtual table or an extension has statements of its own on this connection. Such code may answer from
     /// memory, as FTS5 does, so a query may depend on pages that it has not read.
-    #[must_use]
     pub fn has_foreign_statements(&self) -> bool {
         let _guard = threads::enter();
         // SAFETY: the handle is open.

@@ -148,32 +148,27 @@ impl Conn {
     }
 
     /// The highest parameter index.
-    #[must_use]
     pub fn stmt_param_count(&self, id: StmtId) -> usize {
         usize::try_from(self.number(id, ffi::sqlite3_bind_parameter_count)).unwrap_or(0)
     }
 
     /// The number of columns in a row of the statement; 0 when it yields none.
-    #[must_use]
     pub fn column_count(&self, id: StmtId) -> usize {
         usize::try_from(self.number(id, ffi::sqlite3_column_count)).unwrap_or(0)
     }
 
     /// Whether the statement itself writes nothing. Caution: also true for BEGIN, COMMIT and the like, and
     /// false for writes to temporary tables.
-    #[must_use]
     pub fn readonly(&self, id: StmtId) -> bool {
         self.number(id, ffi::sqlite3_stmt_readonly) != 0
     }
 
     /// Whether the statement is an EXPLAIN or EXPLAIN QUERY PLAN.
-    #[must_use]
     pub fn is_explain(&self, id: StmtId) -> bool {
         self.number(id, ffi::sqlite3_stmt_isexplain) != 0
     }
 
     /// How the statement begins or ends a transaction, if it does, as SQLite parsed it.
-    #[must_use]
     pub fn boundary(&self, id: StmtId) -> Option<&Boundary> {
         self.effects(id)?.boundary.as_ref()
     }
@@ -183,37 +178,31 @@ impl Conn {
     }
 
     /// Whether the statement undoes the changes after a savepoint, and leaves the transaction open.
-    #[must_use]
     pub fn goes_back(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.goes_back)
     }
 
     /// Whether the statement is a ROLLBACK, of the transaction or to a savepoint.
-    #[must_use]
     pub fn rolls_back(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.rolls_back)
     }
 
     /// Whether the statement creates an index of existing rows.
-    #[must_use]
     pub fn indexes(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.indexes)
     }
 
     /// Whether the statement sets `PRAGMA secure_delete` for the replicated database.
-    #[must_use]
     pub fn sets_secure_delete(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.sets_secure_delete)
     }
 
     /// Whether the statement is a VACUUM.
-    #[must_use]
     pub fn vacuums(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.vacuums)
     }
 
     /// Whether the statement sets a PRAGMA without effect. Its row is only for those who want one.
-    #[must_use]
     pub fn is_ignored_setting(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.ignored_setting.is_some())
     }
@@ -225,7 +214,6 @@ impl Conn {
     }
 
     /// Whether the statement is between its first step and its last.
-    #[must_use]
     pub fn is_running(&self, id: StmtId) -> bool {
         self.number(id, ffi::sqlite3_stmt_busy) != 0
     }
@@ -325,7 +313,6 @@ impl Conn {
     }
 
     /// The number of cached statements, and their memory.
-    #[must_use]
     pub fn cached_statements(&self) -> (usize, usize) {
         self.statements.cached()
     }

@@ -35,7 +35,6 @@ pub enum Setting {
 
 impl Setting {
     /// The setting of this name.
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         match name {
             "auto" => Some(Self::Auto),
@@ -124,7 +123,6 @@ pub fn disable_memory_statistics() -> bool {
 }
 
 /// The mode in force, if it was decided already.
-#[must_use]
 pub fn mode() -> Option<Mode> {
     MODE.get().copied()
 }
@@ -145,7 +143,6 @@ pub fn try_enter() -> Option<Guard> {
 }
 
 /// Keeps all threads away from SQLite's global state. `None` if one is using it.
-#[must_use]
 pub fn try_hold_for_fork() -> Option<impl Any> {
     let mutexes = match mode() {
         Some(Mode { single: false, .. }) => Some(static_mutexes::try_hold_all()?),
@@ -155,7 +152,6 @@ pub fn try_hold_for_fork() -> Option<impl Any> {
 }
 
 /// Progress of SQLite while threads wait for the lock: the number changes whenever one gets in.
-#[must_use]
 pub fn moves_while_waiting() -> Option<u64> {
     (LOCKED.load(Ordering::Relaxed) && LOCK.waiting() > 0).then(|| LOCK.moves())
 }
@@ -222,7 +218,6 @@ fn is_single_thread() -> Result<bool, ThreadsError> {
 }
 
 /// The version number of the SQLite library in use, as in the first page of new databases.
-#[must_use]
 pub fn library_version() -> u32 {
     // SAFETY: reads a constant of the library; allowed at any time, initialised or not.
     let version = unsafe { libsqlite3_sys::sqlite3_libversion_number() };

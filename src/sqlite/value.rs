@@ -24,7 +24,6 @@ pub enum ValueRef<'a> {
 
 impl Value {
     /// The same value, borrowed.
-    #[must_use]
     pub fn view(&self) -> ValueRef<'_> {
         match self {
             Self::Integer(value) => ValueRef::Integer(*value),
@@ -38,7 +37,6 @@ impl Value {
 
 impl ValueRef<'_> {
     /// A copy that owns its bytes.
-    #[must_use]
     pub fn to_value(self) -> Value {
         match self {
             Self::Integer(value) => Value::Integer(value),

@@ -64,13 +64,11 @@ pub struct LoadedSnapshot<P = Arc<[u8]>> {
 
 impl<P> LoadedSnapshot<P> {
     /// Whether a checksum in its files covers the data.
-    #[must_use]
     pub fn has_checksum(&self) -> bool {
         self.unconfirmed_checksum.is_none()
     }
 
     /// Its name, if it has a page table.
-    #[must_use]
     pub fn table_name(&self) -> Option<SnapshotName> {
         self.is_table.then_some(SnapshotName {
             term: self.meta.term,
@@ -163,7 +161,6 @@ pub struct Loaded<P = Arc<[u8]>> {
 
 impl<P> Loaded<P> {
     /// The highest term of log and snapshot; after a recovery it is not the last.
-    #[must_use]
     pub fn highest_term(&self) -> Term {
         highest_term(&self.entries, self.snapshot.as_ref())
     }

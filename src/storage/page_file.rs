@@ -123,7 +123,6 @@ impl PageFile {
     }
 
     /// The store behind the databases.
-    #[must_use]
     pub fn store(&self) -> &Arc<PageStore> {
         &self.store
     }
@@ -179,7 +178,6 @@ impl PageFile {
     }
 
     /// The slots of this snapshot's page table; `None` if it has none, or was deleted.
-    #[must_use]
     pub fn slots_of(&self, name: SnapshotName) -> Option<RetainedSlots> {
         let slots = lock(&self.tables).kept.iter().rfind(|it| it.name == name).map(|it| it.slots.clone());
         // It may have found the tables locked.
@@ -188,7 +186,6 @@ impl PageFile {
     }
 
     /// Whether any snapshot has its pages here.
-    #[must_use]
     pub fn has_tables(&self) -> bool {
         !lock(&self.tables).kept.is_empty()
     }
@@ -244,7 +241,6 @@ impl PageFile {
     }
 
     /// Whether [`Self::end`] was called.
-    #[must_use]
     pub fn has_ended(&self) -> bool {
         self.access.ended.load(Ordering::Acquire)
     }

@@ -27,18 +27,15 @@ impl<'a> PageSearch<'a> {
         Self { database, pages: pages.into_iter().map(|page| (page.no, (page, None))).collect() }
     }
 
-    #[must_use]
     pub fn database(&self) -> &'a [u8] {
         self.database
     }
 
     /// The pages that have no image yet.
-    #[must_use]
     pub fn missing(&self) -> Vec<DamagedPage> {
         self.pages.values().filter(|(_, image)| image.is_none()).map(|(page, _)| *page).collect()
     }
 
-    #[must_use]
     pub fn into_found(self) -> Vec<(DamagedPage, Page)> {
         self.pages.into_values().filter_map(|(page, image)| Some((page, image?))).collect()
     }

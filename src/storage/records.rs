@@ -77,7 +77,6 @@ pub struct RecoveryEntry {
 
 impl RecoveryEntry {
     /// The entry that sets these members at `index`.
-    #[must_use]
     pub fn new(index: Index, members: &Configuration) -> Self {
         Self { index, checksum: crc::checksum(0, &members.encode()) }
     }
@@ -94,7 +93,6 @@ impl RecoveryEntry {
     }
 
     /// The closed segment with the entry, for a log whose highest term is `highest`.
-    #[must_use]
     pub fn segment(index: Index, members: &Configuration, highest: Term) -> Vec<u8> {
         let payload = Payload::from_bytes(&members.encode());
         // Where the term does not fall, only the missing mark tells the entry from a leader's. Index 0 gives no mark.

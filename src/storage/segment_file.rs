@@ -82,7 +82,6 @@ impl<F> Preparation<F> {
     }
 
     /// Whether the preparation is finished.
-    #[must_use]
     pub fn is_done(&self) -> bool {
         self.named && self.zeroed >= self.zero_to
     }

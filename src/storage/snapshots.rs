@@ -33,7 +33,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 const UNSYNCED_BYTES: u64 = 4 << 20;
 
 /// The complete snapshots of a listing, ascending: both files exist and are not empty.
-#[must_use]
 pub fn complete_snapshots(listing: &[(String, u64)]) -> Vec<SnapshotName> {
     let filled = |wanted: &str| listing.iter().any(|(name, size)| name == wanted && *size > 0);
     let mut found: Vec<SnapshotName> = listing
@@ -70,7 +69,6 @@ pub struct SnapshotHeader {
 
 impl SnapshotHeader {
     /// The header of a snapshot that this node makes.
-    #[must_use]
     pub fn new(meta: SnapshotMeta, time: u64) -> Self {
         Self { configuration_bytes: meta.configuration.encode(), meta, time }
     }

@@ -115,7 +115,6 @@ pub struct DirectoryWriter<D: Disk> {
 
 impl<D: Disk> DirectoryWriter<D> {
     /// A writer that continues the loader's result. Changes nothing yet.
-    #[must_use]
     pub fn new(disk: D, state: WriterState, config: WriterConfig) -> Self {
         Self {
             io: Io::new(disk),
@@ -139,19 +138,16 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 
     /// The index of the next entry.
-    #[must_use]
     pub fn next_index(&self) -> Index {
         self.next_index
     }
 
     /// Bytes written since the start, without zeros and the renaming of snapshots.
-    #[must_use]
     pub fn bytes_written(&self) -> u64 {
         self.io.bytes_written
     }
 
     /// How many syncs there were since the start.
-    #[must_use]
     pub fn syncs(&self) -> u64 {
         self.io.syncs
     }

@@ -45,13 +45,11 @@ pub struct ClientFile {
 
 impl ClientFile {
     /// A file without a transaction. `who` writes.
-    #[must_use]
     pub fn new(database: Arc<Database>, who: WriterId) -> Self {
         Self { control: Control::new(database, who), seq: None }
     }
 
     /// State that the connection's owner reads, as for a connection with SQLite.
-    #[must_use]
     pub fn control(&self) -> &Control {
         &self.control
     }
@@ -69,7 +67,6 @@ impl ClientFile {
     }
 
     /// Instance of the database and number of the current version.
-    #[must_use]
     pub fn current(&self) -> Option<(u64, u64)> {
         Some((self.control.database().instance(), self.seq?))
     }

@@ -52,7 +52,6 @@ pub struct Control {
 impl Control {
     /// Creates the control of one connection to `database`, which writes as `who`. Its view is
     /// [`View::Committed`] at first.
-    #[must_use]
     pub fn new(database: Arc<Database>, who: WriterId) -> Arc<Self> {
         let pinned = database.note_pins_of(who);
         Arc::new(Self {
@@ -79,13 +78,11 @@ impl Control {
     }
 
     /// The connection's database.
-    #[must_use]
     pub fn database(&self) -> &Arc<Database> {
         &self.database
     }
 
     /// The connection's identity as a writer.
-    #[must_use]
     pub fn who(&self) -> WriterId {
         self.who
     }
@@ -109,7 +106,6 @@ impl Control {
     }
 
     /// The version that is pinned now.
-    #[must_use]
     pub fn pinned_version(&self) -> Option<Arc<Version>> {
         self.pinned.pin().version()
     }
@@ -152,13 +148,11 @@ impl Control {
     }
 
     /// Takes the version that the last commit made.
-    #[must_use]
     pub fn last_published(&self) -> Option<u64> {
         some(self.published.swap(NONE, Ordering::AcqRel))
     }
 
     /// Takes the first version since the last call that changes a page and was made here.
-    #[must_use]
     pub fn first_changed(&self) -> Option<u64> {
         some(self.changed.swap(NONE, Ordering::AcqRel))
     }
@@ -166,19 +160,16 @@ impl Control {
     /// Whether transactions that ended without changing a page have read something since the last call. Then
     /// no log entry proves that it was the newest version. During a transaction with the write lock, its end
     /// decides.
-    #[must_use]
     pub fn has_only_read(&self) -> bool {
         !self.holds_lock() && self.only_read.swap(false, Ordering::AcqRel)
     }
 
     /// Takes the last version that was read: a reply with its data must wait until it is committed.
-    #[must_use]
     pub fn read_seq(&self) -> Option<u64> {
         some(self.read.swap(NONE, Ordering::AcqRel))
     }
 
     /// The version that is pinned now, by a statement or transaction that has not ended.
-    #[must_use]
     pub fn pinned_seq(&self) -> Option<u64> {
         self.pinned.pin().seq()
     }
@@ -210,7 +201,6 @@ impl Control {
     }
 
     /// Whether SQLite has seen only the remembered schema, and a statement would see it now.
-    #[must_use]
     pub fn has_same_schema(&self) -> bool {
         some(self.schema_cookie.load(Ordering::Acquire)).is_some_and(|cookie| {
             self.pinned_seq().is_some() || cookie == u64::from(self.database.schema_cookie(self.view()))
@@ -234,13 +224,11 @@ impl Control {
     }
 
     /// Takes the reason why the write lock or the commit was last refused.
-    #[must_use]
     pub fn refusal(&self) -> Option<WriteLockError> {
         lock(&self.refusal).take()
     }
 
     /// Whether the connection has the write lock now.
-    #[must_use]
     pub fn holds_lock(&self) -> bool {
         self.holds_lock.load(Ordering::Acquire)
     }
@@ -263,7 +251,6 @@ impl Control {
     }
 
     /// Whether the connection has released the write lock since the last call.
-    #[must_use]
     pub fn has_released_lock(&self) -> bool {
         self.released_lock.swap(false, Ordering::AcqRel)
     }

@@ -43,19 +43,16 @@ impl ReadSet {
     }
 
     /// Whether more than [`READ_PAGES_MAX`] pages were read.
-    #[must_use]
     pub fn is_too_large(&self) -> bool {
         self.pages.len() > READ_PAGES_MAX
     }
 
     /// The pages besides page 1, if the result depends on no others.
-    #[must_use]
     pub fn complete(&self) -> Option<&[PageNo]> {
         (!self.is_incomplete && !self.is_too_large()).then_some(&self.pages)
     }
 
     /// The memory that the set takes.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.pages.capacity() * size_of::<PageNo>()
     }

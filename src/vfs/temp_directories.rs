@@ -16,7 +16,6 @@ static FALLBACKS: ProcessMutex<Vec<Arc<Path>>> = ProcessMutex::new(Vec::new());
 pub struct TempFallback(Arc<Path>);
 
 impl TempFallback {
-    #[must_use]
     pub fn new(directory: &Path) -> Self {
         // The host may change its working directory.
         let directory: Arc<Path> = std::path::absolute(directory).as_deref().unwrap_or(directory).into();

@@ -64,7 +64,6 @@ impl From<DecodeError> for Flaw {
 }
 
 /// Decodes the bytes at each layer, since a fuzzer does not get past checksums. Returns how many layers took them.
-#[must_use]
 pub fn decode_any(bytes: &[u8]) -> usize {
     let checked = [bytes, &body::checksum(bytes).to_le_bytes()].concat();
     let items = |mut rest: Reader<'_>| {

@@ -28,7 +28,6 @@ impl Lineage {
     pub const FILE: &str = "archive-lineage";
 
     /// `None` if the node was not restored in this way, or its file cannot be read.
-    #[must_use]
     pub fn of_directory(directory: &Path) -> Option<Self> {
         Self::parse(&dqlite_wire::read_small_file(&directory.join(Self::FILE)).ok()?)
     }

@@ -47,13 +47,11 @@ impl Patience {
     const BRIEF: Duration = Duration::from_secs(3);
 
     /// An archiver must report an outage, and tries again itself.
-    #[must_use]
     pub fn of_archiver(warn: fn(&str)) -> Self {
         Self { retry_for: Self::BRIEF, silence: Duration::from_secs(15), warn }
     }
 
     /// A restore takes thousands of requests, and cannot resume.
-    #[must_use]
     pub fn of_reader(warn: fn(&str)) -> Self {
         Self { retry_for: Duration::from_secs(120), ..Self::of_archiver(warn) }
     }

@@ -14,7 +14,6 @@ const FORMS: &str =
     "a time such as 2026-01-31T14:02:00Z, \"2026-01-31 14:02\", 14:02 or \"10 minutes ago\" expected";
 
 /// RFC 3339 in the local time zone, with every digit, so that [`parse`] gives the same time again.
-#[must_use]
 pub fn show(microseconds: u64) -> String {
     let time = i64::try_from(microseconds).ok().and_then(|it| Timestamp::from_microsecond(it).ok());
     let time = time.unwrap_or(Timestamp::MAX);
@@ -22,7 +21,6 @@ pub fn show(microseconds: u64) -> String {
 }
 
 /// Whole seconds in words, such as "1 day 12 hours": `6m` could be read as six months.
-#[must_use]
 pub fn spell(duration: Duration) -> String {
     let (mut left, mut parts) = (duration.as_secs(), Vec::new());
     for (unit, seconds) in [("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1)] {

@@ -24,30 +24,25 @@ pub struct SchemaObject {
 
 impl SchemaObject {
     /// `table`, `index`, `view` or `trigger`.
-    #[must_use]
     pub fn kind(&self) -> &str {
         &self.kind
     }
 
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// The table of an index or a trigger; otherwise the object's own name.
-    #[must_use]
     pub fn table_name(&self) -> &str {
         &self.table_name
     }
 
     /// The CREATE statement.
-    #[must_use]
     pub fn sql(&self) -> &str {
         &self.sql
     }
 
     /// The columns, if this is an ordinary table.
-    #[must_use]
     pub fn table(&self) -> Option<&Table> {
         self.rows.as_ref().map(|(table, _)| &**table)
     }

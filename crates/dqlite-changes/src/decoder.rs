@@ -58,7 +58,6 @@ impl Decoder {
     }
 
     /// The followed objects in the state that the decoder saw last.
-    #[must_use]
     pub fn schema(&self) -> &[SchemaObject] {
         self.tracker.as_ref().map_or(&[], |tracker| tracker.catalog.objects())
     }

@@ -46,19 +46,16 @@ pub(crate) enum Storage {
 }
 
 impl Column {
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// The type as the definition has it; empty without one.
-    #[must_use]
     pub fn declared_type(&self) -> &str {
         &self.declared_type
     }
 
     /// The value in rows that were written before the column was added.
-    #[must_use]
     pub fn default(&self) -> &Value {
         &self.default
     }
@@ -69,20 +66,17 @@ impl Column {
 }
 
 impl Table {
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.definition.name
     }
 
     /// The columns of `SELECT *`, without virtual ones that need a function or collation of the writing program.
-    #[must_use]
     pub fn columns(&self) -> &[Column] {
         &self.columns
     }
 
     /// The columns that identify a row: the INTEGER PRIMARY KEY, or the primary key of a WITHOUT ROWID table. Empty
     /// where the rowid does that, and is no column.
-    #[must_use]
     pub fn key(&self) -> &[usize] {
         &self.key
     }

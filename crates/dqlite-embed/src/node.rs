@@ -150,7 +150,6 @@ impl Node {
     }
 
     /// Whether this handle only uses a node that another process or handle runs. That ends when it takes over.
-    #[must_use]
     pub fn is_attached(&self) -> bool {
         !self.supervisor.runs_node()
     }

@@ -35,13 +35,11 @@ pub fn resolve(place: &str, patience: Duration) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Whether this error of [`resolve`] only says that the look-up needs more time.
-#[must_use]
 pub fn is_pending(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Pending>())
 }
 
 /// For a fork handler: holds the lock that callers of [`resolve`] take briefly, and under which they take no other.
-#[must_use]
 pub fn hold_for_fork() -> impl Sized {
     SYSTEM.names.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -54,7 +54,6 @@ impl RefUnwindSafe for Error {}
 
 impl Error {
     /// What has failed.
-    #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }

@@ -59,7 +59,6 @@ pub struct FoundLeader {
 
 impl Cluster {
     /// The cluster to which these servers belong, by the addresses where they listen.
-    #[must_use]
     pub fn new(connector: Arc<dyn Connector>, servers: &[String]) -> Self {
         Self { connector, servers: servers.to_vec(), one_cluster: OneCluster::default() }
     }
@@ -72,7 +71,6 @@ impl Cluster {
     }
 
     /// The servers that were given.
-    #[must_use]
     pub fn servers(&self) -> &[String] {
         &self.servers
     }

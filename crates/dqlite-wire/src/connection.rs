@@ -102,7 +102,6 @@ impl Connection {
     }
 
     /// The address that was dialled.
-    #[must_use]
     pub fn address(&self) -> &str {
         self.stream.address()
     }

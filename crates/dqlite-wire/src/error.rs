@@ -23,13 +23,11 @@ pub enum Error {
 
 impl Error {
     /// Whether the server refused the request because it does not lead: another one may take it.
-    #[must_use]
     pub fn is_not_leader(&self) -> bool {
         matches!(self, Self::Refused { code: code::NOT_LEADER, .. })
     }
 
     /// Whether the server will refuse this client the next time, too: only another certificate helps.
-    #[must_use]
     pub fn is_refusal_for_good(&self) -> bool {
         match self {
             Self::WithoutTls { .. } => true,
@@ -39,7 +37,6 @@ impl Error {
     }
 
     /// Whether a write may have been made all the same.
-    #[must_use]
     pub fn is_in_doubt(&self) -> bool {
         matches!(
             self,

@@ -144,26 +144,22 @@ pub struct Follower {
 
 impl Follower {
     /// Connects with the first call of [`Self::next_event`].
-    #[must_use]
     pub fn new(cluster: Cluster, options: FollowOptions) -> Self {
         let (servers, order) = (Servers::new(cluster), Order::new(options.after));
         Self { servers, options, order, stream: None, next_search: Instant::now() }
     }
 
     /// The position of the last complete copy, entry or heartbeat.
-    #[must_use]
     pub fn position(&self) -> Option<Position> {
         self.order.position()
     }
 
     /// The address of the server that is being followed.
-    #[must_use]
     pub fn server(&self) -> Option<&str> {
         self.stream.as_ref().map(RecordStream::address)
     }
 
     /// The address of a server that has recently ended a copy because it could not read a page from its disk.
-    #[must_use]
     pub fn damaged_server(&self) -> Option<&str> {
         self.servers.damaged()
     }

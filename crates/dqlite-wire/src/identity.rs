@@ -88,7 +88,6 @@ pub struct NodeView {
 
 impl NodeView {
     /// A node that was not asked, such as a stopped one.
-    #[must_use]
     pub fn new(place: String, view: ClusterView) -> Self {
         Self { place, view, in_contact: None }
     }
@@ -108,7 +107,6 @@ impl NodeView {
     }
 
     /// Whether the two nodes belong to different clusters.
-    #[must_use]
     pub fn is_foreign_to(&self, other: &Self) -> bool {
         self.view.is_foreign_to(&other.view)
     }

@@ -41,21 +41,18 @@ impl<'a> Rows<'a> {
     }
 
     /// The names of the columns; none for a statement that gives no rows.
-    #[must_use]
     pub fn columns(&self) -> &[String] {
         &self.columns
     }
 
     /// Whether a row so far had a value that the server may not tell from another one. The C library sends NULL as an
     /// empty text in columns of dates, which is taken for NULL, and as 0 in columns of booleans.
-    #[must_use]
     pub fn has_guessed(&self) -> bool {
         self.has_guessed
     }
 
     /// The first column of the latest row whose text goes on behind a NUL, at which the protocol ends it. The C library
     /// and earlier releases do not tell.
-    #[must_use]
     pub fn cut_column(&self) -> Option<usize> {
         self.cut_column
     }

@@ -187,7 +187,6 @@ pub(crate) fn is_reset(error: &io::Error) -> bool {
 }
 
 /// The address with its port, the default one if it names none.
-#[must_use]
 pub fn with_port(address: &str) -> String {
     let host = if address.parse::<Ipv6Addr>().is_ok() { format!("[{address}]") } else { address.to_owned() };
     let behind_host = host.rsplit_once(']').map_or(host.as_str(), |(_, rest)| rest);

@@ -49,7 +49,6 @@ struct Lost {
 
 impl FrameReader {
     /// A reader that refuses bodies of more than `body_bytes_max` bytes.
-    #[must_use]
     pub fn new(body_bytes_max: u64) -> Self {
         Self { backlog: Backlog::default(), lost: None, fed: 0, body_bytes_max }
     }
@@ -80,13 +79,11 @@ impl FrameReader {
     }
 
     /// The number of unread bytes.
-    #[must_use]
     pub fn waiting(&self) -> usize {
         self.backlog.len()
     }
 
     /// The number of bytes fed since the beginning.
-    #[must_use]
     pub fn fed(&self) -> u64 {
         self.fed
     }
@@ -127,7 +124,6 @@ impl FrameReader {
 
     /// The header of the next message if all of it has arrived, and how many bytes had been fed with its last
     /// byte. Consumes nothing.
-    #[must_use]
     pub fn peek(&self) -> Option<(Header, u64)> {
         let (header, end) = self.complete().ok().flatten().filter(|_| self.lost.is_none())?;
         let behind = self.waiting().saturating_sub(end) as u64;
@@ -135,7 +131,6 @@ impl FrameReader {
     }
 
     /// Ends the reader and returns the unread bytes.
-    #[must_use]
     pub fn into_rest(self) -> Vec<u8> {
         self.backlog.into_rest()
     }

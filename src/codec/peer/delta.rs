@@ -82,7 +82,6 @@ struct Slot {
 
 impl DeltaEncoder {
     /// Whether an append can be sent with deltas, and may have a page.
-    #[must_use]
     pub fn suits(append: &AppendEntries) -> bool {
         let bytes: u64 = append.entries.iter().map(|entry| entry.payload.len() as u64).sum();
         (PAGE_BYTES as u64..=ENTRIES_BYTES_MAX).contains(&bytes)

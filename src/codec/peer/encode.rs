@@ -79,7 +79,6 @@ impl std::error::Error for EncodeError {}
 
 /// The first bytes of a connection to another node: the protocol word, then this node's id and address. C
 /// writes the two one after the other, and no node answers either.
-#[must_use]
 pub fn encode_connect(id: NodeId, address: &str) -> ([u8; 8], Vec<u8>) {
     let request = Request::Connect { id, address: address.as_bytes() };
     // Only an address of 32 GiB has no encoding.

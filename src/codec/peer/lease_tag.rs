@@ -46,42 +46,35 @@ impl LeaseTag {
     pub const UNIT: Duration = Duration::from_millis(4);
 
     /// The tag of this leadership. `length` is rounded up, to at most 255 units.
-    #[must_use]
     pub fn new((leader, term): (NodeId, Term), request: LeaseRequest, length: Duration, stamp: u32) -> Self {
         let units = u8::try_from(length.as_nanos().div_ceil(Self::UNIT.as_nanos())).unwrap_or(u8::MAX);
         Self(u64::from(stamp) << 32 | check(leader, term) | FORM.1 | flag(request) | u64::from(units))
     }
 
     /// The tag in this word, if the word has the form of one.
-    #[must_use]
     pub fn from_word(word: u64) -> Option<Self> {
         (word & FORM.0 == FORM.1).then_some(Self(word))
     }
 
     /// The echo in these features, if they have the form of one.
-    #[must_use]
     pub fn from_features(features: u64) -> Option<Self> {
         Self::from_word(features).filter(|_| features & LENGTH == 0)
     }
 
-    #[must_use]
     pub fn word(self) -> u64 {
         self.0
     }
 
     /// The features of an answer to this tag. `granted`: the follower has done what the tag asks.
-    #[must_use]
     pub fn echo(self, granted: bool) -> u64 {
         self.0 & !(LENGTH | if granted { 0 } else { PROMISE | RELEASE })
     }
 
     /// Whether this node made the tag while it led this term.
-    #[must_use]
     pub fn is_of(self, leader: NodeId, term: Term) -> bool {
         self.0 & CHECK == check(leader, term)
     }
 
-    #[must_use]
     pub fn request(self) -> LeaseRequest {
         match self.0 & (PROMISE | RELEASE) {
             PROMISE => LeaseRequest::Promise,
@@ -92,13 +85,11 @@ impl LeaseTag {
     }
 
     /// How long the promise is to last; zero in an echo.
-    #[must_use]
     pub fn length(self) -> Duration {
         Self::UNIT * u32::try_from(self.0 & LENGTH).unwrap_or(0)
     }
 
     /// The leader's clock when it sent the tag.
-    #[must_use]
     pub fn stamp(self) -> u32 {
         u32::try_from(self.0 >> 32).unwrap_or(0)
     }

@@ -24,7 +24,6 @@ pub enum Message {
 
 impl Message {
     /// The term in the message.
-    #[must_use]
     pub fn term(&self) -> Term {
         match self {
             Self::AppendEntries(it) => it.term,
@@ -57,7 +56,6 @@ pub struct AppendEntries {
 
 impl AppendEntries {
     /// Whether the append ends in another term than that of its sender.
-    #[must_use]
     pub fn is_partial(&self) -> bool {
         self.entries.last().map_or(self.prev_term, |entry| entry.term) != self.term
     }
@@ -86,13 +84,11 @@ impl AppendResult {
     pub const RECEIPT: u64 = 3 << 62;
 
     /// Whether the answer has the features [`Self::EXACT`], or an echo, which implies them.
-    #[must_use]
     pub fn is_exact(&self) -> bool {
         self.features == Some(Self::EXACT) || self.echo().is_some()
     }
 
     /// The echo of the answered append's tag.
-    #[must_use]
     pub fn echo(&self) -> Option<LeaseTag> {
         self.features.and_then(LeaseTag::from_features)
     }

@@ -15,7 +15,6 @@ const OFFER: &[u8; 8] = b"peer-v3\0";
 pub const OFFER_ACCEPTED: &[u8] = &[2];
 
 /// Adds the offer to an encoded CONNECT request. That must have a cluster identity, whose place the offer would take.
-#[must_use]
 pub fn with_offer(connect: Vec<u8>) -> Vec<u8> {
     extended(connect, OFFER)
 }
@@ -30,7 +29,6 @@ pub(super) fn extended(mut request: Vec<u8>, more: &[u8]) -> Vec<u8> {
 }
 
 /// Whether a message is a CONNECT request with the offer.
-#[must_use]
 pub fn has_offer(frame: &Frame<'_>) -> bool {
     let mut body = Reader::new(frame.body);
     frame.header.kind == request::CONNECT

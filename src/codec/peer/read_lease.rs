@@ -19,7 +19,6 @@ pub enum ReadLeaseRequest {
 }
 
 impl ReadLeaseRequest {
-    #[must_use]
     pub fn of(result: &AppendResult) -> Option<Self> {
         let id = u32::try_from(result.last_index.0 >> 32).ok()?;
         let stamp = u32::try_from(result.last_index.0 & u64::from(u32::MAX)).ok()?;
@@ -30,7 +29,6 @@ impl ReadLeaseRequest {
         }
     }
 
-    #[must_use]
     pub fn in_term(self, term: Term) -> AppendResult {
         let (rejected, id, stamp) = match self {
             Self::Ask { id, stamp } => (ASK, id, stamp),

@@ -63,19 +63,16 @@ struct Announced {
 
 impl PeerReader {
     /// A reader at the beginning of a message.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// The same for a sender that has offered this library's extensions.
-    #[must_use]
     pub fn with_deltas() -> Self {
         Self { deltas: Some(DeltaDecoder::default()), ..Self::default() }
     }
 
     /// The term of an append whose entries are still arriving, if its sender has offered this library's extensions.
-    #[must_use]
     pub fn arriving_term(&self) -> Option<Term> {
         match &self.state {
             State::Entries(append, _) | State::Deltas(append, ..) => {
@@ -99,7 +96,6 @@ impl PeerReader {
     }
 
     /// Whether the stream could end here: no message is incomplete.
-    #[must_use]
     pub fn is_between_messages(&self) -> bool {
         matches!(self.state, State::Frame) && self.backlog.is_empty()
     }

@@ -13,7 +13,6 @@ use crate::codec::client::Frame;
 const PREFIX: &str = "to node ";
 
 /// Adds the receiver to an encoded request.
-#[must_use]
 pub fn with_receiver(request: Vec<u8>, receiver: NodeId) -> Vec<u8> {
     let mut text = Writer::with_capacity(32);
     text.text(format!("{PREFIX}{receiver}").as_bytes());
@@ -21,7 +20,6 @@ pub fn with_receiver(request: Vec<u8>, receiver: NodeId) -> Vec<u8> {
 }
 
 /// The receiver that a request names, if any.
-#[must_use]
 pub fn receiver_of(frame: &Frame<'_>) -> Option<NodeId> {
     let mut body = Reader::new(frame.body);
     match frame.header.kind {

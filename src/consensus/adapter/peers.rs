@@ -130,31 +130,26 @@ impl Consensus {
     }
 
     /// Why this node has given up its history, if it has.
-    #[must_use]
     pub fn divergence(&self) -> Option<&str> {
         self.follower.divergence().given_up()
     }
 
     /// Describes a leader of another history that this node hears and ignores.
-    #[must_use]
     pub fn other_leader(&self, now: Time) -> Option<String> {
         self.follower.divergence().other_leader(&self.replica, now)
     }
 
     /// This node if it leads, or the leader that it has heard within an election timeout.
-    #[must_use]
     pub fn active_leader(&self) -> Option<NodeId> {
         self.replica.active_leader()
     }
 
     /// The last entry that is not known to be a barrier.
-    #[must_use]
     pub fn last_before_barriers(&self) -> Index {
         common_prefix::last_before_barriers(&self.replica)
     }
 
     /// Whether the log shows a recovery, or former voters that may still be running.
-    #[must_use]
     pub fn has_former_cluster(&self) -> bool {
         self.replica.configurations().had_several_voters() || self.term() >= recovery::first_term(Term(0))
     }
@@ -294,13 +289,11 @@ impl Consensus {
     }
 
     /// The last entry that a member has confirmed to this node as its leader.
-    #[must_use]
     pub fn stored_by(&self, id: NodeId) -> Index {
         self.replica.stored_by(id)
     }
 
     /// Whether this node leads, and cannot commit because voters that answer do not store its entries.
-    #[must_use]
     pub fn lacks_storing_majority(&self) -> bool {
         self.leader.current().is_some_and(|it| it.lacks_storing_majority(&self.replica, self.clock.now()))
     }
@@ -323,13 +316,11 @@ impl Consensus {
 
     /// The first index that a peer needs after it has installed its snapshot. The entries that were appended
     /// meanwhile must still be there, or the next snapshot would help as little.
-    #[must_use]
     pub fn first_awaited(&self) -> Option<Index> {
         self.leader.current()?.first_awaited(&self.replica)
     }
 
     /// Whether this peer still needs the snapshot that is being sent to it in this term.
-    #[must_use]
     pub fn awaits_snapshot(&self, peer: NodeId, term: Term) -> bool {
         self.replica.term() == term && self.replica.awaits_snapshot(peer)
     }

@@ -37,7 +37,6 @@ impl Consensus {
     }
 
     /// Bytes of pages that one transaction may change. The only voter also commits what fits no message.
-    #[must_use]
     pub fn transaction_max(&self) -> u64 {
         match self.is_only_voter() {
             true => limits::TRANSACTION_BYTES_MAX,
@@ -87,7 +86,6 @@ impl Consensus {
     }
 
     /// Whether no other node can have been elected until `now`.
-    #[must_use]
     pub fn has_lease(&self, now: Time) -> bool {
         let now = self.clock.now().max(now);
         let now = if self.has_bug(SeededBug::LeaseByTicks) { now.min(self.clock.next_tick()) } else { now };
@@ -97,7 +95,6 @@ impl Consensus {
     }
 
     /// The time before which reads need no read index, unless an event ends the lease earlier.
-    #[must_use]
     pub fn lease_end(&self) -> Option<Time> {
         if self.is_only_voter() {
             return (self.is_leader() && self.has_applied_own_term()).then_some(Time(u64::MAX));
@@ -109,7 +106,6 @@ impl Consensus {
     }
 
     /// Whether this node follows the leader of `term` at this address, and has heard it within an election timeout.
-    #[must_use]
     pub fn follows(&self, address: &str, term: Term, now: Time) -> bool {
         !self.is_leader()
             && self.term() == term
@@ -188,7 +184,6 @@ impl Consensus {
     }
 
     /// Whether a change of members has to wait for the end of another one, or of a transfer.
-    #[must_use]
     pub fn is_changing(&self) -> bool {
         self.may_change() == Err(ChangeError::InProgress)
     }
@@ -241,7 +236,6 @@ impl Consensus {
     }
 
     /// The address at which this member is now.
-    #[must_use]
     pub fn address_of<'a>(&'a self, server: &'a Server) -> &'a str {
         self.addresses.of_member(server)
     }
@@ -344,14 +338,12 @@ impl Consensus {
 
     /// What a read needs to be linearizable without a message, as leader or as follower. Readers must learn of a change
     /// before any further message leaves.
-    #[must_use]
     pub fn read_lease(&self) -> Option<ReadLease> {
         let own = self.lease_end().map(|end| ReadLease { end, index: self.applied_index() });
         own.or_else(|| self.follower.holder().lease(&self.replica).filter(|_| !self.is_installing()))
     }
 
     /// The members for which this leader's commits wait.
-    #[must_use]
     pub fn lease_holders(&self) -> usize {
         self.leader.current().map_or(0, |leadership| leadership.grants().holders().len())
     }

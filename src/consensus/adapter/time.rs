@@ -51,7 +51,6 @@ impl Consensus {
     }
 
     /// When [`Consensus::handle_time`] is to be called next, if at all.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         let tick = self.needs_ticks().then_some(self.clock.next_tick());
         let round = self.leader.current().and_then(|leadership| leadership.rounds().poll_timeout());
@@ -71,7 +70,6 @@ impl Consensus {
     }
 
     /// What keeps this node from storing entries, or from leading.
-    #[must_use]
     pub fn stalls(&self) -> Vec<ProblemKind> {
         let mut found = self.stalls.problems(&self.replica, self.persistence.oldest_ticket());
         found.extend(self.role.is_disk_full().then_some(ProblemKind::DiskFull));
@@ -79,19 +77,16 @@ impl Consensus {
     }
 
     /// Whether a member of this leader is overdue with an entry.
-    #[must_use]
     pub fn lags(&self, id: NodeId) -> bool {
         self.stalls.lags(&self.replica, id)
     }
 
     /// When this follower last heard a leader, if its log is applied and ends at that leader's commit index.
-    #[must_use]
     pub fn level_at(&self) -> Option<Time> {
         self.follower.level_at(self.applied_index()).filter(|_| self.applied_index() == self.last_index())
     }
 
     /// Whether this follower is catching up: a leader has announced entries that have not arrived yet.
-    #[must_use]
     pub fn awaits_entries(&self) -> bool {
         !self.replica.leads() && self.follower.announced() > self.last_index()
     }

@@ -248,7 +248,6 @@ impl Leadership {
 }
 
 /// The pause after so many failures in a row.
-#[must_use]
 pub fn snapshot_pause(failures: u32) -> Duration {
     let factor = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
     SNAPSHOT_RETRY.saturating_mul(factor).min(SNAPSHOT_RETRY_MAX)

@@ -55,7 +55,6 @@ impl SlowLog {
     }
 
     /// When the connections are to be checked.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         self.check_at
     }

@@ -26,7 +26,6 @@ pub struct StatementText {
 }
 
 impl StatementText {
-    #[must_use]
     pub fn sql(&self) -> &str {
         &self.sql
     }
@@ -63,13 +62,11 @@ impl StatementTable {
         Self { is_on, ..Self::default() }
     }
 
-    #[must_use]
     pub fn is_on(&self) -> bool {
         self.is_on
     }
 
     /// The number of evicted statements.
-    #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
@@ -98,7 +95,6 @@ impl StatementTable {
     }
 
     /// A text that is shown as it is.
-    #[must_use]
     pub fn label(&self, database: &[u8], sql: &str) -> Option<Arc<StatementText>> {
         let key = self.is_on.then(|| hash((database, sql)))?;
         Some(match self.rows.get(&key) {
@@ -140,7 +136,6 @@ impl StatementTable {
     }
 
     /// All statistics, in no order.
-    #[must_use]
     pub fn list(&self) -> Vec<StatementTotals> {
         let copy = |Row { text, totals, .. }: &Row| StatementTotals {
             database: text.database.to_vec(),

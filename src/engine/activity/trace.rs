@@ -63,18 +63,15 @@ fn ns(from: Time, to: Time) -> u64 {
 }
 
 impl ConnectionTrace {
-    #[must_use]
     pub fn new(id: u64) -> Self {
         Self { id, text: None, request: None, changed_at: Time(0), transaction_since: None, hold: None }
     }
 
-    #[must_use]
     pub fn id(&self) -> u64 {
         self.id
     }
 
     /// The current or last statement.
-    #[must_use]
     pub fn text(&self) -> Option<Arc<StatementText>> {
         self.text.clone()
     }
@@ -252,13 +249,11 @@ impl ConnectionTrace {
     }
 
     /// When the current request began.
-    #[must_use]
     pub fn request_since(&self) -> Option<Time> {
         self.request.as_ref().map(|request| request.since)
     }
 
     /// The connection's times, without any text. `waiter` is since when the oldest writer of its database waits.
-    #[must_use]
     pub fn times(&self, state: State, holds_lock: bool, waiter: Option<Time>, now: Time) -> ActiveConnection {
         let held = holds_lock.then(|| self.hold.as_ref().map_or(self.changed_at, |hold| hold.since));
         let blocked = Time::earliest([waiter, self.hold.as_ref().and_then(|hold| hold.refused_since)]);

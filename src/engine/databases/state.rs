@@ -30,14 +30,12 @@ impl DatabaseState {
     }
 
     /// Whether the database is as new.
-    #[must_use]
     pub fn is_new(&self) -> bool {
         let head = self.database.pin(View::Head);
         head.n_pages() == 1 && head.held(PageNo(1)).is_some_and(|first| page1::is_base(first.as_slice()))
     }
 
     /// Whether the database was deleted for good: no uncommitted version could restore it.
-    #[must_use]
     pub fn is_deleted(&self) -> bool {
         let version = self.database.pin(View::Committed);
         let marked = || version.held(PageNo(1)).is_some_and(|first| page1::is_marker(first.as_slice()));
@@ -45,7 +43,6 @@ impl DatabaseState {
     }
 
     /// Size of the committed pages in bytes.
-    #[must_use]
     pub fn committed_bytes(&self) -> u64 {
         self.database.pin(View::Committed).bytes()
     }

@@ -37,20 +37,17 @@ pub struct Loss {
 
 impl Loss {
     /// The term of the last one; `None` if its head cannot be read.
-    #[must_use]
     pub fn term(&self) -> Option<Term> {
         let (index, term) = self.read_to;
         (index == self.last).then_some(term)
     }
 
     /// The newest configuration among them that can be read.
-    #[must_use]
     pub fn configuration(&self) -> Option<&Configuration> {
         self.configuration.as_ref()
     }
 
     /// Whether one of them may be a configuration that is newer than all that can be read.
-    #[must_use]
     pub fn may_hide_change(&self) -> bool {
         self.may_hide_change || self.term().is_none()
     }
@@ -250,7 +247,6 @@ impl Planner<'_> {
 
 impl ClosedSegment {
     /// Whether it has batches of ours.
-    #[must_use]
     pub fn is_marked(&self) -> bool {
         self.file.first(self.first).is_some() || !self.file.own_behind(&(self.first..=self.first)).is_empty()
     }

@@ -51,7 +51,6 @@ pub enum LastChange {
 
 impl LastChange {
     /// The configuration in this payload.
-    #[must_use]
     pub fn decode(payload: &[u8]) -> Self {
         Configuration::decode(payload).map_or(Self::Unreadable, Self::To)
     }
@@ -59,14 +58,12 @@ impl LastChange {
 
 impl Behind {
     /// Whether it is good and longer than a page. A client's value of that length is split over several pages.
-    #[must_use]
     pub fn spans_a_page(&self) -> bool {
         self.good && self.len > SLOT_BYTES as u64
     }
 }
 
 /// The batches from `begin` on, where reading has ended; also the one at `begin`, if its head is good.
-#[must_use]
 pub fn behind(bytes: &[u8], begin: u64) -> Vec<Behind> {
     let mut search = Search { bytes, unchecked: bytes.len().saturating_mul(CHECKED_LENGTHS_MAX) };
     let mut found = Vec::new();
@@ -107,7 +104,6 @@ pub fn imitates_head<'a>(data: impl Iterator<Item = &'a [u8]>) -> bool {
 }
 
 /// The length of `bytes` without the zeros at their end.
-#[must_use]
 pub fn content_end(bytes: &[u8]) -> usize {
     let blank: usize =
         bytes.rchunks(4096).take_while(|block| page_pool::is_zero(block)).map(<[u8]>::len).sum();

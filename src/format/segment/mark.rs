@@ -42,20 +42,17 @@ impl Mark {
 
     /// Whether the batch can stand right behind `count` entries that begin with the mark `before`. Bytes that
     /// were left in memory do not count entries.
-    #[must_use]
     pub fn follows(self, before: Self, count: u64) -> bool {
         let passed = (self.0 & INDEX).wrapping_sub(before.0 & INDEX) & INDEX;
         u64::from(passed) == count & u64::from(INDEX)
     }
 
     /// Whether all bytes before the batch were durable when it was written.
-    #[must_use]
     pub fn follows_durable(self) -> bool {
         self.0 & DURABLE != 0
     }
 
     /// The index of the first entry: of all indexes with these bits, the one closest to `expected`.
-    #[must_use]
     pub fn first(self, expected: Index) -> Index {
         let ahead = (self.0 & INDEX).wrapping_sub(low_bits(expected)) & INDEX;
         let behind = u64::from(INDEX) + 1 - u64::from(ahead);

@@ -28,7 +28,6 @@ impl DataForm {
     pub const HEAD_BYTES: usize = page_table::MAGIC.len();
 
     /// The form of a file that begins with `head`.
-    #[must_use]
     pub fn of(head: &[u8]) -> Self {
         if head.starts_with(&lz4::MAGIC) {
             Self::Compressed
@@ -78,13 +77,11 @@ impl<R: Read> SnapshotReader<R> {
     }
 
     /// The length of the whole payload.
-    #[must_use]
     pub fn payload_bytes(&self) -> u64 {
         self.payload_bytes
     }
 
     /// The checksum of what was read, if the file came without one to compare it with.
-    #[must_use]
     pub fn unconfirmed_checksum(&self) -> Option<u32> {
         match self.content {
             Content::Uncompressed(_, sum) if self.expected.is_none() => Some(sum),

@@ -19,7 +19,6 @@ const SHORT_COPY_BYTES_MAX: usize = 256 << 10;
 
 impl PagesAccess {
     /// The access with this name, as the setting has it.
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         match name {
             "off" => Some(Self::Off),

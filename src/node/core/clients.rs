@@ -18,7 +18,6 @@ use crate::roles::NodeMetadata;
 use crate::session::{Reply, SessionEvent};
 
 impl Core {
-    #[must_use]
     pub fn lock_ages(&self, now: Time) -> LockAges {
         self.clients.lock_ages(&self.databases, now)
     }
@@ -68,7 +67,6 @@ impl Core {
     }
 
     /// Whether the connection of a client or peer may be read now.
-    #[must_use]
     pub fn wants_bytes(&self, conn: ConnectionId) -> bool {
         (self.is_peer(conn) && !self.intake.pauses(conn) && !self.pauses_peers())
             || self.clients.wants_bytes(conn)
@@ -85,13 +83,11 @@ impl Core {
     }
 
     /// The next contiguous bytes to send to the client; empty when there are none.
-    #[must_use]
     pub fn output(&self, conn: ConnectionId) -> &[u8] {
         self.clients.session(conn).map_or(&[], |session| session.output())
     }
 
     /// Whether more bytes follow those of [`Self::output`].
-    #[must_use]
     pub fn has_more_output(&self, conn: ConnectionId) -> bool {
         self.clients.session(conn).is_some_and(|session| session.output_parts().nth(1).is_some())
     }
@@ -128,7 +124,6 @@ impl Core {
     }
 
     /// The class of the statement that the client's request runs, if it runs one.
-    #[must_use]
     pub fn running_statement(&self, conn: ConnectionId) -> Option<StatementClass> {
         self.clients.running_statement(conn)
     }
@@ -173,7 +168,6 @@ impl Core {
     }
 
     /// Whether to call [`Self::handle_replies_sent`].
-    #[must_use]
     pub fn has_work_after_replies(&self, now: Time) -> bool {
         self.clients.has_work_after_replies(self.replica.applied_index(), now)
     }

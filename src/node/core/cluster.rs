@@ -69,7 +69,6 @@ impl Core {
         self.replica.end_writes();
     }
 
-    #[must_use]
     pub fn last_writes(&self) -> LastWrites {
         self.replica.last_writes(&self.consensus)
     }

@@ -20,14 +20,12 @@ use crate::roles::{Listed, Readiness, Replication};
 use crate::session::Reply;
 
 impl Core {
-    #[must_use]
     pub fn is_leading(&self) -> bool {
         self.replica.is_leading()
     }
 
     /// Whether this node has the only vote and will serve clients in a moment. It also waits until it has
     /// corrected its own address: until then it would refuse changes of members.
-    #[must_use]
     pub fn is_about_to_lead(&self) -> bool {
         let settled = self.replica.is_ready() && !self.consensus.has_pending_change();
         !settled
@@ -37,25 +35,21 @@ impl Core {
     }
 
     /// The reason why this node is unavailable, if it is.
-    #[must_use]
     pub fn unavailable(&self) -> Option<&str> {
         self.replica.unavailable()
     }
 
     /// The time before which a stop must not end: this node has promised its leader not to vote until then.
-    #[must_use]
     pub fn promised_until(&self) -> Time {
         self.consensus.promised_until()
     }
 
     /// Whether this server is a member of the cluster, as far as this node knows.
-    #[must_use]
     pub fn is_member(&self, id: NodeId) -> bool {
         self.consensus.configuration().get(id).is_some()
     }
 
     /// The addresses in the configuration: this node's, and those of the others.
-    #[must_use]
     pub fn member_addresses(&self) -> (Option<String>, Vec<(String, Role)>) {
         let (members, id) = (self.consensus.configuration(), self.config.id());
         let address = |server| self.consensus.address_of(server).to_owned();
@@ -64,18 +58,15 @@ impl Core {
     }
 
     /// Whether another node has identified itself on this connection. Such connections have limits of their own.
-    #[must_use]
     pub fn is_peer(&self, conn: ConnectionId) -> bool {
         self.peers.contains(conn)
     }
 
     /// The identity of this node's cluster, if it knows one.
-    #[must_use]
     pub fn cluster_identity(&self) -> Option<&ClusterIdentity> {
         self.peers.cluster_identity()
     }
 
-    #[must_use]
     pub fn replica_status(&self) -> ReplicaStatus {
         let own = self.consensus.configuration().get(self.config.id());
         ReplicaStatus {
@@ -105,35 +96,29 @@ impl Core {
     }
 
     /// The last entry that is known to be committed.
-    #[must_use]
     pub fn committed_entry(&self) -> (Index, Term) {
         let index = self.consensus.commit_index();
         self.consensus.term_at(index).map_or(self.replica.applied(), |term| (index, term))
     }
 
-    #[must_use]
     pub fn leader_address(&self) -> Option<String> {
         self.consensus.leader_place().map(|(_, address)| address.to_owned())
     }
 
-    #[must_use]
     pub fn find_database(&self, name: &[u8]) -> Option<Arc<Database>> {
         Some(Arc::clone(&self.databases.get(self.databases.find(name)?)?.database))
     }
 
-    #[must_use]
     pub fn has_bug(&self, bug: SeededBug) -> bool {
         self.consensus.has_bug(bug)
     }
 
     /// The node's last events, to find the cause of a failure.
-    #[must_use]
     pub fn recorder(&self) -> &FlightRecorder {
         self.outbox.recorder()
     }
 
     /// The verdict on this node and, if it leads, on its members. `listed` is as for [`Readiness::check`].
-    #[must_use]
     pub fn health(&self, listed: Option<&Listed>, now: Time) -> Health {
         Health { own: self.own_problems(listed, now), members: self.member_problems(), is_checking: false }
     }
@@ -186,7 +171,6 @@ impl Core {
     }
 
     /// The voters with which this one would elect a successor to its leader.
-    #[must_use]
     pub fn fellow_voters(&self) -> Vec<Server> {
         let (id, leader) = (self.config.id(), self.consensus.leader());
         let followers = || self.consensus.configuration().voters().filter(|it| Some(it.id) != leader);
@@ -196,7 +180,6 @@ impl Core {
     }
 
     /// The size of the next snapshot before compression.
-    #[must_use]
     pub fn next_snapshot_bytes(&self) -> u64 {
         self.snapshots.snapshot_bytes(self.databases.size())
     }
@@ -224,7 +207,6 @@ impl Core {
     }
 
     /// The current statistics.
-    #[must_use]
     pub fn stats(&self) -> NodeStats {
         let (consensus, counters) = (&self.consensus, self.clients.counters());
         let configuration = consensus.configuration();
@@ -293,7 +275,6 @@ impl Core {
             .collect()
     }
 
-    #[must_use]
     pub fn stored_state(&self) -> StoredState {
         StoredState {
             databases: self.databases.iter().map(|(_, state)| Arc::downgrade(&state.database)).collect(),

@@ -122,7 +122,6 @@ impl Core {
     }
 
     /// Whether this peer still needs the snapshot that is being sent in this term.
-    #[must_use]
     pub fn awaits_snapshot(&self, peer: NodeId, term: Term) -> bool {
         self.consensus.awaits_snapshot(peer, term)
     }
@@ -165,7 +164,6 @@ impl Core {
     }
 
     /// Whether the data differs from a majority that is gone. A comparison with itself must not clear that.
-    #[must_use]
     pub fn is_outvoted_and_alone(&self) -> bool {
         self.replica.quarantine().is_outvoted_and_alone(&self.consensus)
     }

@@ -68,7 +68,6 @@ pub struct SnapshotSchedule {
 
 impl SnapshotSchedule {
     /// The state after a snapshot at `last` (0: none) of `term`.
-    #[must_use]
     pub fn new(policy: SnapshotPolicy, last: Index, term: Term) -> Self {
         Self {
             policy,
@@ -91,13 +90,11 @@ impl SnapshotSchedule {
     }
 
     /// Whether a snapshot of so much data is a page table, where the disk has the space.
-    #[must_use]
     pub fn has_table(&self, database_bytes: u64) -> bool {
         self.budget.is_some_and(|budget| budget.wants_table(database_bytes))
     }
 
     /// The size of a snapshot's file before compression, where the disk has the space.
-    #[must_use]
     pub fn snapshot_bytes(&self, data: DataSize) -> u64 {
         if self.has_table(data.bytes) { table_bytes(data) } else { data.bytes }
     }
@@ -111,7 +108,6 @@ impl SnapshotSchedule {
 
     /// Whether a snapshot at the applied entry `index` of `term` should start now. One of a lower term than
     /// an earlier snapshot would count as older than that one, so it waits for the next term.
-    #[must_use]
     pub fn is_due(&self, index: Index, term: Term, data: DataSize) -> bool {
         let entries = index.0.saturating_sub(self.last.0);
         if self.running || term < self.term_min || entries == 0 {
@@ -134,7 +130,6 @@ impl SnapshotSchedule {
 
     /// Whether a snapshot that is due may wait until this node has caught up. A node that joins would otherwise write one
     /// each time its data has doubled. The limit on the log is for a node that never catches up.
-    #[must_use]
     pub fn may_wait(&self, data: DataSize) -> bool {
         let (bytes, is_exact) =
             (self.snapshot_bytes(data), matches!(self.policy, SnapshotPolicy::Given { .. }));
@@ -143,20 +138,17 @@ impl SnapshotSchedule {
 
     /// Whether a snapshot at `index` of `term` should start now because a peer needs it, although none is
     /// due, and apart from the pause after a failure. `again`: the newest one cannot be read, so another one of the same entry helps.
-    #[must_use]
     pub fn is_useful(&self, index: Index, term: Term, again: bool) -> bool {
         let better = index > self.covered || (again && index == self.covered && index > Index(0));
         better && !self.running && term >= self.term_min
     }
 
     /// The same, and the pause is over.
-    #[must_use]
     pub fn is_wanted(&self, index: Index, term: Term, again: bool, now: Time) -> bool {
         self.is_useful(index, term, again) && !self.is_resting(now)
     }
 
     /// Whether the pause after a failed snapshot lasts.
-    #[must_use]
     pub fn is_resting(&self, now: Time) -> bool {
         self.failures > 0 && now < self.rests_until
     }

@@ -84,7 +84,6 @@ fn compare(no: PageNo, old: &[u8], new: &[u8]) -> u64 {
 impl Database {
     /// The blocks that differ between two versions, for those changed pages of which that is known. Works for
     /// versions after the first call.
-    #[must_use]
     pub fn changed_blocks(&self, from: u64, to: u64) -> BTreeMap<PageNo, u64> {
         let mut chain = self.chain();
         let newest = chain.head().seq;

@@ -15,7 +15,6 @@ impl Database {
     }
 
     /// For a new connection, if there is a memory budget.
-    #[must_use]
     pub fn cache_share(&self) -> Option<CacheShare> {
         self.store.get().cloned().map(CacheShare::new)
     }
@@ -46,7 +45,6 @@ impl Database {
 
     /// The connections for whose pins more than `limit` bytes of the page file wait, of whatever database. With the
     /// version and the bytes.
-    #[must_use]
     pub fn pins_beyond_in_file(&self, limit: u64) -> Vec<(WriterId, u64, u64)> {
         let waiting = |version: &Version| version.access.as_deref().map_or(0, StoreAccess::kept_bytes);
         let found = self.pins.versions().map(|(who, version)| (who, version.seq(), waiting(&version)));

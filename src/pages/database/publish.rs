@@ -16,13 +16,11 @@ impl Database {
     /// ([`Self::was_discarded`]), and no other connection sees it. So does a malformed transaction.
     ///
     /// Pass the pin by value: if no other connection holds the version, its nodes are reused.
-    #[must_use]
     pub fn publish(&self, who: WriterId, pinned: Arc<Version>, changes: Changes) -> Arc<Version> {
         self.publish_finished(who, pinned, |pinned| finish(pinned, changes))
     }
 
     /// Like [`Self::publish`], for a client that may ask for the outcome by `id`.
-    #[must_use]
     pub fn publish_as(
         &self,
         id: CommitId,
@@ -34,7 +32,6 @@ impl Database {
     }
 
     /// The commit point of a transaction that deletes the database: an empty schema, in an entry of its own.
-    #[must_use]
     pub fn publish_delete(&self, who: WriterId, pinned: Arc<Version>) -> Arc<Version> {
         self.publish_finished(who, pinned, |pinned| Finished {
             pages: vec![(PageNo(1), page1::marker(pinned.first()))],
@@ -46,7 +43,6 @@ impl Database {
     }
 
     /// Whether this version was discarded because its transaction would have made a malformed log entry.
-    #[must_use]
     pub fn was_malformed(&self, seq: u64) -> bool {
         self.chain().discard_cause(seq) == Some(DiscardCause::Malformed)
     }

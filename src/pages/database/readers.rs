@@ -8,7 +8,6 @@ use crate::pages::{View, WriterId};
 
 impl Database {
     /// A place for a connection's pin, to be returned with [`Self::forget_pins_of`].
-    #[must_use]
     pub fn note_pins_of(&self, who: WriterId) -> Pinned {
         self.pins.add(who)
     }
@@ -19,14 +18,12 @@ impl Database {
     }
 
     /// The pin of a client that runs SQLite itself, while a version is kept for it.
-    #[must_use]
     pub fn kept_pin(&self, who: WriterId) -> Option<Arc<Pin>> {
         self.pins.keeping(who)
     }
 
     /// All connections that have pinned a version now, with the version and a number that changes with each new
     /// pin of the connection.
-    #[must_use]
     pub fn pins(&self) -> Vec<(WriterId, u64, u64)> {
         self.pins.seqs()
     }
@@ -34,7 +31,6 @@ impl Database {
     /// The connections whose pins keep more than `limit` bytes of replaced pages in memory, together with all
     /// newer pins that count. With the version and the bytes, which are counted only a little beyond the limit. That is a
     /// quarter of the memory budget at most.
-    #[must_use]
     pub fn pins_beyond(
         &self,
         limit: u64,

@@ -5,7 +5,6 @@ use crate::pages::{ReadCheck, Version, View, WriteLockError, WriterId};
 
 impl Database {
     /// What happens to overtaken transactions.
-    #[must_use]
     pub fn read_check(&self) -> ReadCheck {
         self.read_check.get().copied().unwrap_or_default()
     }
@@ -16,7 +15,6 @@ impl Database {
     }
 
     /// The schema cookie of the version that [`Self::pin`] would return.
-    #[must_use]
     pub fn schema_cookie(&self, view: View) -> u32 {
         let chain = self.chain();
         match view {

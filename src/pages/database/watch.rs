@@ -23,7 +23,6 @@ pub struct CommittedVersion {
 pub struct ReplacedVersions(Mutex<Vec<CommittedVersion>>);
 
 impl Database {
-    #[must_use]
     pub fn pin_committed(&self) -> CommittedVersion {
         let chain = self.chain();
         let version = chain.pin(View::Committed);
@@ -31,7 +30,6 @@ impl Database {
     }
 
     /// Keeps replaced versions for as long as the result lives.
-    #[must_use]
     pub fn watch(&self) -> Arc<ReplacedVersions> {
         let (replaced, mut watches) = (Arc::default(), lock(&self.watches));
         watches.retain(|watch| watch.strong_count() > 0);
@@ -40,7 +38,6 @@ impl Database {
     }
 
     /// The newest version without any entry after `index`, if it is still there.
-    #[must_use]
     pub fn pin_up_to(&self, index: u64, replaced: &ReplacedVersions) -> Option<CommittedVersion> {
         Some(self.pin_committed()).filter(|newest| newest.entry <= index).or_else(|| {
             let kept = lock(&replaced.0);

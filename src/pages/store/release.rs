@@ -15,13 +15,11 @@ impl PageStore {
         self.file.request_spill();
     }
 
-    #[must_use]
     pub fn is_release_wanted(&self) -> bool {
         self.release_wanted.load(Ordering::SeqCst)
     }
 
     /// The disk space that the file took after the last spill.
-    #[must_use]
     pub fn file_bytes(&self) -> u64 {
         bytes_of_slots(lock(&self.usage).on_disk)
     }
@@ -51,13 +49,11 @@ impl PageStore {
     }
 
     /// Bytes of pages that may be in memory while a node starts on a full disk.
-    #[must_use]
     pub fn overflow_bytes_max(&self) -> u64 {
         (self.budget.bytes as u64).saturating_add(BUDGET_EXCESS_BYTES_MAX)
     }
 
     /// Whether the file is full, and more than that is in memory. If so, the next spill is awaited.
-    #[must_use]
     pub fn is_overflowing(&self) -> bool {
         let in_memory = || bytes_of_slots(self.count_held() + self.cache.len());
         self.is_full() && in_memory() > self.overflow_bytes_max() && {

@@ -50,7 +50,6 @@ pub struct Import {
 
 impl PageStore {
     /// Reserves these slots. Unless nothing was written yet, they must be reserved already.
-    #[must_use]
     pub fn reserve(self: &Arc<Self>, slots: impl IntoIterator<Item = u32>) -> RetainedSlots {
         let (claim, slots) = (Claim::new(&self.file), slots.into_iter().collect());
         lock(&self.space).reserve(&claim, &slots);
@@ -58,7 +57,6 @@ impl PageStore {
     }
 
     /// Begins an import.
-    #[must_use]
     pub fn import(self: &Arc<Self>) -> Import {
         Import { slots: self.reserve([]), held_max: AtomicUsize::new(self.spill_at()) }
     }

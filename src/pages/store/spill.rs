@@ -82,14 +82,12 @@ impl PageStore {
     }
 
     /// Whether so much of the budget is in use that nobody may write, and the file has no room.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::SeqCst) && self.is_beyond_budget()
     }
 
     /// Whether so much of the budget is in use beside the cache that writers must wait for a spill. While the file
     /// has no room they do not wait, but are refused.
-    #[must_use]
     pub fn is_behind(&self) -> bool {
         let is_behind = || self.is_beyond_budget() && !self.full.load(Ordering::SeqCst);
         // Before the second look: a spill that ends between the two must find out that somebody waits.
@@ -100,7 +98,6 @@ impl PageStore {
     }
 
     /// Whether [`Self::is_behind`] was true since the last call.
-    #[must_use]
     pub fn take_awaited(&self) -> bool {
         self.awaited.swap(false, Ordering::SeqCst)
     }

@@ -26,7 +26,6 @@ impl CacheShare {
     }
 
     /// The size for the connection's cache. Two full ones fit.
-    #[must_use]
     pub fn cache_bytes(&self) -> usize {
         (self.store.budget.writer_cache_bytes() / 2).min(WRITER_CACHE_BYTES)
     }

@@ -83,7 +83,6 @@ pub fn forget_lock_holder(_lock_file: &File) {}
 
 /// The process that holds the `flock` on `locked`, which is the lock file or its directory, if that can be found out.
 /// The process that took the lock may have ended, and have left it to one that was forked from it.
-#[must_use]
 pub fn lock_holder(locked: &File, _lock_file: &Path) -> Option<u32> {
     let inode = locked.metadata().ok()?.ino().to_string();
     let holds = |pid: &u32| {

@@ -8,13 +8,11 @@ use rustix::time::ClockId;
 use crate::platform::posix::read_clock;
 
 /// Time since the machine started. It never goes back, and runs on while the machine is suspended.
-#[must_use]
 pub fn boot_time() -> Duration {
     read_clock(ClockId::Boottime)
 }
 
 /// How many file descriptors the process may have now.
-#[must_use]
 pub fn descriptor_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }

@@ -105,7 +105,6 @@ pub fn set_ack_timeout(tcp: BorrowedFd<'_>, timeout: Duration) -> Result<()> {
 }
 
 /// The number of a network interface.
-#[must_use]
 pub fn interface_index(name: &str) -> Option<u32> {
     let socket = net::socket(AddressFamily::INET, SocketType::DGRAM, None).ok()?;
     net::netdevice::name_to_index(socket, name).ok()

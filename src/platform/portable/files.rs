@@ -63,7 +63,6 @@ pub fn forget_lock_holder(lock_file: &File) {
 }
 
 /// The process that the lock file names, if it runs.
-#[must_use]
 #[expect(clippy::disallowed_methods, reason = "the lock comes before the disk seam")]
 pub fn lock_holder(_locked: &File, lock_file: &Path) -> Option<u32> {
     let mut text = String::new();

@@ -65,7 +65,6 @@ fn signed(offset: u64) -> Result<libc::off_t> {
 }
 
 /// `CLOCK_MONOTONIC_RAW` runs on during sleep, unlike the clock of `Instant`.
-#[must_use]
 pub fn boot_time() -> Duration {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointer is to a local.

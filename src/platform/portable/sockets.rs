@@ -145,7 +145,6 @@ fn parts_that_fit(lengths: impl Iterator<Item = usize>) -> usize {
 }
 
 /// The number of a network interface.
-#[must_use]
 #[expect(unsafe_code, reason = "rustix has this call on Linux only")]
 pub fn interface_index(name: &str) -> Option<u32> {
     let name = CString::new(name).ok()?;

@@ -18,7 +18,6 @@ use crate::platform::posix::read_clock;
 const STEP_NS_MIN: i64 = 10_000_000;
 
 /// Time since the machine started. It never goes back, and includes the suspensions since the first call.
-#[must_use]
 #[expect(clippy::disallowed_methods, reason = "time itself has to pass")]
 pub fn boot_time() -> Duration {
     static STEPS: Steps = Steps::new();

@@ -37,19 +37,16 @@ impl LocalNode {
     }
 
     /// The node in `directory`, which need not run now. `address` leads to it.
-    #[must_use]
     pub fn at(directory: &Path, address: &str) -> Self {
         Self { directory: directory.to_owned(), address: address.to_owned() }
     }
 
     /// The address that the node had when it was found. It leads to this node even if that gets another one.
-    #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
     /// The addresses of the members, voters first, if the host keeps a list in the directory.
-    #[must_use]
     pub fn stored_members(&self) -> Vec<String> {
         stored_members::read(&self.directory).into_iter().map(|(address, _)| address).collect()
     }
@@ -110,7 +107,6 @@ fn lock_holder(directory: &Path) -> Option<u32> {
 }
 
 /// A process that writes the directory's log without its lock, as cowsql and old releases of the C library do.
-#[must_use]
 pub fn unlocked_writer(directory: &Path) -> Option<u32> {
     platform::writer_in(directory, |name| matches!(FileName::parse(name), FileName::Open { .. }))
         .filter(|_| lock_holder(directory).is_none())

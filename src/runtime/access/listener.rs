@@ -79,7 +79,6 @@ impl AccessListener {
     }
 
     /// When [`Self::serve`] is due without an event of the poll.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         Time::earliest([self.accept_again, self.waiting.front().map(|(_, deadline)| *deadline)])
     }

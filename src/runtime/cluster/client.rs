@@ -40,20 +40,17 @@ pub struct Budget {
 
 impl Budget {
     /// A deadline this long from now.
-    #[must_use]
     pub fn new(duration: Duration) -> Self {
         Self::cancellable(duration, &Arc::default())
     }
 
     /// A deadline this long from now; `cancelled` ends it early.
-    #[must_use]
     pub fn cancellable(duration: Duration, cancelled: &Arc<AtomicBool>) -> Self {
         let end = Time::default().after(duration);
         Self { clock: Clock::start(), end, cancelled: Arc::clone(cancelled) }
     }
 
     /// Time that is left; `None` after the deadline or a cancellation.
-    #[must_use]
     pub fn left(&self) -> Option<Duration> {
         let left = self.end.since(self.clock.now());
         (!left.is_zero() && !self.cancelled.load(Ordering::Acquire)).then_some(left)
@@ -115,7 +112,6 @@ impl Drop for Client {
 
 impl Client {
     /// The node's address.
-    #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }

@@ -93,7 +93,6 @@ type Queue = Arc<Mutex<VecDeque<(Server, RunningRequest)>>>;
 
 impl DescribeClient {
     /// A client that connects with this connector.
-    #[must_use]
     pub fn new(connector: Connector) -> Self {
         let (cancelled, under_way) = (Arc::default(), Arc::default());
         Self {
@@ -115,7 +114,6 @@ impl DescribeClient {
     }
 
     /// A client that is cancelled separately. [`Self::stop`] of this one also waits for its dials.
-    #[must_use]
     pub fn for_subtask(&self) -> Self {
         Self { cancelled: Arc::default(), under_way: Arc::default(), ..self.clone() }
     }
@@ -135,20 +133,17 @@ impl DescribeClient {
     }
 
     /// The connector to other servers.
-    #[must_use]
     pub fn connector(&self) -> &Connector {
         &self.connector
     }
 
     /// A deadline for a task, which ends early when the node stops.
-    #[must_use]
     pub fn budget(&self, timeout: Duration) -> Budget {
         Budget::cancellable(timeout, &self.cancelled)
     }
 
     /// Metadata of the servers that respond in time. Servers with too many unanswered requests get no further
     /// one. Blocks meanwhile.
-    #[must_use]
     pub fn ask(&self, servers: &[Server], timeout: Duration) -> BTreeMap<NodeId, NodeMetadata> {
         let budget = self.budget(timeout);
         let begun = self

@@ -25,12 +25,10 @@ pub struct IdentityHandle {
 }
 
 impl IdentityHandle {
-    #[must_use]
     pub fn new(dials: Dials, handle: LoopHandle) -> Self {
         Self { dials, handle }
     }
 
-    #[must_use]
     pub fn get(&self) -> Option<ClusterIdentity> {
         self.dials.identity()
     }

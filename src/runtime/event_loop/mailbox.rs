@@ -31,7 +31,6 @@ impl<T> Clone for Mailbox<T> {
 }
 
 /// A mailbox whose messages wake the poll behind `waker`.
-#[must_use]
 pub fn mailbox<T>(waker: Waker) -> (Mailbox<T>, Inbox<T>) {
     let (sender, receiver) = unbounded();
     let wake = Arc::new(Wake { waker, asleep: AtomicBool::new(false) });

@@ -38,7 +38,6 @@ pub struct Poller {
 
 impl Poller {
     /// A poller with empty buffers.
-    #[must_use]
     pub fn new(poll: Poll) -> Self {
         Self { poll, events: Events::with_capacity(256), buffer: vec![0; READ_BYTES] }
     }

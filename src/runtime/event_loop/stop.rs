@@ -21,13 +21,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct WriteGate(Option<LoopHandle>);
 
 impl WriteGate {
-    #[must_use]
     pub fn new(handle: LoopHandle) -> Self {
         Self(Some(handle))
     }
 
     /// Holds new transactions of programs for good, and returns whether open ones remain. `None` as for [`Self::close`].
-    #[must_use]
     pub fn drain(&self, limit: Duration) -> Option<bool> {
         let (reply, is_busy) = bounded(1);
         self.0.as_ref()?.mailbox.post(Message::Drain(reply));
@@ -35,7 +33,6 @@ impl WriteGate {
     }
 
     /// Ends the writes for good, and may be repeated. `None` if the node does not answer within `limit`.
-    #[must_use]
     pub fn close(&self, limit: Duration) -> Option<LastWrites> {
         let (reply, last) = bounded(1);
         self.0.as_ref()?.mailbox.post(Message::EndWrites(reply));

@@ -43,7 +43,6 @@ pub struct LocalReader {
 }
 
 impl LocalReader {
-    #[must_use]
     pub fn new(replica: &Arc<LocalReplica>, name: &[u8]) -> Self {
         let (replica, slot) = (Arc::clone(replica), replica.slots.add());
         Self {

@@ -43,7 +43,6 @@ impl DiskThreads {
     }
 
     /// Handles of the threads, for a caller that joins them later.
-    #[must_use]
     pub fn into_handles(mut self) -> Vec<JoinHandle<()>> {
         std::mem::take(&mut self.0)
     }

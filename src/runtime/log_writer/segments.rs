@@ -36,7 +36,6 @@ pub struct PrepareRequests {
 }
 
 /// A channel for requests to prepare segments.
-#[must_use]
 pub fn prepare_requests() -> (PrepareRequester, PrepareRequests) {
     let (sender, receiver) = sync_channel(1);
     let ended = Arc::<AtomicBool>::default();
@@ -65,7 +64,6 @@ impl PrepareRequests {
 
 impl<D: Disk> SharedWriter<D> {
     /// Shares `worker` between threads.
-    #[must_use]
     pub fn new(worker: LogWriter<D>) -> Self {
         Self(Mutex::new(Some(worker)))
     }

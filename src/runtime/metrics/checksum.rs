@@ -50,7 +50,6 @@ impl Checksums {
     }
 
     /// Number of checksums computed so far.
-    #[must_use]
     pub fn made(&self) -> u64 {
         self.made
     }

@@ -56,7 +56,6 @@ impl NotReady {
 
 impl Meters {
     /// The node's verdict: that of its core, with what the program and the probes know.
-    #[must_use]
     pub fn health(&self, core: &Core, now: Time) -> Health {
         let mut health = core.health(lock(&self.leader_list.0).as_ref(), now);
         health.own.extend(lock(&self.not_ready.0).as_ref().map(|reason| ProblemKind::Held.with(reason)));
@@ -93,7 +92,6 @@ impl StatsSource {
 }
 
 /// The metrics of a server that waits for its cluster, and has no node or ID yet.
-#[must_use]
 pub fn waiting_metrics() -> String {
     let mut page = Exposition::default();
     for (name, value) in [("dqlite_up", 0), ("dqlite_ready", 0), ("dqlite_release", crate::codec::RELEASE)] {

@@ -40,7 +40,6 @@ impl HttpRequest {
     }
 
     /// The part of a response that this client gets: HEAD asks for no body.
-    #[must_use]
     pub fn part_of<'a>(&self, answer: &'a [u8]) -> &'a [u8] {
         let is_head = self.bytes.trim_ascii_start().starts_with(b"HEAD");
         let end = answer.windows(4).position(|window| window == b"\r\n\r\n").filter(|_| is_head);
@@ -72,7 +71,6 @@ fn read(bytes: &[u8]) -> HttpTarget {
 }
 
 /// A response: head and body.
-#[must_use]
 pub fn answer(status: &str, body: &str) -> Vec<u8> {
     let head = format!(
         "HTTP/1.0 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\

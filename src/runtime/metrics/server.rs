@@ -92,7 +92,6 @@ impl Registration {
     }
 
     /// The endpoint's address with the port that the system chose; `None` for a Unix socket.
-    #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         self.address
     }

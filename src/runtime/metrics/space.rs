@@ -20,7 +20,6 @@ pub struct SpaceGauge {
 }
 
 impl SpaceGauge {
-    #[must_use]
     pub fn new(measure: impl Fn() -> Option<Capacity> + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self { measure: Arc::new(measure), late: Mutex::default() })
     }

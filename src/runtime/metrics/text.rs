@@ -102,7 +102,6 @@ impl Exposition {
     }
 
     /// The page as text: metrics in the order of `metrics`, without those that have no sample.
-    #[must_use]
     pub fn render(&self, metrics: &[Metric]) -> String {
         let mut page = String::new();
         for Metric { name, kind, help, alias } in metrics {
@@ -130,7 +129,6 @@ impl Exposition {
 
 /// A name as the value of a label, which must be UTF-8. Each invalid byte becomes U+FFFD and two hexadecimal digits.
 /// So do the bytes of U+FFFD itself: different names get different values.
-#[must_use]
 pub fn label_value(name: &[u8]) -> String {
     let escape =
         |bytes: &[u8]| bytes.iter().flat_map(|byte| ["\u{fffd}".to_owned(), format!("{byte:02X}")]).collect();

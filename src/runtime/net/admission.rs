@@ -25,7 +25,6 @@ pub struct Overflow {
 
 impl Overflow {
     /// Judges a new connection of a node that has `open` others. The program may change its limit at any time.
-    #[must_use]
     pub fn of(stream: &Stream, open: usize) -> Option<Self> {
         let limit = platform::descriptor_limit();
         Self::at(stream.fd().as_raw_fd().unsigned_abs().into(), limit, open)

@@ -105,25 +105,21 @@ impl Listener {
     }
 
     /// The address as `dqlite_node_get_bind_address` reports it.
-    #[must_use]
     pub fn reported(&self) -> &[u8] {
         &self.reported
     }
 
     /// Whether this is a Unix socket: then only this process may connect.
-    #[must_use]
     pub fn is_unix(&self) -> bool {
         self.socket.local_name().is_some()
     }
 
     /// The IP address with the port that the kernel chose; `None` for a Unix socket.
-    #[must_use]
     pub fn ip_address(&self) -> Option<SocketAddr> {
         net::getsockname(&self.socket).ok().and_then(|address| SocketAddr::try_from(address).ok())
     }
 
     /// The socket, for the event loop.
-    #[must_use]
     pub fn into_socket(self) -> BoundSocket {
         self.socket
     }
@@ -136,7 +132,6 @@ impl AsFd for Listener {
 }
 
 /// Text of the C library's event loop for a system error.
-#[must_use]
 pub fn system_error_text(errno: rustix::io::Errno) -> String {
     use rustix::io::Errno;
     match errno {

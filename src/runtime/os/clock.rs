@@ -13,39 +13,33 @@ pub struct Clock(u64);
 
 impl Clock {
     /// A clock that starts now.
-    #[must_use]
     pub fn start() -> Self {
         Self(boot_ns())
     }
 
     /// Nanoseconds since the start.
-    #[must_use]
     pub fn now(&self) -> Time {
         Time(boot_ns().saturating_sub(self.0))
     }
 }
 
 /// Processor time of the calling thread.
-#[must_use]
 pub fn thread_cpu() -> Duration {
     platform::thread_cpu_time()
 }
 
 /// Nanoseconds since 1970.
-#[must_use]
 pub fn wall_ns() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Nanoseconds since the machine started.
-#[must_use]
 pub fn boot_ns() -> u64 {
     u64::try_from(platform::boot_time().as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Milliseconds since the machine started, as snapshot names carry them.
-#[must_use]
 pub fn boot_ms() -> u64 {
     boot_ns() / 1_000_000
 }

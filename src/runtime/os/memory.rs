@@ -77,7 +77,6 @@ pub struct NodeMemory(Option<page_pool::Use>);
 
 impl NodeMemory {
     /// Keeps memory for one more node.
-    #[must_use]
     pub fn begin() -> Self {
         let pages = page_pool::Use::begin();
         memory::keep_reserve();

@@ -114,7 +114,6 @@ pub struct Call(Arc<Counted>);
 impl Call {
     /// Whether the node has stopped since this call began: then the call must not use values of the program
     /// any more.
-    #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.0.lock().stopped
     }
@@ -164,7 +163,6 @@ impl Calls {
 }
 
 /// The processors that the process could use when it first asked.
-#[must_use]
 pub fn processors() -> usize {
     static COUNT: ProcessOnce<usize> = ProcessOnce::empty();
     *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))

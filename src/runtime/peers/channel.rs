@@ -68,7 +68,6 @@ pub struct EncodedMessage {
 
 impl EncodedMessage {
     /// A message of these bytes.
-    #[must_use]
     pub fn new(bytes: Vec<u8>) -> Self {
         let len = bytes.len();
         Self {
@@ -172,7 +171,6 @@ pub struct Channel {
 
 impl Channel {
     /// A channel without a connection; its dials are numbered from `attempts` on.
-    #[must_use]
     pub fn new(address: String, attempts: u64) -> Self {
         Self {
             address,
@@ -191,7 +189,6 @@ impl Channel {
     }
 
     /// The number of the last dial.
-    #[must_use]
     pub fn attempts(&self) -> u64 {
         self.attempt
     }
@@ -202,13 +199,11 @@ impl Channel {
     }
 
     /// When [`Self::handle_time`] has something to do.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         if let State::Waiting(until) | State::Closed(until) = self.state { Some(until) } else { None }
     }
 
     /// Whether the queue is empty and there is neither a connection nor a dial.
-    #[must_use]
     pub fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle)
     }
@@ -279,7 +274,6 @@ impl Channel {
     }
 
     /// Whether appends are sent with page deltas.
-    #[must_use]
     pub fn has_deltas(&self) -> bool {
         matches!(self.state, State::Open { deltas: Some(_), .. })
     }
@@ -319,7 +313,6 @@ impl Channel {
     }
 
     /// Whether there are bytes to write and a connection for them.
-    #[must_use]
     pub fn has_output(&self) -> bool {
         matches!(self.state, State::Open { .. }) && !self.queue.is_empty()
     }

@@ -38,7 +38,6 @@ pub struct Dials {
 
 impl Dials {
     /// Dials of the node with this id and address.
-    #[must_use]
     pub fn new(connector: Connector, id: NodeId, address: &str) -> Self {
         let (identity, calls, spare) = Default::default();
         Self { connector, own: (id, address.into()), identity, offers: true, calls, spare }
@@ -60,13 +59,11 @@ impl Dials {
     }
 
     /// The same dials, for connections on which no answer is read.
-    #[must_use]
     pub fn without_offer(&self) -> Self {
         Self { offers: false, ..self.clone() }
     }
 
     /// The identity that new connections begin with.
-    #[must_use]
     pub fn identity(&self) -> Option<ClusterIdentity> {
         lock(&self.identity).clone()
     }

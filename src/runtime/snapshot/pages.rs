@@ -27,27 +27,23 @@ pub struct SnapshotPages<'a> {
 
 impl<'a> SnapshotPages<'a> {
     /// `file`: for the pages, if there is a memory budget.
-    #[must_use]
     pub fn new(file: Option<&PageFile>) -> Self {
         let import = file.map(|file| file.store().import());
         Self { import, synced: None, count: Cell::new(0), spare: Cell::new(Some(0)) }
     }
 
     /// For a start, which serves readers also on a full disk: there pages stay in memory, a little beyond the budget.
-    #[must_use]
     pub fn for_start(file: Option<&PageFile>) -> Self {
         let spare = file.map_or(0, |file| file.store().overflow_bytes_max());
         Self { spare: Cell::new(Some(spare)), ..Self::new(file) }
     }
 
     /// Whether a page was refused, since neither the file nor the memory could take it.
-    #[must_use]
     pub fn has_overflowed(&self) -> bool {
         self.spare.get().is_none()
     }
 
     /// For pages that a page table will name.
-    #[must_use]
     pub fn for_table(file: &'a PageFile) -> Self {
         Self { synced: Some(file), ..Self::new(Some(file)) }
     }
@@ -129,7 +125,6 @@ pub fn committed<'a>(databases: impl IntoIterator<Item = &'a Arc<Database>>) -> 
 }
 
 /// The size of all these databases.
-#[must_use]
 pub fn total_bytes(databases: &[(Vec<u8>, Version)]) -> u64 {
     databases.iter().map(|(_, version)| version.bytes()).sum()
 }

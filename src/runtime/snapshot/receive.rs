@@ -107,7 +107,6 @@ impl SnapshotReceiver {
     }
 
     /// Whether the connection should be left unread until the thread wakes the event loop.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         if self.queued.waiting.load(Ordering::SeqCst) < INTAKE_BYTES_MAX {
             return false;

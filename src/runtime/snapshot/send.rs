@@ -57,7 +57,6 @@ impl TransferEnd {
     }
 
     /// Whether it was ended.
-    #[must_use]
     pub fn is_over(&self) -> bool {
         lock(&self.0).over
     }

@@ -60,7 +60,6 @@ pub enum SqlWork {
 
 impl SqlWork {
     /// The client whose work this is.
-    #[must_use]
     pub fn conn(&self) -> ConnectionId {
         match self {
             Self::Open { conn, .. }
@@ -164,7 +163,6 @@ impl SqlPool {
     }
 
     /// When [`Self::handle_timeout`] wants to be called.
-    #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         self.readers.iter().chain([&self.normal]).filter_map(ThreadGroup::poll_timeout).min()
     }
@@ -177,7 +175,6 @@ impl SqlPool {
 }
 
 /// Whether two threads can be in SQLite at the same moment.
-#[must_use]
 pub fn runs_in_parallel() -> bool {
     threads::processors() > 1 && crate::sqlite::threads::mode().is_some_and(|mode| !mode.locked)
 }

@@ -134,7 +134,6 @@ impl SqlConn {
 
     /// The error of a rollback that has left its transaction open, perhaps with the write lock. The connection must be
     /// closed then.
-    #[must_use]
     pub fn failed_rollback(&self) -> Option<&SqlError> {
         self.conn.failed_rollback()
     }

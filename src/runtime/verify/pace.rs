@@ -44,7 +44,6 @@ pub struct TaskProgress {
 
 impl TaskProgress {
     /// The bytes that were read, and about how many there are.
-    #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
         (self.bytes.done.load(Ordering::Relaxed), self.bytes.total.load(Ordering::Relaxed))
     }
@@ -63,7 +62,6 @@ pub struct Pace {
 
 impl Pace {
     /// `appends` counts the entries that the node writes.
-    #[must_use]
     pub fn new(appends: Arc<Sizes>) -> (Self, TaskProgress) {
         let ((sender, wanted), bytes, clock) = (bounded(0), Arc::<Bytes>::default(), Clock::start());
         let progress = TaskProgress { bytes: Arc::clone(&bytes), _wanted: sender };

@@ -37,7 +37,6 @@ pub struct ScrubJob {
 }
 
 impl ScrubJob {
-    #[must_use]
     pub fn run(&self, pace: &Pace) -> TaskState {
         let disk = PacedDisk::new(self.directory.clone(), pace);
         let mut scrub = Scrub { job: self, pace, disk, pages: PageScrub::default(), unchecked: Vec::new() };

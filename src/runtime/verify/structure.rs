@@ -19,7 +19,6 @@ use crate::sqlite::{Conn, ConnOptions, codes};
 use crate::vfs::Control;
 
 /// Checks the committed version.
-#[must_use]
 pub fn check_structure(database: Option<Arc<Database>>, pace: &Pace) -> TaskState {
     let Some(database) = database else { return TaskState::Failed("it has no such database".to_owned()) };
     let checked = database.private_copy().map_err(io::Error::other).and_then(|copy| {

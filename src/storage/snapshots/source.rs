@@ -67,7 +67,6 @@ impl<D: Disk + Clone> SnapshotSource<D> {
     }
 
     /// Whether its pages come from the page file.
-    #[must_use]
     pub fn is_table(&self) -> bool {
         matches!(self.content, Content::Table(_))
     }

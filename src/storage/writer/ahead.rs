@@ -8,7 +8,6 @@ use crate::storage::segment_file::Preparation;
 
 impl<D: Disk> DirectoryWriter<D> {
     /// Whether preparation has work: a full segment to finalise, or the next one to prepare.
-    #[must_use]
     pub fn wants_preparation(&self) -> bool {
         let prepared = self.preparation.as_ref().is_some_and(Preparation::is_done);
         !self.closing.is_empty() || (self.in_preparation.is_none() && !prepared)

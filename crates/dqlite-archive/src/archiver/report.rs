@@ -155,7 +155,6 @@ fn start(
 }
 
 /// Tells all members to expect this location no more, or none at all. Returns the errors of those that could not be told.
-#[must_use]
 pub fn forget_archive(cluster: &Cluster, location: Option<String>) -> Vec<Error> {
     let report =
         cluster.servers().iter().find_map(|address| cluster.connect(address).ok()?.node_report().ok());

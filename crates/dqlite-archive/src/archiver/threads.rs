@@ -72,7 +72,6 @@ impl Archiver {
     }
 
     /// The outcome, if the archiver ends within `limit`. Without [`Self::finish`], that is an error which time does not cure.
-    #[must_use]
     pub fn wait(&self, limit: Duration) -> Option<anyhow::Result<()>> {
         match self.outcome.recv_timeout(limit) {
             Ok(outcome) => Some(outcome.map_err(Into::into)),

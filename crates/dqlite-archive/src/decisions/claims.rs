@@ -97,7 +97,6 @@ impl Ownership {
     ///
     /// It omits those that the claimant accounts for. Their commits are in the claimant's timeline, or were given up by an
     /// earlier choice.
-    #[must_use]
     pub fn given_up(&self, owner: u64) -> Vec<u64> {
         let claim = self.intact_claim();
         let claimant = claim.and_then(|claim| self.written_claimant(claim));
@@ -125,7 +124,6 @@ impl Ownership {
     }
 
     /// `None` if a plain restore takes this timeline of the cluster `history`, or will once it has a record.
-    #[must_use]
     pub fn dispute(&self, timeline: u64, history: u64) -> Option<Dispute> {
         Some(match (self.intact_claim(), self.owner()) {
             (Some(claim), Err(both @ Ambiguity::BothAlive { .. })) if claim.timeline == timeline => {
@@ -142,7 +140,6 @@ impl Ownership {
     }
 
     /// The timelines that came after the owner's, and that a plain restore does not take.
-    #[must_use]
     pub fn passed_over(&self) -> Vec<u64> {
         let Ok(Some(owner)) = self.owner() else { return Vec::new() };
         let later =
@@ -151,25 +148,21 @@ impl Ownership {
     }
 
     /// The number of the newest claim, or 0.
-    #[must_use]
     pub fn claim_number(&self) -> u64 {
         self.claim.as_ref().map_or(0, |(number, _)| *number)
     }
 
     /// The damage of the newest claim.
-    #[must_use]
     pub fn damage(&self) -> Option<&Damage> {
         self.claim.as_ref()?.1.as_ref().err()
     }
 
     /// Whether the timeline waits for an operator before it may own the location.
-    #[must_use]
     pub fn is_unconfirmed(&self, timeline: u64) -> bool {
         self.end(timeline).confirmation == Confirmation::Missing
     }
 
     /// Whether a copy of another timeline's disks has written this one, and no operator has chosen it.
-    #[must_use]
     pub fn is_unconfirmed_branch(&self, timeline: u64) -> bool {
         let follows = |history| Branch { history, number: 1 }.timeline() == timeline;
         self.is_unconfirmed(timeline) && !self.is_confirmed(timeline) && self.timelines().any(follows)

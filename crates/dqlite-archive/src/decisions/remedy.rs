@@ -35,7 +35,6 @@ pub struct Commands<'a> {
 const STOP_OTHERS: &str = "stop any other cluster that uses this archive";
 
 impl Commands<'_> {
-    #[must_use]
     pub fn export(self, export: Export) -> String {
         let identity = match self.identity {
             _ if !export.is_encrypted => String::new(),
@@ -50,7 +49,6 @@ impl Commands<'_> {
     }
 
     /// How to have restores take this timeline, which `name` stands for. It ends with a command.
-    #[must_use]
     pub fn choice(self, timeline: u64, name: &str, given_up: &[Export]) -> String {
         let confirm = self.confirm(timeline, name, given_up);
         if given_up.is_empty() {
@@ -79,7 +77,6 @@ const RESTORE_AGAIN: &str = "empty the nodes' directories and restore again befo
 
 impl Conflict {
     /// The advice for the cluster. Unless that is outdated, it ends with a command.
-    #[must_use]
     pub fn remedy(&self, commands: Commands<'_>) -> String {
         let alternative = match self.dispute {
             Dispute::Outdated(_) => {
@@ -101,7 +98,6 @@ impl Conflict {
     }
 
     /// The advice where there is no space for all exports.
-    #[must_use]
     pub fn short_remedy(&self, commands: Commands<'_>) -> String {
         match self.dispute {
             // A start that has to wait prints the exports.

@@ -105,25 +105,21 @@ impl Replay {
     }
 
     /// The last state that the events have completed, in any database.
-    #[must_use]
     pub fn moment(&self) -> Option<Moment> {
         self.moment
     }
 
     /// The timeline that it reads.
-    #[must_use]
     pub fn timeline(&self) -> u64 {
         self.plan.log.timeline
     }
 
     /// Damaged bases in whose place an older one was used.
-    #[must_use]
     pub fn bypassed(&self) -> &[Damage] {
         &self.bypassed
     }
 
     /// Once a replay to a time has ended: the reasons why the cluster may have had another state then.
-    #[must_use]
     pub fn doubts(&self) -> Vec<String> {
         let (Target::Time(time_us), Some(reached)) = (self.plan.until, self.moment) else {
             return Vec::new();
@@ -138,7 +134,6 @@ impl Replay {
     }
 
     /// About how many stored bytes were read, and the most that there are to read.
-    #[must_use]
     pub fn progress(&self) -> (u64, u64) {
         let base = self.plan.base;
         let last = self.plan.span.headers().find(|header| header.base.number == base.number);

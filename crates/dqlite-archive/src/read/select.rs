@@ -27,7 +27,6 @@ pub enum Place {
 impl Place {
     // Inlined into a loop over a `Target::Time`, Rust 1.95 reads out of bounds here: rust-lang/rust#159035.
     #[inline(never)]
-    #[must_use]
     pub fn index(self) -> u64 {
         match self {
             Self::Index(index) | Self::Position(Position { index, .. }) => index,
@@ -187,24 +186,20 @@ impl Archive {
     }
 
     /// Whether a restore of this target is a plain one: nobody has chosen its timeline or moment.
-    #[must_use]
     pub fn is_plain(&self, target: Target) -> bool {
         target == Target::Newest && !self.is_chosen
     }
 
-    #[must_use]
     pub fn ownership(&self) -> &Ownership {
         &self.ownership
     }
 
     /// `None` if a plain restore takes this timeline of the cluster `history`.
-    #[must_use]
     pub fn conflict(&self, timeline: u64, history: u64) -> Option<Conflict> {
         ownership::conflict(&self.store, &self.ownership, timeline, history)
     }
 
     /// The one with the newest commit comes last.
-    #[must_use]
     pub fn timelines(&self) -> &[Timeline] {
         &self.timelines
     }
@@ -215,7 +210,6 @@ impl Archive {
     }
 
     /// A timeline that has replaced this cluster, as that of a restored or recovered one does.
-    #[must_use]
     pub fn successor(&self, timeline: u64) -> Option<&Timeline> {
         let owner = self
             .ownership
@@ -235,7 +229,6 @@ impl Archive {
     }
 
     /// The owner, if that has the same cluster identity as this timeline and has replaced it.
-    #[must_use]
     pub fn owning_branch(&self, timeline: u64) -> Option<u64> {
         let history = |id| self.timelines.iter().find(|it| it.id() == id).map(Timeline::history);
         let owner = self.ownership.owner().ok().flatten()?;
@@ -262,7 +255,6 @@ impl Archive {
     }
 
     /// The timelines beside `chosen` that the target may have meant. A cluster that has stopped looks like an idle one.
-    #[must_use]
     pub fn alternatives(&self, target: Target, chosen: u64) -> Vec<u64> {
         let has_begun = |timeline: &&Timeline| match target {
             Target::Newest => true,

@@ -17,12 +17,10 @@ pub struct Span {
 }
 
 impl Span {
-    #[must_use]
     pub fn start(&self) -> Moment {
         self.earlier.first().unwrap_or(&self.last).base.moment
     }
 
-    #[must_use]
     pub fn end(&self) -> Moment {
         self.last.to
     }
@@ -103,32 +101,27 @@ impl Timeline {
     }
 
     /// The identity of the cluster.
-    #[must_use]
     pub fn history(&self) -> u64 {
         self.spans.last().map_or(self.id(), |span| span.end().position.history)
     }
 
     /// Its name in the archive: the cluster's identity, unless it has branched off from that.
-    #[must_use]
     pub fn id(&self) -> u64 {
         self.log.timeline
     }
 
     /// About what its objects take in the store, without their headers.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         let headers = self.spans.iter().flat_map(Span::headers);
         headers.flat_map(|header| [header.base.bytes, header.entry_bytes]).fold(0, u64::saturating_add)
     }
 
     /// Oldest first. Commits between two of them were not stored.
-    #[must_use]
     pub fn spans(&self) -> &[Span] {
         &self.spans
     }
 
     /// The damage among the few headers that were read, newest first.
-    #[must_use]
     pub fn damage(&self) -> &[Damage] {
         &self.damage
     }
@@ -141,7 +134,6 @@ impl Timeline {
     }
 
     /// The damage that hides the newest entries.
-    #[must_use]
     pub fn damaged_end(&self) -> Option<&Damage> {
         self.damage.first().filter(|_| self.is_end_damaged)
     }

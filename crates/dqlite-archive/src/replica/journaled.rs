@@ -127,14 +127,12 @@ impl Replica {
     }
 
     /// Where to follow from; `None` until a copy is complete.
-    #[must_use]
     pub fn position(&self) -> Option<Position> {
         let entry = self.cursor()?.entry;
         Some(self.heartbeat.filter(|(known, _)| is_same(*known, entry)).map_or(entry, |(_, later)| later))
     }
 
     /// Whether the pages are those of [`Self::position`]: no copy or entry is under way.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         matches!(self.phase, Phase::Complete(..))
     }
@@ -144,19 +142,16 @@ impl Replica {
         self.cursor().map(|cursor| Ok(self.journal.end_before(cursor.offset)?.time)).transpose()
     }
 
-    #[must_use]
     pub fn files(&self) -> &DatabaseFiles {
         &self.files
     }
 
     /// A database as it is now. Within a copy or an entry it is not consistent.
-    #[must_use]
     pub fn state(&self, name: &[u8]) -> Snapshot<'_> {
         Snapshot::new(&self.files, &self.journal, self.files.number(name))
     }
 
     /// The entry that [`Self::apply`] or [`Self::redo`] has just completed.
-    #[must_use]
     pub fn step(&self) -> Option<Step<'_>> {
         let Phase::Complete(_, Some(entry)) = &self.phase else { return None };
         Step::new(&self.files, &self.journal, entry)
@@ -385,7 +380,6 @@ impl Replica {
 }
 
 /// Whether two positions are equal, and so are their fingerprints if both are known.
-#[must_use]
 pub fn is_same(one: Position, other: Position) -> bool {
     one == other && (one.check == other.check || one.check == 0 || other.check == 0)
 }

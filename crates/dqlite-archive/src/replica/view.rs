@@ -27,13 +27,11 @@ impl<'a> Snapshot<'a> {
     }
 
     /// 0 if the database does not exist in this state.
-    #[must_use]
     pub fn page_count(&self) -> u32 {
         self.page_count
     }
 
     /// 0 if the replica has never had the database.
-    #[must_use]
     pub fn page_size(&self) -> u32 {
         self.database.map_or(0, |number| self.files.page_size(number))
     }
@@ -67,17 +65,14 @@ impl<'a> Step<'a> {
     }
 
     /// The name of the database. It is empty if the entry deleted one that the replica never had.
-    #[must_use]
     pub fn database(&self) -> &'a [u8] {
         self.entry.database.map_or(&[], |number| self.after.files.name(number))
     }
 
-    #[must_use]
     pub fn position(&self) -> Position {
         self.end.position
     }
 
-    #[must_use]
     pub fn time(&self) -> CommitTime {
         self.end.time
     }
@@ -88,12 +83,10 @@ impl<'a> Step<'a> {
         self.entry.patches.iter().map(|patch| patch.page).take_while(move |page| *page <= page_count)
     }
 
-    #[must_use]
     pub fn before(&self) -> Snapshot<'a> {
         Snapshot { page_count: self.entry.page_count_before, undone: &self.entry.patches, ..self.after }
     }
 
-    #[must_use]
     pub fn after(&self) -> Snapshot<'a> {
         self.after
     }

@@ -23,7 +23,6 @@ pub struct Directory {
 
 impl Directory {
     /// The store in this directory, which is not touched yet.
-    #[must_use]
     pub fn open(root: &Path) -> Self {
         Self { root: root.to_owned() }
     }

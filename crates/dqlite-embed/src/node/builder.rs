@@ -204,7 +204,6 @@ pub struct Cancellation(Arc<AtomicBool>);
 
 impl Cancellation {
     /// One that is not cancelled yet.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -215,7 +214,6 @@ impl Cancellation {
     }
 
     /// Whether [`cancel`](Self::cancel) was called on it or on a clone.
-    #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }

@@ -28,7 +28,6 @@ pub struct Health {
 
 impl Health {
     /// Whether the node is ready, and no problem is known.
-    #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.is_ready && self.problems.is_empty()
     }

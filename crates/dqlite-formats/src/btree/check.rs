@@ -21,7 +21,6 @@ pub fn check(pages: Pages<'_>) -> Checked<usize> {
 
 /// Whether the schema table is sound, but names a root page that does not exist, is free, or is named twice. That is
 /// what a wrong edit through `writable_schema` leaves.
-#[must_use]
 pub fn has_wrong_root(pages: Pages<'_>) -> bool {
     read_schema(pages).is_ok_and(|(mut walk, roots)| {
         roots.into_iter().any(|root| page_number(root).and_then(|root| walk.mark(root, 1)).is_err())

@@ -37,13 +37,11 @@ pub const SQLITE_VERSION: usize = 96;
 const PENDING_BYTE: u32 = 1 << 30;
 
 /// The number of the page with the pending byte, which never holds data.
-#[must_use]
 pub fn pending_page(page_size: u32) -> u32 {
     PENDING_BYTE / page_size.max(1) + 1
 }
 
 /// The field of four bytes at this offset.
-#[must_use]
 pub fn field(first: &[u8], at: usize) -> u32 {
     number(first, at, 4)
 }
@@ -54,7 +52,6 @@ pub fn set_field(first: &mut [u8], at: usize, value: u32) {
 }
 
 /// The page size that the header states, valid or not. 65536 does not fit the field, and is written as 1.
-#[must_use]
 pub fn stated_page_size(first: &[u8]) -> u32 {
     match number(first, PAGE_SIZE, 2) {
         1 => 1 << 16,
@@ -68,33 +65,28 @@ pub fn set_page_size(first: &mut [u8], size: u32) {
 }
 
 /// The page size, if this is the start of a database.
-#[must_use]
 pub fn page_size(first: &[u8]) -> Option<u32> {
     let size = stated_page_size(first);
     (first.starts_with(MAGIC) && size.is_power_of_two() && size >= 512).then_some(size)
 }
 
 /// Bytes at the end of each page that belong to an extension.
-#[must_use]
 pub fn reserved_bytes(first: &[u8]) -> u32 {
     number(first, RESERVED, 1)
 }
 
 /// The page count, where SQLite trusts it: very old releases did not keep it up to date.
-#[must_use]
 pub fn page_count(first: &[u8]) -> Option<u32> {
     let is_valid = field(first, COUNTER) == field(first, VALID_FOR);
     Some(field(first, PAGE_COUNT)).filter(|count| *count > 0 && is_valid)
 }
 
 /// Whether the database is in WAL mode.
-#[must_use]
 pub fn is_wal(first: &[u8]) -> bool {
     number(first, FORMATS + 1, 1) == 2
 }
 
 /// The text encoding, as `PRAGMA encoding` names it.
-#[must_use]
 pub fn encoding(first: &[u8]) -> &'static str {
     match field(first, ENCODING) & 3 {
         2 => "UTF-16le",
@@ -104,7 +96,6 @@ pub fn encoding(first: &[u8]) -> &'static str {
 }
 
 /// Whether the schema table has a row. This needs 105 bytes.
-#[must_use]
 pub fn has_schema(first: &[u8]) -> bool {
     number(first, BYTES, 1) != u32::from(TABLE_LEAF) || number(first, BYTES + 3, 2) > 0
 }

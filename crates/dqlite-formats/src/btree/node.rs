@@ -90,7 +90,6 @@ impl Node {
     }
 
     /// The page's number.
-    #[must_use]
     pub fn number(&self) -> u32 {
         self.page.no
     }

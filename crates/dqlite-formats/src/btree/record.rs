@@ -99,7 +99,6 @@ impl Record {
 }
 
 /// The length of a value with this serial type.
-#[must_use]
 pub fn value_bytes(kind: u64) -> usize {
     let len = match kind {
         0 | 8..=11 => 0,

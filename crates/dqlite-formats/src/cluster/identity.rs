@@ -36,7 +36,6 @@ impl Origin {
         (Self::Recovered, "recovered"),
     ];
 
-    #[must_use]
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(origin, _)| *origin == self).map_or("", |(_, name)| name)
     }
@@ -82,7 +81,6 @@ pub enum Relation {
 
 impl ClusterIdentity {
     /// The identity of a cluster without a known past.
-    #[must_use]
     pub fn new(id: ClusterId, origin: Origin) -> Self {
         Self {
             id,
@@ -94,7 +92,6 @@ impl ClusterIdentity {
     }
 
     /// The identity after a recovery to these members. `id` gets the number of the recovery.
-    #[must_use]
     pub fn recovered(before: Option<&Self>, members: &[NodeId], id: impl FnOnce(u64) -> ClusterId) -> Self {
         let generation = before.map_or(0, |before| before.generation).saturating_add(1);
         let (id, root) = (id(generation), before.and_then(|before| before.root));
@@ -106,20 +103,17 @@ impl ClusterIdentity {
 
     /// The identity of a node that has the log of a recovery to these members, until it learns that recovery's own. It
     /// does not bind, but keeps out all who are no members. So `id` must not be that of the cluster before.
-    #[must_use]
     pub fn provisional(before: Option<&Self>, members: &[NodeId], id: ClusterId) -> Self {
         let (root, generation) = before.map_or((None, 0), |before| (before.root, before.generation));
         Self { id, origin: Origin::Assigned, root, generation, survivors: survivors(members) }
     }
 
     /// The same number, for a node that is free to join any cluster.
-    #[must_use]
     pub fn unbound(&self) -> Self {
         Self { origin: Origin::Assigned, survivors: Vec::new(), ..*self }
     }
 
     /// The same recovered identity, but including these members too. `None` if that changes nothing.
-    #[must_use]
     pub fn including(&self, members: impl Iterator<Item = NodeId>) -> Option<Self> {
         let free = SURVIVORS_MAX.saturating_sub(self.survivors.len());
         let is_new = |id: &NodeId| self.origin == Origin::Recovered && !self.survivors.contains(id);
@@ -129,13 +123,11 @@ impl ClusterIdentity {
     }
 
     /// Whether it was made where no member could have another one.
-    #[must_use]
     pub fn is_binding(&self) -> bool {
         self.origin != Origin::Assigned
     }
 
     /// Whether nodes of the cluster that this one replaces may come back.
-    #[must_use]
     pub fn replaces_another(&self) -> bool {
         matches!(self.origin, Origin::Restored | Origin::Recovered) || self.is_provisional()
     }
@@ -150,7 +142,6 @@ impl ClusterIdentity {
     }
 
     /// Compares the identities of this node and of another, each with its id. Both sides come to the same result.
-    #[must_use]
     pub fn relation(own: (Option<&Self>, NodeId), other: (Option<&Self>, NodeId)) -> Relation {
         let ((Some(ours), me), (Some(theirs), them)) = (own, other) else { return Relation::Unknown };
         let rank = |it: &Self| (it.generation, it.survivors.len(), it.id);
@@ -170,7 +161,6 @@ impl ClusterIdentity {
     }
 
     /// The line: `ID ORIGIN ROOT GENERATION SURVIVORS CHECKSUM`, with `-` for what is missing.
-    #[must_use]
     pub fn encode(&self) -> String {
         let root = self.root.map_or_else(|| "-".to_owned(), |root| root.to_string());
         let survivors: Vec<String> = self.survivors.iter().map(NodeId::to_string).collect();
@@ -181,7 +171,6 @@ impl ClusterIdentity {
 
     /// Decodes a line. Fields of later releases before the checksum are ignored. `None` if it is damaged: no
     /// identity is better than a wrong one.
-    #[must_use]
     pub fn decode(line: &[u8]) -> Option<Self> {
         let (fields, stated) = std::str::from_utf8(line).ok()?.rsplit_once(' ')?;
         if u32::from_str_radix(stated, 16).ok()? != checksum(fields) {
@@ -197,7 +186,6 @@ impl ClusterIdentity {
     }
 
     /// Decodes the content of `cluster-id` or `cluster-id-after-recover`, whose first line is the identity.
-    #[must_use]
     pub fn of_file(text: &str) -> Option<Self> {
         Self::decode(text.lines().next()?.as_bytes())
     }

@@ -28,7 +28,6 @@ pub enum Role {
 
 impl Role {
     /// Its name for people, and in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Voter => "voter",

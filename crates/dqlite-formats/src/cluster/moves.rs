@@ -35,19 +35,16 @@ pub fn decode(text: &str) -> Result<Vec<Move>, String> {
 }
 
 /// The content of the file.
-#[must_use]
 pub fn encode(moves: &[Move]) -> String {
     moves.iter().map(|Move { id, old, new }| format!("{id}\t{old}\t{new}\n")).collect()
 }
 
 /// The first line of the file. `recovery`: the name of a recovery with which no node has started here yet.
-#[must_use]
 pub fn history_line(recovery: Option<&str>) -> String {
     format!("{HISTORY}{}\n", recovery.unwrap_or("-"))
 }
 
 /// Whether the file is older than this recovery. A file of release 3 does not say, and stays valid.
-#[must_use]
 pub fn are_void(text: &str, recovery: &str) -> bool {
     text.lines().next().and_then(|line| line.strip_prefix(HISTORY)).is_some_and(|name| name != recovery)
 }

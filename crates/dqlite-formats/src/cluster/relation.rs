@@ -16,7 +16,6 @@ pub enum PeerAdmission {
 
 impl PeerAdmission {
     /// The decision of a node with an identity. `is_only_voter`: no other node could have added the peer.
-    #[must_use]
     pub fn of(
         (ours, me): (&ClusterIdentity, NodeId),
         peer: (Option<&ClusterIdentity>, NodeId),
@@ -48,14 +47,12 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// What the identities of the two nodes say.
-    #[must_use]
     pub fn relation(&self, other: &Self) -> Relation {
         ClusterIdentity::relation((self.identity.as_ref(), self.id), (other.identity.as_ref(), other.id))
     }
 
     /// Whether a client must not use both nodes. Nodes that list each other may differ for a while after an upgrade or
     /// a recovery.
-    #[must_use]
     pub fn is_foreign_to(&self, other: &Self) -> bool {
         let lists = |a: &Self, b: &Self| a.members.is_empty() || a.members.iter().any(|it| it.id == b.id);
         let are_strangers = !lists(self, other) || !lists(other, self);
@@ -71,7 +68,6 @@ impl ClusterView {
 
     /// Whether `leader` leads the cluster of this node, whose address is `address`. In doubt a list without this node
     /// is not its cluster's: a removed server that goes on running does no harm.
-    #[must_use]
     pub fn is_led_by(&self, address: &[u8], leader: &Self) -> bool {
         // The first nodes of all clusters have the same id.
         let lists = |id: NodeId, address: &[u8]| {

@@ -99,7 +99,6 @@ impl ServerInfo {
     }
 
     /// The text of `server-info`.
-    #[must_use]
     pub fn encode(&self) -> String {
         format!("{VERSION}\n{}\n{}\n", self.address, self.id)
     }
@@ -124,7 +123,6 @@ pub fn decode_store(text: &str) -> Result<Option<Vec<Member>>, Malformed> {
 }
 
 /// The text of `node-store`.
-#[must_use]
 pub fn encode_store(members: &[Member]) -> String {
     let mut text = format!("{VERSION}\n");
     for Member { id, address, role } in members {

@@ -42,7 +42,6 @@ impl State {
         Self::Watching,
     ];
 
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -167,7 +166,6 @@ pub struct Activity {
 
 impl Activity {
     /// The whole message.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = begin();
         w.u64(self.has_statistics.into()).u64(self.connections_omitted).u64(self.statements_dropped);
@@ -222,7 +220,6 @@ pub struct CancelOutcome {
 
 impl CancelOutcome {
     /// The whole message.
-    #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let bits = [self.closed, self.reached_commit, self.rolled_back, self.stopped];
         let mut w = begin();

@@ -60,13 +60,11 @@ pub struct Branch {
 }
 
 impl Branch {
-    #[must_use]
     pub fn first(history: u64) -> Self {
         Self { history, number: 0 }
     }
 
     /// The name of its timeline in an archive. The step is large because provisional identities may be close to each other.
-    #[must_use]
     pub fn timeline(self) -> u64 {
         self.history.wrapping_add(self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
@@ -115,7 +113,6 @@ pub struct ArchiveHealth {
 }
 
 impl ArchiveHealth {
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
         w.bytes(self.numbers().map(u64::to_le_bytes).as_flattened());
@@ -127,7 +124,6 @@ impl ArchiveHealth {
     }
 
     /// `None` unless the bytes begin with one: release 4 sends none, and ignores any.
-    #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut r = Reader::new(bytes);
         let health = Self::from_numbers(NUMBER_ITEMS.map(|name| r.u64(name).ok()))?;
@@ -137,14 +133,12 @@ impl ArchiveHealth {
     }
 
     /// A text as a node keeps it: one line of limited length.
-    #[must_use]
     pub fn clean(text: &str) -> String {
         let kept = text.char_indices().take_while(|(at, it)| at + it.len_utf8() <= TEXT_BYTES_MAX);
         kept.map(|(_, it)| if it.is_control() { ' ' } else { it }).collect()
     }
 
     /// Its items in a node's report.
-    #[must_use]
     pub fn report_items(&self) -> Vec<(&'static str, String)> {
         let problem = (!self.problem.is_empty()).then(|| (PROBLEM_ITEM, self.problem.clone()));
         NUMBER_ITEMS.into_iter().zip(self.numbers().map(|number| number.to_string())).chain(problem).collect()

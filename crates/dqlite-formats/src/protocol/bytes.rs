@@ -62,19 +62,16 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     /// A cursor at the start of `bytes`.
-    #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// The unread bytes.
-    #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
     /// Whether all bytes were read.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
@@ -169,7 +166,6 @@ impl<'a> Reader<'a> {
 }
 
 /// `len` rounded up to a multiple of 8, saturating.
-#[must_use]
 pub fn pad8(len: usize) -> usize {
     len.checked_next_multiple_of(8).unwrap_or(usize::MAX & !7)
 }
@@ -182,13 +178,11 @@ pub struct Writer {
 
 impl Writer {
     /// An empty buffer.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// An empty buffer that grows from `capacity` bytes.
-    #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self { buffer: Vec::with_capacity(capacity) }
     }
@@ -200,13 +194,11 @@ impl Writer {
     }
 
     /// How many bytes were written.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.buffer.len()
     }
 
     /// Whether nothing was written.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
@@ -258,13 +250,11 @@ impl Writer {
     }
 
     /// The written bytes.
-    #[must_use]
     pub fn as_slice(&self) -> &[u8] {
         &self.buffer
     }
 
     /// The written bytes, without the spare capacity.
-    #[must_use]
     pub fn into_bytes(self) -> Vec<u8> {
         self.buffer
     }

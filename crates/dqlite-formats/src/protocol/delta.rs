@@ -24,13 +24,11 @@ pub struct Delta {
 
 impl Delta {
     /// The blocks of the new image that are in the mask.
-    #[must_use]
     pub fn new(page: PageNo, mask: u64, image: &[u8]) -> Self {
         let parts: Vec<&[u8]> = blocks(mask, image.len()).filter_map(|block| image.get(block)).collect();
         Self { page, mask, bytes: parts.concat() }
     }
 
-    #[must_use]
     pub fn page(&self) -> PageNo {
         self.page
     }

@@ -17,7 +17,6 @@ pub const REPORT_AND_PARTS: u64 = 1;
 pub const FRONT_END: u64 = 2;
 
 /// The welcome for a client that asked: one word longer than others.
-#[must_use]
 pub fn encode_welcome() -> Vec<u8> {
     let mut message = begin();
     message.u64(HEARTBEAT_TIMEOUT_MS).u64(
@@ -48,7 +47,6 @@ pub fn decode_report(body: &[u8]) -> Result<Vec<ReportItem<'_>>, DecodeError> {
 }
 
 /// The answer to REPORT: names and values.
-#[must_use]
 pub fn encode_report(items: &[(&str, String)]) -> Vec<u8> {
     let mut message = begin();
     message.u64(items.len() as u64);
@@ -59,7 +57,6 @@ pub fn encode_report(items: &[(&str, String)]) -> Vec<u8> {
 }
 
 /// A part of a database, up to its bytes: the caller sends these behind it, `len` in all.
-#[must_use]
 pub fn encode_part(database: &[u8], offset: u64, len: usize) -> Vec<u8> {
     let mut message = begin();
     message.text(database).u64(offset);

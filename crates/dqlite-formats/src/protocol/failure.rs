@@ -17,7 +17,6 @@ pub struct Failure {
 
 impl Failure {
     /// A failure with a text made at run time. A NUL byte ends the text.
-    #[must_use]
     pub fn new(code: u64, text: impl Into<Vec<u8>>) -> Self {
         Self { code, text: Cow::Owned(text.into()) }
     }
@@ -108,13 +107,11 @@ table! {
 }
 
 /// The error for an OPEN on a connection beyond the limit that `reason` names.
-#[must_use]
 pub fn too_many_connections(reason: String) -> Failure {
     Failure::new(14, reason)
 }
 
 /// The error for a database name that is not created: C nodes that met it in the log would die for good.
-#[must_use]
 pub fn name_not_allowed(name: &[u8]) -> Failure {
     let mut text = b"unable to open database file: name ".to_vec();
     text.extend_from_slice(name);
@@ -123,7 +120,6 @@ pub fn name_not_allowed(name: &[u8]) -> Failure {
 }
 
 /// The error for a request that a restricted connection may not send.
-#[must_use]
 pub fn request_not_allowed(kind: u8) -> Failure {
     let text = format!("not authorized: this client may only use its databases, not send request {kind}");
     Failure::new(NOT_AUTHORIZED, text)
@@ -131,7 +127,6 @@ pub fn request_not_allowed(kind: u8) -> Failure {
 
 /// The error for a database that a restricted connection may not use, whether it exists or not. The empty name is
 /// that of a dump of all.
-#[must_use]
 pub fn database_not_allowed(name: &[u8]) -> Failure {
     let what =
         if name.is_empty() { b"all databases".to_vec() } else { [b"the database '", name, b"'"].concat() };
@@ -139,13 +134,11 @@ pub fn database_not_allowed(name: &[u8]) -> Failure {
 }
 
 /// The error for pages that a read-only connection wants to write. SQL gets the same code from SQLite.
-#[must_use]
 pub fn read_only() -> Failure {
     Failure::new(8, "attempt to write a readonly database: this client may only read")
 }
 
 /// The error for a read-only connection that opens a database which does not exist.
-#[must_use]
 pub fn not_created() -> Failure {
     Failure::new(14, "unable to open database file: it does not exist, and this client may only read")
 }

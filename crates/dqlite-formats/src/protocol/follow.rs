@@ -103,7 +103,6 @@ impl From<DecodeError> for Unexpected {
 
 impl Subscription {
     /// The whole message. Names must have no NUL.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         message(&mut out, 0, |out| {

@@ -20,7 +20,6 @@ pub struct Header {
 
 impl Header {
     /// The header in these bytes; every value is a header.
-    #[must_use]
     pub fn decode(bytes: [u8; HEADER_BYTES]) -> Self {
         let [a, b, c, d, kind, schema, e, f] = bytes;
         let (words, extra) = (u32::from_le_bytes([a, b, c, d]), u16::from_le_bytes([e, f]));
@@ -28,14 +27,12 @@ impl Header {
     }
 
     /// The bytes of this header.
-    #[must_use]
     pub fn encode(self) -> [u8; HEADER_BYTES] {
         let ([a, b, c, d], [e, f]) = (self.words.to_le_bytes(), self.extra.to_le_bytes());
         [a, b, c, d, self.kind, self.schema, e, f]
     }
 
     /// Length of the body in bytes.
-    #[must_use]
     pub fn body_bytes(self) -> u64 {
         u64::from(self.words) * 8
     }
@@ -52,7 +49,6 @@ pub enum Schema {
 
 impl Schema {
     /// The schema with this number, if there is one.
-    #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {
         match code {
             0 => Some(Self::V0),
@@ -62,7 +58,6 @@ impl Schema {
     }
 
     /// The number of this schema in a header.
-    #[must_use]
     pub fn code(self) -> u8 {
         match self {
             Self::V0 => 0,
@@ -77,7 +72,6 @@ impl Schema {
 }
 
 /// A writer that has left space for the header which [`finish`] fills in.
-#[must_use]
 pub fn begin() -> Writer {
     let mut out = Writer::with_capacity(64);
     out.u64(0);
@@ -86,13 +80,11 @@ pub fn begin() -> Writer {
 
 /// Completes a message begun with [`begin`]: pads the body to whole words and writes the header.
 /// `None` when the body is longer than a header can say (32 GiB).
-#[must_use]
 pub fn finish(out: Writer, kind: u8, schema: u8) -> Option<Vec<u8>> {
     finish_head(out, kind, schema, 0)
 }
 
 /// As [`finish`], for a message whose last `rest` bytes the caller sends behind it: whole words.
-#[must_use]
 pub fn finish_head(mut out: Writer, kind: u8, schema: u8, rest: u64) -> Option<Vec<u8>> {
     out.pad();
     let bytes = (out.len().saturating_sub(HEADER_BYTES) as u64).saturating_add(rest);

@@ -38,7 +38,6 @@ impl Restriction {
     }
 
     /// The body of a message with this restriction.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encode_restriction(self.databases.iter(), self.read_only)
     }
@@ -59,7 +58,6 @@ fn at_most(field: &'static str, max: u64, found: u64) -> Result<u64, DecodeError
 }
 
 /// The confirmation of a restriction. It has a type of its own, which no server sends that does not enforce it.
-#[must_use]
 pub fn encode_restricted() -> Vec<u8> {
     let mut message = begin();
     message.u64(0);

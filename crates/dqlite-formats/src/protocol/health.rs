@@ -74,7 +74,6 @@ kinds! {
 impl ProblemKind {
     /// Whether a node is not ready with this problem. A leader that still serves some requests stays ready, because it
     /// would have handed over if another node could do better.
-    #[must_use]
     pub fn fails_readiness(self, leads: bool) -> bool {
         use ProblemKind::*;
         match self {
@@ -87,14 +86,12 @@ impl ProblemKind {
 
     /// Whether it says only that replication does not reach the node. That is normal for a spare, and for a moment
     /// after a start or an election.
-    #[must_use]
     pub fn concerns_replication(self) -> bool {
         use ProblemKind::*;
         matches!(self, NoCluster | NotMember | NoLeader | Behind | Silent | Lags)
     }
 
     /// A problem of this kind. The detail is reduced to one line of limited length.
-    #[must_use]
     pub fn with(self, detail: impl fmt::Display) -> Problem {
         let detail = detail.to_string().replace(['\0', '\n', '\r'], " ");
         Problem { kind: self, detail: detail.chars().take(DETAIL_CHARS_MAX).collect() }
@@ -116,19 +113,16 @@ impl From<ProblemKind> for Problem {
 
 impl Problem {
     /// The problem of a node with `free` bytes, if its next snapshot may not fit.
-    #[must_use]
     pub fn of_disk_space(free: u64, snapshot_bytes: u64) -> Option<Self> {
         (free < snapshot_bytes.saturating_add(SPARE_BYTES))
             .then(|| ProblemKind::LowDiskSpace.with(size(free)))
     }
 
-    #[must_use]
     pub fn kind(&self) -> ProblemKind {
         self.kind
     }
 
     /// The problem as `/readyz` words it.
-    #[must_use]
     pub fn reason(&self) -> String {
         match self.kind {
             ProblemKind::Held | ProblemKind::Failed => self.detail.clone(),
@@ -175,13 +169,11 @@ pub struct Health {
 
 impl Health {
     /// Whether the node itself has such a problem.
-    #[must_use]
     pub fn has(&self, kind: ProblemKind) -> bool {
         self.own.iter().any(|problem| problem.kind == kind)
     }
 
     /// The main reason why the node is not ready. The problems of its members are none.
-    #[must_use]
     pub fn unready(&self, leads: bool) -> Option<&Problem> {
         self.own.iter().filter(|problem| problem.kind.fails_readiness(leads)).min()
     }
@@ -194,14 +186,12 @@ impl Health {
 }
 
 /// The text as one argument of a command that is pasted into a shell.
-#[must_use]
 pub fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/:.,_-+@".contains(it));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// A size for people.
-#[must_use]
 pub fn size(bytes: u64) -> String {
     match bytes {
         0..1024 => format!("{bytes} bytes"),

@@ -68,7 +68,6 @@ impl LoadRequest {
 
     /// The message up to the pages, for a client that streams them instead of giving `file`. `None` unless the pages
     /// are whole words below 32 GiB.
-    #[must_use]
     pub fn encode_head(&self) -> Option<Vec<u8>> {
         let mut w = begin();
         self.encode_fields(&mut w, false);
@@ -87,14 +86,12 @@ pub fn invalid(text: impl std::fmt::Display) -> Failure {
 }
 
 /// The failure for a file of `found` bytes where `max` are allowed.
-#[must_use]
 pub fn too_large(found: u64, max: u64) -> Failure {
     let (found, max) = (found.div_ceil(1 << 20), max >> 20);
     Failure::new(TOO_LARGE, format!("one transaction takes at most {max} MiB, found {found} MiB"))
 }
 
 /// The failure for a database that has tables, and is not to be replaced.
-#[must_use]
 pub fn has_tables() -> Failure {
     Failure::new(HAS_TABLES, "an empty database expected, found one with tables")
 }

@@ -13,7 +13,6 @@ pub fn reserve(buffer: &mut Vec<u8>, more: usize) -> bool {
 }
 
 /// Joins these bytes, or returns `None` when there is no memory for them.
-#[must_use]
 pub fn concat(parts: &[&[u8]]) -> Option<Vec<u8>> {
     let mut all = Vec::new();
     // SQLite needs a NUL after a text: without space for it, that one byte would double the whole.

@@ -88,7 +88,6 @@ pub enum Access {
 
 impl Access {
     /// The flags in [`BEGIN`].
-    #[must_use]
     pub fn flags(self) -> u64 {
         match self {
             Self::Read => 0,
@@ -99,7 +98,6 @@ impl Access {
     }
 
     /// The access with these flags, if there is one.
-    #[must_use]
     pub fn from_flags(flags: u64) -> Option<Self> {
         [Self::Read, Self::Write { shows_no_row: false }, Self::Write { shows_no_row: true }, Self::Upgrade]
             .into_iter()
@@ -168,7 +166,6 @@ pub enum PagesRequest {
 
 impl PagesRequest {
     /// Whether the request goes on with a transaction, which must not have been rolled back.
-    #[must_use]
     pub fn continues_transaction(&self) -> bool {
         matches!(
             self,
@@ -250,7 +247,6 @@ impl PagesRequest {
     }
 
     /// The body of a message with this request.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
         self.encode_body(&mut w);
@@ -258,7 +254,6 @@ impl PagesRequest {
     }
 
     /// The whole message, header included. `None` when it is too long for a header.
-    #[must_use]
     pub fn encode_message(&self) -> Option<Vec<u8>> {
         let mut w = begin();
         self.encode_body(&mut w);
@@ -372,7 +367,6 @@ const TAIL_BYTES: u64 = 24;
 
 impl PageSet {
     /// The message up to the images, of which each must have `page_size` bytes.
-    #[must_use]
     pub fn encode_head(&self) -> Vec<u8> {
         let mut w = begin();
         w.u64(self.instance).u64(self.version).u64(self.entry).u64(self.applied);
@@ -387,7 +381,6 @@ impl PageSet {
     }
 
     /// The message behind the images.
-    #[must_use]
     pub fn encode_tail(&self) -> Vec<u8> {
         let mut w = Writer::new();
         delta::encode(&self.deltas, w.u64(self.digest).u64(self.leader.term).u64(self.leader.run));

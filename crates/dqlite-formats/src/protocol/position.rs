@@ -23,13 +23,11 @@ impl Position {
     pub const BYTES: usize = 32;
 
     /// A position without a fingerprint.
-    #[must_use]
     pub const fn new(history: u64, term: u64, index: u64) -> Self {
         Self { history, term, index, check: 0 }
     }
 
     /// The binary form: the four fields as little-endian words.
-    #[must_use]
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         let words = [self.history, self.term, self.index, self.check.into()];
@@ -38,7 +36,6 @@ impl Position {
     }
 
     /// Decodes the binary form. The last four bytes are ignored.
-    #[must_use]
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let mut words = bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
         let mut next = || words.next().unwrap_or(0);

@@ -66,7 +66,6 @@ pub mod item {
     pub(super) const CHECKING: Item<bool> = Item::new("checking");
 
     /// The findings of a verification, one on each line.
-    #[must_use]
     pub fn findings(check: Check) -> Item<String> {
         Item::new(check.report_item())
     }
@@ -81,7 +80,6 @@ impl<T> Item<T> {
         Self(name, PhantomData)
     }
 
-    #[must_use]
     pub fn name(&self) -> &'static str {
         self.0
     }
@@ -172,7 +170,6 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Report {
 
 impl Report {
     /// `None` if the node does not report this item.
-    #[must_use]
     pub fn get<T: ItemValue>(&self, item: Item<T>) -> Option<T> {
         T::from_text(self.text(item.0)?)
     }
@@ -193,7 +190,6 @@ impl Report {
     }
 
     /// The whole response.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         encode_report(&self.texts().map(|(name, text)| (name, text.to_owned())).collect::<Vec<_>>())
     }
@@ -205,7 +201,6 @@ impl Report {
     }
 
     /// The node's verdict. Releases before 6 have none, so theirs is derived from the other items.
-    #[must_use]
     pub fn health(&self) -> Health {
         let Some(own) = self.get(item::PROBLEMS) else { return self.derived_health() };
         let members = self.get(item::MEMBER_PROBLEMS).unwrap_or_default();
@@ -213,7 +208,6 @@ impl Report {
     }
 
     /// The archives that the node expects.
-    #[must_use]
     pub fn archives(&self) -> Vec<ArchiveSummary> {
         ArchiveSummary::from_report(|name| self.text(name))
     }

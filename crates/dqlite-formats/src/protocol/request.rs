@@ -62,7 +62,6 @@ pub struct RowDetail {
 
 impl RowDetail {
     /// What OPEN's flags ask for.
-    #[must_use]
     pub fn from_flags(flags: u64) -> Self {
         let nulls = flags & (OPEN_NULLS | OPEN_NULLS << 1) == OPEN_NULLS;
         Self { nulls, cuts: nulls && flags & crate::protocol::open::CUTS != 0 }
@@ -322,7 +321,6 @@ impl<'a> Request<'a> {
     }
 
     /// The whole message, header included. `None` when it is too long for a header (32 GiB), or for the memory.
-    #[must_use]
     pub fn encode(&self) -> Option<Vec<u8>> {
         let (mut w, schema) = (begin(), self.schema());
         let bulk = self.bulk_bytes();
@@ -465,7 +463,6 @@ fn id(r: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
 }
 
 /// The number of a role in this protocol, as in the C API and in lists of members; the log has others.
-#[must_use]
 pub fn role_code(role: Role) -> u64 {
     match role {
         Role::Voter => 0,

@@ -36,7 +36,6 @@ pub enum Format {
 
 impl Format {
     /// The format with this number, if there is one.
-    #[must_use]
     pub fn from_code(code: u64) -> Option<Self> {
         match code {
             0 => Some(Self::Addresses),
@@ -189,7 +188,6 @@ impl<'a> Response<'a> {
     }
 
     /// The whole message, header included. One that no header can describe (above 32 GiB) becomes a failure.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = begin();
         let (kind, schema) = self.encode_body(&mut w);

@@ -60,7 +60,6 @@ pub struct RowsWriter {
 
 impl RowsWriter {
     /// A writer for rows of these columns. A name ends at its first NUL.
-    #[must_use]
     pub fn new<N: AsRef<[u8]>>(names: impl IntoIterator<Item = N>) -> Self {
         let (mut columns, mut column_count) = (Writer::with_capacity(128), 0);
         columns.u64(0);
@@ -75,26 +74,22 @@ impl RowsWriter {
     }
 
     /// How many columns there are.
-    #[must_use]
     pub fn column_count(&self) -> usize {
         self.column_count
     }
 
     /// Bytes of the column names, which every message repeats.
-    #[must_use]
     pub fn names_bytes(&self) -> usize {
         self.columns.len()
     }
 
     /// Bytes of the current message so far, header included.
-    #[must_use]
     pub fn message_bytes(&self) -> usize {
         self.out.len()
     }
 
     /// Whether the message must end before the statement is stepped again. Never without a row in it: with
     /// column names that fill a message alone, C sends messages without rows for ever.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.row_count > 0 && self.out.len() >= ROWS_MESSAGE_BYTES
     }
@@ -151,7 +146,6 @@ impl RowsWriter {
     }
 
     /// Ends the last message with the done marker.
-    #[must_use]
     pub fn finish(self) -> Vec<u8> {
         finish_message(self.out, RowsEnd::Done)
     }

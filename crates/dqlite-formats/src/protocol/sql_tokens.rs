@@ -21,7 +21,6 @@ impl Token<'_> {
     }
 
     /// Whether this is one of these keywords.
-    #[must_use]
     pub fn is(self, keywords: &[&str]) -> bool {
         let Self::Word(word) = self else { return false };
         keywords.iter().any(|keyword| word.eq_ignore_ascii_case(keyword.as_bytes()))
@@ -46,7 +45,6 @@ pub struct Tokens<'a>(&'a [u8]);
 
 impl<'a> Tokens<'a> {
     /// Begins at the first statement: SQLite skips empty ones.
-    #[must_use]
     pub fn new(text: &'a [u8]) -> Self {
         let mut tokens = Self(text);
         while tokens.clone().next() == Some(Token::Symbol(b';')) {
@@ -101,7 +99,6 @@ impl<'a> Tokens<'a> {
     }
 
     /// The text that is not taken yet.
-    #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.0
     }

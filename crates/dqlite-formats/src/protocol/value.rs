@@ -75,13 +75,11 @@ impl<'a> Params<'a> {
     }
 
     /// The number of parameters in the header.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.types.len()
     }
 
     /// Whether there are no parameters.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.types.is_empty()
     }
@@ -101,7 +99,6 @@ impl<'a> Params<'a> {
 
     /// A copy that does not borrow the message: one allocation, whatever the number of parameters. `None`
     /// when there is no memory for it.
-    #[must_use]
     pub fn to_owned(&self) -> Option<OwnedParams> {
         let bytes = memory::concat(&[self.types, self.bodies])?;
         Some(OwnedParams { count: self.types.len(), bytes, passed: (0, 0) })
@@ -150,7 +147,6 @@ pub struct OwnedParams {
 
 impl OwnedParams {
     /// Parameters made of these values.
-    #[must_use]
     pub fn new(values: &[Param<'_>]) -> Self {
         let mut out = Writer::new();
         values.iter().for_each(|value| {
@@ -170,7 +166,6 @@ impl OwnedParams {
     }
 
     /// The parameters.
-    #[must_use]
     pub fn view(&self) -> Params<'_> {
         let (types, bodies) = self.bytes.split_at(self.count);
         let (types_passed, bytes_passed) = self.passed;
@@ -178,7 +173,6 @@ impl OwnedParams {
     }
 
     /// Types and values as they were sent.
-    #[must_use]
     pub fn encoded(&self) -> &[u8] {
         &self.bytes
     }
@@ -225,7 +219,6 @@ pub enum Cell<'a> {
 
 impl Cell<'_> {
     /// The type code, which fits into the 4 bits that a row header has for it.
-    #[must_use]
     pub fn code(&self) -> u8 {
         match self {
             Self::Integer(_) => INTEGER,
@@ -286,7 +279,6 @@ pub enum ColumnClass {
 
 impl ColumnClass {
     /// The class of a column with this declared type. The whole type is compared, without case.
-    #[must_use]
     pub fn of(decltype: Option<&[u8]>) -> Self {
         let Some(name) = decltype else { return Self::Plain };
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
@@ -301,7 +293,6 @@ impl ColumnClass {
 
     /// The cell for a value of a storage class, with NULL as C has it. A value that does not fit the declared
     /// type, at which C aborts, stays as it is.
-    #[must_use]
     pub fn cell(self, stored: Cell<'_>) -> Cell<'_> {
         match (self, stored) {
             (Self::Time, Cell::Integer(value)) => Cell::Unixtime(value),

@@ -57,7 +57,6 @@ impl Check {
     /// In the order of their numbers.
     pub const ALL: [Self; 3] = [Self::Storage, Self::Replicas, Self::Archive];
 
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Storage => "storage",
@@ -67,7 +66,6 @@ impl Check {
     }
 
     /// The item of a report that has its findings, one on each line. It is missing if there are none.
-    #[must_use]
     pub fn report_item(self) -> &'static str {
         match self {
             Self::Storage => "verify_storage",
@@ -104,7 +102,6 @@ impl VerifyRequest {
         }
     }
 
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
         match self {
@@ -208,7 +205,6 @@ pub struct VerifyResponse {
 
 impl VerifyResponse {
     /// The whole message.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut w = begin();
         w.u64(self.applied);

@@ -33,7 +33,6 @@ pub struct Options {
 
 impl Options {
     /// Each option with its name.
-    #[must_use]
     pub fn paths(&self) -> [(&'static str, &Option<PathBuf>); 3] {
         [("cert", &self.cert), ("key", &self.key), ("ca", &self.ca)]
     }

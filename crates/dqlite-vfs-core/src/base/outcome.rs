@@ -18,7 +18,6 @@ pub enum Outcome {
 
 impl Outcome {
     /// Classifies SQLite's **extended** result code. Where a binding hides that, `PRAGMA dqlite_last_code` returns it.
-    #[must_use]
     pub fn of(extended_code: i32) -> Self {
         match extended_code {
             code::IN_DOUBT => Self::MayHaveCommitted,

@@ -23,7 +23,6 @@ impl Connection {
     }
 
     /// For a leader that a search has found: the address that the cluster knows it by.
-    #[must_use]
     pub fn member_address(&self) -> &str {
         self.node.address.as_deref().unwrap_or(self.address())
     }

@@ -112,7 +112,6 @@ impl Configs {
     }
 
     /// Whether the certificate or the CA is revoked of a client that presented `chain` at the time `admitted`.
-    #[must_use]
     pub fn revokes(&self, chain: &[CertificateDer<'_>], admitted: UnixTime) -> bool {
         self.trust.revokes(chain, admitted)
     }

@@ -67,7 +67,6 @@ pub fn explained(error: io::Error) -> io::Error {
 }
 
 /// Why a server has refused a client that speaks TLS, for its log; `None` for noise and lost connections.
-#[must_use]
 pub fn refusal_of_client(error: &io::Error) -> Option<String> {
     match of_tls(error)? {
         Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => Some(

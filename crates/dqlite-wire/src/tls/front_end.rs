@@ -17,14 +17,12 @@ pub struct Exchange {
 
 impl Exchange {
     /// Reduces the rights of the connection to `limits`.
-    #[must_use]
     pub fn restrict(limits: &Limits) -> Self {
         let body = &encode_restriction(limits.databases().iter(), limits.is_read_only());
         Self::new(Request::Restrict { body }, encode_restricted())
     }
 
     /// Gives the library the dates for its reports and metrics.
-    #[must_use]
     pub fn expiry(expiry: Expiry) -> Self {
         let dates = [expiry.certificate, expiry.ca.unwrap_or(0), expiry.renew_by];
         let [certificate, ca, renew_by] = dates.map(|at| at.try_into().unwrap_or(0));
@@ -38,7 +36,6 @@ impl Exchange {
 }
 
 /// The failure that tells a client why the front end does not serve it.
-#[must_use]
 pub fn refusal(text: &str) -> Vec<u8> {
     Response::Failure { code: code::NOT_AUTHORIZED, text: text.as_bytes() }.encode()
 }

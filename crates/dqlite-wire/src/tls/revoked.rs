@@ -67,7 +67,6 @@ impl Revoked {
     }
 
     /// Whether a list names this certificate in DER.
-    #[must_use]
     pub fn contains(&self, certificate: &[u8]) -> bool {
         !self.0.is_empty()
             && X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| {

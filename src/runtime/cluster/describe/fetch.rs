@@ -12,7 +12,6 @@ const POLL: Duration = Duration::from_millis(5);
 
 impl DescribeClient {
     /// Runs a short task at the node at `address`. The channel closes without a result if the node does not answer.
-    #[must_use]
     pub fn fetch(&self, address: &str, task: VerifyRequest) -> Receiver<TaskState> {
         let (sender, result) = bounded(1);
         let Some(request) = self.begin(address) else { return result };

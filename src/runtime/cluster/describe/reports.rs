@@ -15,7 +15,6 @@ use crate::runtime::cluster::client::Client;
 
 impl DescribeClient {
     /// The reports that arrive in time. Those of the C library and of releases before 7 are left out. Blocks meanwhile.
-    #[must_use]
     pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
         let (budget, (sender, reports)) = (self.budget(timeout), unbounded());
         let start = |voter: &Server| {

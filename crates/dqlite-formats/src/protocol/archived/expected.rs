@@ -88,7 +88,6 @@ pub struct ExpectedArchives {
 
 impl ExpectedArchives {
     /// Continues with what [`Self::stored`] gave before a restart. Release 5 stored an empty text.
-    #[must_use]
     pub fn load(stored: &str, now: Duration) -> Self {
         let lines = stored.lines().filter_map(|line| line.split_once(' ')).take(LOCATIONS_MAX + 1);
         let expected = |branch| Expected { branch: Branch::parse(branch), ..Expected::default() };
@@ -101,7 +100,6 @@ impl ExpectedArchives {
     }
 
     /// What must outlast a restart; `None` if no archive is expected.
-    #[must_use]
     pub fn stored(&self) -> Option<String> {
         let line = |(name, expected): (&String, &Expected)| {
             format!("{} {name}\n", expected.branch.map_or("-".to_owned(), |branch| branch.to_string()))
@@ -133,12 +131,10 @@ impl ExpectedArchives {
     }
 
     /// The times of the location that is due first.
-    #[must_use]
     pub fn times(&self) -> Archived {
         self.locations.values().map(Expected::times).min_by_key(|times| times.due).unwrap_or_default()
     }
 
-    #[must_use]
     pub fn summaries(&self, now: Duration) -> Vec<ArchiveSummary> {
         let awaited = FIRST_REPORT.saturating_sub(now.saturating_sub(self.started)).as_secs();
         let summary = |(name, expected): (&String, &Expected)| {

@@ -25,13 +25,11 @@ pub struct ArchiveSummary {
 
 impl ArchiveSummary {
     /// Whether a restricted client must not see this item.
-    #[must_use]
     pub fn is_confidential(item: &str) -> bool {
         item.starts_with(PROBLEM_ITEM) || item.starts_with(LOCATION_ITEM)
     }
 
     /// The items of a report with these locations.
-    #[must_use]
     pub fn report_items(all: &[Self]) -> Vec<(String, String)> {
         let worst = all.iter().min_by_key(|it| (it.seconds_left.unwrap_or(1), it.times.due));
         let mut items = Vec::new();
