@@ -199,7 +199,9 @@ pub fn report(body: &[u8]) {
 /// Bytes of another server. What arrives is the same however it is cut; what can be encoded comes back.
 pub fn peer_stream(data: &[u8]) {
     let heard = |piece: usize| {
-        let (mut reader, mut heard, mut chunk) = (PeerReader::with_deltas(), Vec::new(), Vec::new());
+        let mut reader = PeerReader::with_deltas();
+        let mut heard = Vec::new();
+        let mut chunk = Vec::new();
         for bytes in data.chunks(piece) {
             reader.push(bytes);
             loop {
@@ -244,8 +246,8 @@ pub fn command(data: &[u8]) {
         let versions = databases.iter().map(|(_, state)| state.database.pin(dqlite::pages::View::Committed));
         (results, versions.collect::<Vec<_>>())
     };
-    let (in_a_row, in_parts) =
-        (applied(Payload::from_bytes), applied(|part| split(EntryKind::Command, part)));
+    let in_a_row = applied(Payload::from_bytes);
+    let in_parts = applied(|part| split(EntryKind::Command, part));
     assert_eq!(in_a_row.0, in_parts.0);
     assert_eq!(in_a_row.1.len(), in_parts.1.len());
     for (version, other) in in_a_row.1.iter().zip(&in_parts.1) {

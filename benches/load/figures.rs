@@ -55,7 +55,9 @@ pub fn report(options: &Options, seen: Vec<Seen>, seconds: f64, written: Option<
     let refused_commits = seen.iter().map(|one| one.refused_commits).sum();
     let refused_reads = seen.iter().map(|one| one.refused_reads).sum();
     let mut refusals: BTreeMap<String, u64> = BTreeMap::new();
-    let (mut commits, mut reads, mut ever) = (Vec::new(), Vec::new(), 0);
+    let mut commits = Vec::new();
+    let mut reads = Vec::new();
+    let mut ever = 0;
     for one in seen {
         commits.extend(one.commits);
         reads.extend(one.reads);

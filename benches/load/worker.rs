@@ -226,7 +226,8 @@ impl<'a> Worker<'a> {
 
     fn send(&mut self, step: Step) -> io::Result<()> {
         self.step = step;
-        let (schema, db) = (Schema::V0, 0);
+        let schema = Schema::V0;
+        let db = 0;
         let sql = match step {
             Step::Read | Step::Query(_) => {
                 let params = OwnedParams::new(&[self.read_param()]);
@@ -252,7 +253,9 @@ impl<'a> Worker<'a> {
                     "WITH RECURSIVE n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n WHERE i < {steps}) \
                      SELECT sum(i) FROM n"
                 );
-                let (sql, params, db) = (sql.as_bytes(), Params::default(), 0);
+                let sql = sql.as_bytes();
+                let params = Params::default();
+                let db = 0;
                 return self.client.send(&Request::QuerySql { schema, db, sql, params });
             }
             Step::Begin if self.reading || !self.options.immediate => "BEGIN",

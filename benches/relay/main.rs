@@ -61,13 +61,16 @@ impl Relay {
         let milliseconds = milliseconds.ok_or_else(|| {
             io::Error::other(format!("a round trip of 0 to 60000 ms expected, found {given}"))
         })?;
-        let (poll, alarm, mut routes) = (Poll::new()?, Alarm::new()?, Vec::new());
+        let poll = Poll::new()?;
+        let alarm = Alarm::new()?;
+        let mut routes = Vec::new();
         poll.registry().register(&mut SourceFd(&alarm.timer.as_raw_fd()), ALARM, Interest::READABLE)?;
         for argument in arguments {
             let (listen, target) = argument
                 .split_once('=')
                 .ok_or_else(|| io::Error::other(format!("LISTEN=TARGET expected, found {argument}")))?;
-            let (listen, target) = (Place::parse(listen)?, Place::parse(target)?);
+            let listen = Place::parse(listen)?;
+            let target = Place::parse(target)?;
             let mut listener = listen.listen()?;
             poll.registry().register(&mut listener, Token(routes.len()), Interest::READABLE)?;
             routes.push((listener, target));
@@ -75,7 +78,8 @@ impl Relay {
         if routes.is_empty() {
             return Err(io::Error::other(USAGE));
         }
-        let (one_way, next_token) = (Duration::from_secs_f64(milliseconds / 2000.0), routes.len());
+        let one_way = Duration::from_secs_f64(milliseconds / 2000.0);
+        let next_token = routes.len();
         Ok(Self {
             one_way,
             poll,
@@ -105,7 +109,8 @@ impl Relay {
                     self.accept(number)?;
                 }
             }
-            let (one_way, early) = (self.one_way, self.alarm.lateness());
+            let one_way = self.one_way;
+            let early = self.alarm.lateness();
             self.links.retain(|_, link| {
                 link.out.pump(&link.near, &link.far, &mut self.buffer, one_way.saturating_sub(early));
                 link.back.pump(&link.far, &link.near, &mut self.buffer, one_way.saturating_sub(early));

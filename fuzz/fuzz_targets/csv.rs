@@ -20,7 +20,8 @@ mod commands {
 
 fn rows(file: Vec<u8>) -> anyhow::Result<Vec<Vec<Vec<u8>>>> {
     let source = source::Source::new(Box::new(std::io::Cursor::new(file)), None)?;
-    let (mut reader, mut rows) = (csv::Reader::new(source, None), Vec::new());
+    let mut reader = csv::Reader::new(source, None);
+    let mut rows = Vec::new();
     while let Some(row) = reader.next_row()? {
         rows.push(row.fields.iter().map(|field| literal::quoted(&field.text, b'"')).collect());
     }

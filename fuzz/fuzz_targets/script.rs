@@ -12,7 +12,8 @@ mod source;
 mod split;
 
 fn pieces(script: &[u8], chunk_bytes: usize) -> Option<Vec<split::Piece>> {
-    let (mut splitter, mut pieces) = (split::Splitter::for_file(), Vec::new());
+    let mut splitter = split::Splitter::for_file();
+    let mut pieces = Vec::new();
     for mut chunk in script.chunks(chunk_bytes) {
         while let Some(piece) = splitter.feed(&mut chunk).ok()? {
             assert!(piece.is_command() || piece.text.ends_with(b";"));

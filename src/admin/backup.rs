@@ -36,7 +36,8 @@ pub fn content(
 }
 
 fn fresh(loaded: &Loaded<()>, metadata: &[(String, Vec<u8>)], segment: &str) -> String {
-    let (index, term) = (loaded.last_index, loaded.last_term);
+    let index = loaded.last_index;
+    let term = loaded.last_term;
     let mut text = String::from(
         "# Made by dqlite_node_recover: what this directory was before it. Nothing reads this file but people.\n\
          # Until a node is started here the recovery is undone by deleting the files that were added.\n",
@@ -67,7 +68,8 @@ fn fresh(loaded: &Loaded<()>, metadata: &[(String, Vec<u8>)], segment: &str) -> 
 fn continued(before: &[u8], loaded: &Loaded<()>, segment: &str) -> Option<String> {
     let text = std::str::from_utf8(before).ok()?;
     let (index, term) = text.lines().find_map(|line| line.strip_prefix(LAST))?.split_once(", term ")?;
-    let (index, term): (u64, u64) = (index.parse().ok()?, term.parse().ok()?);
+    let index: u64 = index.parse().ok()?;
+    let term: u64 = term.parse().ok()?;
     // The last segment may have been lost in a power failure.
     let added: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(ADDED)).collect();
     let present = loaded.last_index.0.checked_sub(index).filter(|present| *present > 0)?;

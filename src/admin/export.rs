@@ -158,7 +158,8 @@ impl Export<'_> {
         if let Some(files) = &plan.snapshot {
             snapshot::copy(disk, files, trust, output)?;
         }
-        let (mut last, end) = (plan.start(), self.end_of(plan));
+        let mut last = plan.start();
+        let end = self.end_of(plan);
         for (name, first, segment_end) in &plan.segments {
             let segment_end = end.min(*segment_end);
             if segment_end <= last {

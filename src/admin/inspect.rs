@@ -177,7 +177,8 @@ fn check_pages<D: Disk>(
     report: &mut impl FnMut(Subject, String),
 ) -> Result<(), String> {
     let file = disk.open(PAGES).map_err(|error| format!("open {PAGES}: {error}"))?;
-    let (mut image, mut damaged) = ([0; SLOT_BYTES], 0);
+    let mut image = [0; SLOT_BYTES];
+    let mut damaged = 0;
     for database in databases {
         let version = database.pin(View::Committed);
         let evicted = (1..=version.n_pages()).map(PageNo).filter_map(|no| Some((no, version.address(no)?)));
@@ -208,10 +209,12 @@ fn describe(
     databases: &[Arc<Database>],
     report: &mut impl FnMut(Subject, String),
 ) {
-    let (term, index) = (loaded.last_term, loaded.last_index);
+    let term = loaded.last_term;
+    let index = loaded.last_index;
     report(Subject::Log { term, index }, format!("up to entry {index} of term {term}"));
     for database in databases {
-        let (name, bytes) = (String::from_utf8_lossy(database.name()), database.pin(View::Committed).bytes());
+        let name = String::from_utf8_lossy(database.name());
+        let bytes = database.pin(View::Committed).bytes();
         report(Subject::Database { name: name.to_string(), bytes }, format!("{name}, {bytes} bytes"));
     }
     for server in &loaded.configuration.servers {

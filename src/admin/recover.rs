@@ -120,7 +120,8 @@ fn change<D: Disk>(
         let found = files.iter().filter(|(name, _)| wanted.contains(&name.as_str()));
         found.map(|(name, _)| Ok((name.clone(), disk.read_all(name)?))).collect()
     };
-    let (before, metadata) = (read(&[backup::NAME])?, read(&METADATA)?);
+    let before = read(&[backup::NAME])?;
+    let metadata = read(&METADATA)?;
     let before = before.first().map(|(_, bytes)| bytes.as_slice());
     let content = backup::content(before, loaded, &metadata, &name);
     if before != Some(content.as_bytes()) {

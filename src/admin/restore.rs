@@ -58,7 +58,8 @@ fn check_names(databases: &[DatabaseFile]) -> Result<(), String> {
     for DatabaseFile { name, .. } in databases {
         let shown = String::from_utf8_lossy(name);
         if name.len() > DATABASE_NAME_BYTES_MAX {
-            let (max, found) = (DATABASE_NAME_BYTES_MAX, name.len());
+            let max = DATABASE_NAME_BYTES_MAX;
+            let found = name.len();
             return Err(format!("a database name of at most {max} bytes expected, found one of {found}"));
         }
         if !is_name_allowed(name) {
@@ -157,13 +158,15 @@ impl SourceFile {
         // As if the image had replaced an empty page.
         let stored = page1::normalise(&first, &vec![0; first.len()], n_pages);
         let first = stored.map_or(first, |page| page.as_slice().to_vec());
-        let (name, ahead) = (database.name.clone(), RefCell::default());
+        let name = database.name.clone();
+        let ahead = RefCell::default();
         Ok(Self { name, shown, path: target, first, n_pages, ahead })
     }
 
     /// Gives all its pages to `pages`.
     fn import(&self, pages: &SnapshotPages<'_>) -> Result<SnapshotDatabase<StoredPage>, String> {
-        let (mut stored, mut image) = (Vec::with_capacity(self.n_pages as usize), Vec::new());
+        let mut stored = Vec::with_capacity(self.n_pages as usize);
+        let mut image = Vec::new();
         for number in 1..=self.n_pages {
             image.clear();
             self.page(number, &mut image).map_err(|error| error.to_string())?;
@@ -196,7 +199,8 @@ fn check_header(first: &[u8], length: u64) -> Result<u32, String> {
     if !first.starts_with(header::MAGIC) {
         return Err("an SQLite file expected".to_owned());
     }
-    let (size, reserved) = (header::stated_page_size(first), header::reserved_bytes(first));
+    let size = header::stated_page_size(first);
+    let reserved = header::reserved_bytes(first);
     if size != PAGE_BYTES || reserved != 0 {
         return Err(format!(
             "pages of {PAGE_BYTES} bytes with 0 reserved expected, found {size} with {reserved}: copy it into a new \

@@ -155,7 +155,8 @@ impl ManagedServer {
         let period = Settings::with_environment(&self.settings)?.server_refresh;
         let lost = fs::metadata(self.directory.join(SERVER_INFO)).is_ok_and(|found| found.len() == 0);
         let read = |name| read_or_create(&self.directory, name).map_err(|error| format!("{name}: {error}"));
-        let (info, store) = (read(SERVER_INFO)?, read(NODE_STORE)?);
+        let info = read(SERVER_INFO)?;
+        let store = read(NODE_STORE)?;
         let info = ServerInfo::decode(&info).map_err(|error| error.to_string())?;
         let store = decode_store(&store).map_err(|error| error.to_string())?;
         let has_list = store.is_some();

@@ -35,7 +35,8 @@ impl Backlog {
     /// Doubles the buffer each time, so that the bytes are moved a few times only; but not beyond the
     /// message.
     fn grow(&mut self, more: usize, due: usize) -> bool {
-        let (len, capacity) = (self.buffer.len(), self.buffer.capacity());
+        let len = self.buffer.len();
+        let capacity = self.buffer.capacity();
         let needed = len.saturating_add(more);
         if needed <= capacity || needed < memory::LARGE_BYTES {
             return true;

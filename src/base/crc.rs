@@ -78,7 +78,8 @@ mod tests {
         let bytes: Vec<u8> = (0..CHUNK * 3 + 9).map(|_| prng.next_u64().to_le_bytes()[0]).collect();
         for len in (0..40).chain(CHUNK - 9..CHUNK + 10).chain([bytes.len()]) {
             let initial = u32::try_from(prng.below(1 << 32)).unwrap();
-            let (part, start) = (&bytes[..len], bytes.len() - len);
+            let part = &bytes[..len];
+            let start = bytes.len() - len;
             assert_eq!(checksum(initial, part), slow(initial, part), "{len} bytes");
             assert_eq!(checksum(initial, &vec![0; len]), slow(initial, &vec![0; len]), "{len} zeros");
             assert_eq!(checksum(0, &bytes[start..]), slow(0, &bytes[start..]), "{len} bytes from {start}");

@@ -84,7 +84,8 @@ impl Payload {
         if !self.is_here() {
             return self.dropped;
         }
-        let (mut hasher, mut left) = (crc32fast::Hasher::new(), FINGERPRINT_BYTES);
+        let mut hasher = crc32fast::Hasher::new();
+        let mut left = FINGERPRINT_BYTES;
         hasher.update(&(self.len as u64).to_le_bytes());
         for part in self.parts() {
             if let Some(last) = part.get(..left) {

@@ -134,7 +134,8 @@ fn bucket_of(ns: u64) -> usize {
 
 /// The first duration beyond the bucket, in nanoseconds.
 fn end_of(bucket: usize) -> u64 {
-    let (power, part) = (bucket as u64 / PARTS + 2, bucket as u64 % PARTS);
+    let power = bucket as u64 / PARTS + 2;
+    let part = bucket as u64 % PARTS;
     (PARTS + part + 1) << (power - 2)
 }
 

@@ -234,7 +234,8 @@ mod tests {
         assert!((0..FREE_PAGES_MAX).any(is_taken_back));
         let again = copy_of(&[3; BUFFER_BYTES]);
         assert!(again.iter().all(|byte| *byte == 3));
-        let (mut zeros, others) = (copy_of(&[0; BUFFER_BYTES]), copy_of(&[0; BUFFER_BYTES]));
+        let mut zeros = copy_of(&[0; BUFFER_BYTES]);
+        let others = copy_of(&[0; BUFFER_BYTES]);
         assert!(Arc::ptr_eq(&zeros, &others), "zeros are held once");
         give_back(&mut zeros);
         let mut last = [0; BUFFER_BYTES];

@@ -168,7 +168,8 @@ pub fn split(kind: EntryKind, bytes: &[u8]) -> Payload {
 fn pages_of(bytes: &[u8]) -> Option<(&[u8], std::slice::ChunksExact<'_, u8>, &[u8])> {
     let mut reader = Reader::new(bytes);
     let head = starts_frames(&mut reader).then(|| frames_head(&mut reader, 0).ok())??;
-    let (size, rest) = (usize::from(head.page_size), reader.rest());
+    let size = usize::from(head.page_size);
+    let rest = reader.rest();
     let (pages, beyond) = rest.split_at_checked(size.checked_mul(head.numbers.len())?)?;
     let before = bytes.get(..bytes.len().checked_sub(rest.len())?)?;
     Some((before, pages.chunks_exact(size), beyond))
@@ -214,7 +215,8 @@ pub struct FramesLayout<'a> {
 impl<'a> FramesLayout<'a> {
     /// The layout of a command of `length` bytes, from a `start` that has all page numbers.
     pub fn of(start: &'a [u8], length: usize) -> Option<Self> {
-        let (mut reader, elsewhere) = (Reader::new(start), length.checked_sub(start.len())?);
+        let mut reader = Reader::new(start);
+        let elsewhere = length.checked_sub(start.len())?;
         let FramesHead { filename, is_commit, page_size, numbers } =
             starts_frames(&mut reader).then(|| frames_head(&mut reader, elsewhere).ok())??;
         let pages_at = start.len() - reader.rest().len();
@@ -261,7 +263,8 @@ pub fn encode_undo() -> Payload {
 /// # Panics
 /// When a page does not have `page_size` bytes, or the size or count has no place in the command.
 pub fn encode_frames(filename: &[u8], page_size: u32, pages: Vec<(PageNo, Arc<[u8]>)>) -> Payload {
-    let (size, count) = (u16::try_from(page_size).unwrap_or(0), u32::try_from(pages.len()).unwrap_or(0));
+    let size = u16::try_from(page_size).unwrap_or(0);
+    let count = u32::try_from(pages.len()).unwrap_or(0);
     assert!(
         size.is_power_of_two() && count as usize == pages.len(),
         "{} pages of {page_size} bytes do not fit a command",

@@ -146,7 +146,8 @@ impl Configuration {
 /// Whether each node has an id and an address of its own. A connection may send hundreds of thousands of
 /// them: comparing each with all others would stop the node for minutes.
 fn check_unique(servers: &[Server]) -> Result<(), MembershipError> {
-    let (mut ids, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     for server in servers {
         if !ids.insert(server.id) {
             return Err(MembershipError::DuplicateId(server.id));

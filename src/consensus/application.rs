@@ -88,7 +88,8 @@ impl Application {
         if !is_allowed || !(durable..committed).contains(&self.handed_out) {
             return None;
         }
-        let (log, mut bytes) = (replica.log()?, 0);
+        let log = replica.log()?;
+        let mut bytes = 0;
         let fits = |index: &Index| {
             bytes = log.shape_at(*index).map_or(usize::MAX, |(_, len)| len.saturating_add(bytes));
             bytes <= AHEAD_BYTES_MAX
@@ -166,7 +167,8 @@ impl Application {
     /// Lets the cache drop durable and applied payloads beyond its bound. A follower that gets partial appends
     /// also drops what it cannot apply yet: its leader may commit nothing until the follower has got them all.
     pub(super) fn pin_payloads(&self, replica: &mut RaftReplica) {
-        let (applied, replays) = (self.applied.0, self.reads());
+        let applied = self.applied.0;
+        let replays = self.reads();
         replica.call("pin", |raw| {
             let log = &raw.raft.raft_log;
             let lags = raw.raft.leader_id != 0 && log.last_term() < raw.raft.term;
@@ -204,7 +206,8 @@ impl Application {
 
     /// Hands out the entries that are in memory, or requests the next chunk from disk.
     fn hand_out(&mut self, replica: &mut RaftReplica) -> Option<Effect> {
-        let (first, last) = (self.handed_out.next(), self.committed);
+        let first = self.handed_out.next();
+        let last = self.committed;
         if self.reads() || first > last {
             return None;
         }

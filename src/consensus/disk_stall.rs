@@ -60,7 +60,8 @@ enum Pace {
 
 impl Lag {
     fn tick(&mut self, last: u64, committed: u64, persisted: u64) -> Pace {
-        let (here, there) = (committed.saturating_sub(persisted), last.saturating_sub(committed));
+        let here = committed.saturating_sub(persisted);
+        let there = last.saturating_sub(committed);
         let pace = if persisted < self.committed && here >= MUCH_SLOWER * there {
             Pace::Late
         } else if persisted >= committed && persisted == self.persisted {

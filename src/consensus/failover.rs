@@ -142,8 +142,10 @@ impl Failover {
         let Some(doubt) = self.doubt.as_mut().filter(|_| probe == self.probes) else {
             return BTreeMap::new();
         };
-        let (leader, term, step, held) =
-            (doubt.leader, doubt.term, doubt.step, std::mem::take(&mut doubt.held));
+        let leader = doubt.leader;
+        let term = doubt.term;
+        let step = doubt.step;
+        let held = std::mem::take(&mut doubt.held);
         let again = Step::Probe(now.after(replica.config().heartbeat));
         match (step, found) {
             (Step::AwaitProbe, Probed::Leads) => self.set_step(again),

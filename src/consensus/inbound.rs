@@ -213,7 +213,8 @@ impl Follower {
     /// raising the term.
     pub(super) fn accepts_leader(&mut self, replica: &mut RaftReplica, from: NodeId, term: Term) -> bool {
         let Some(raw) = replica.raw() else { return false };
-        let (known, current) = (raw.raft.leader_id, Term(raw.raft.term));
+        let known = raw.raft.leader_id;
+        let current = Term(raw.raft.term);
         if term > current || known == 0 || known == from.0 {
             return true;
         }
@@ -255,8 +256,8 @@ impl Follower {
         (index, theirs, ours): (Index, Term, Term),
     ) {
         if self.logged_conflict.replace((from, term)) != Some((from, term)) {
-            let (last, last_term) =
-                (replica.last_index(), replica.term_at(replica.last_index()).unwrap_or_default());
+            let last = replica.last_index();
+            let last_term = replica.term_at(replica.last_index()).unwrap_or_default();
             log::error!(
                 "member with conflicting history: node {from}, which leads term {term}, has an entry {index} of term \
                  {theirs}, and here one of term {ours} is committed (last entry here: {last} of term {last_term}): \
@@ -294,7 +295,8 @@ fn step_append(replica: &mut RaftReplica, from: NodeId, mut append: AppendEntrie
     message.commit = append.commit.0;
     for entry in &append.entries {
         let (context, data) = handle(entry.kind, entry.payload.len() as u64);
-        let (index, term) = (entry.index.0, entry.term.0);
+        let index = entry.index.0;
+        let term = entry.term.0;
         message.entries.push(raft::eraftpb::Entry { index, term, context, data, ..Default::default() });
     }
     replica.call("append", |raw| {

@@ -148,7 +148,8 @@ impl KnownPeers {
             Handshake::Passed => return None,
             Handshake::None | Handshake::Sent { .. } => {}
         }
-        let (first, second) = (next_probe(), next_probe());
+        let first = next_probe();
+        let second = next_probe();
         peer.handshake = Handshake::Sent { first, second, first_answered: false, since: now };
         Some((first, second))
     }

@@ -228,7 +228,8 @@ impl Leadership {
 
     /// Whether this leader cannot commit because voters that answer do not store its entries (`full_followers`).
     pub(super) fn lacks_storing_majority(&self, replica: &RaftReplica, now: Time) -> bool {
-        let (members, committed) = (replica.configuration(), replica.commit_index());
+        let members = replica.configuration();
+        let committed = replica.commit_index();
         let is_full = |id: NodeId| {
             self.peers.get(&id).zip(replica.progress(id)).is_some_and(|(peer, progress)| {
                 stores_nothing(

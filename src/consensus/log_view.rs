@@ -353,7 +353,8 @@ impl LogView {
             // What was read for another append is enough for a shorter one.
             Some(missing) if missing > low.max(self.supply.append_floor) => Ok(missing),
             Some(_) => {
-                let (first, last) = (Index(low), Index(cached).prev());
+                let first = Index(low);
+                let last = Index(cached).prev();
                 self.supply.wanted.borrow_mut().push(Wanted { first, last, context });
                 Err(StorageError::LogTemporarilyUnavailable)
             }

@@ -106,7 +106,8 @@ impl PendingChanges {
         // The new voter also has to store the uncommitted entries.
         let promotion =
             self.promotion.as_mut().filter(|_| self.transfer.is_none() && replica.fits_backlog(0))?;
-        let (id, timeout) = (promotion.id, replica.config().election_timeout);
+        let id = promotion.id;
+        let timeout = replica.config().election_timeout;
         let stored = replica.stored_by(id);
         if leadership.is_some_and(|leadership| leadership.takes_snapshot(replica, id, now)) {
             promotion.handle_snapshot(None, now);

@@ -41,8 +41,8 @@ pub(super) fn translate(
                 }
             }
             _ => {
-                let (to, translated) =
-                    (NodeId(message.to), translate_one(replica.id(), &message, installing));
+                let to = NodeId(message.to);
+                let translated = translate_one(replica.id(), &message, installing);
                 outgoing.extend(translated.map(|message| OutboundMessage { to, message }));
             }
         }

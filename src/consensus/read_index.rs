@@ -203,8 +203,8 @@ impl ReadIndexRounds {
     /// The probes right after a confirmed round; `None` when all voters are to be asked.
     fn ask_few(&self, replica: &RaftReplica, now: Time) -> Option<Vec<Effect>> {
         let (seq, confirmed) = self.confirmed?;
-        let (in_force, committed) =
-            (replica.configurations().in_force(), replica.configurations().committed());
+        let in_force = replica.configurations().in_force();
+        let committed = replica.configurations().committed();
         if now.since(confirmed) >= replica.config().heartbeat || in_force.index != committed.index {
             return None;
         }

@@ -58,7 +58,8 @@ impl Staleness {
         let applied_term = replica.term_at(applied);
         self.handle_applied(applied, applied_term);
         let hearing = replica.has_bug(SeededBug::FreshByHearing);
-        let (term, commit) = (append.term, append.commit);
+        let term = append.term;
+        let commit = append.commit;
         // A leader that has just started knows of few commits, and this log may lack its other voters.
         let knows_all = append.summary.is_none_or(|it| commit >= it.last_index);
         let alone = (knows_all && is_only_voter(replica.configuration(), leader)) || hearing;

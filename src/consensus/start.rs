@@ -51,7 +51,8 @@ pub(super) fn restore_log(
         let conf_state = conf_state(&RaftMembers::of(&snapshot.configuration, None, None));
         log.set_snapshot(snapshot, conf_state);
     }
-    let (applied, term) = (Index(hard_state.commit), Term(hard_state.term));
+    let applied = Index(hard_state.commit);
+    let term = Term(hard_state.term);
     let recovery = OwnRecovery(restored.ends_with_recovery.then_some(Index(log.last())));
     Ok((log, hard_state, Start { stored, term, raised, applied, bootstrap_entry, recovery }))
 }

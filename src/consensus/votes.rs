@@ -188,7 +188,8 @@ impl Elections {
         }
         let Some(raw) = replica.raw() else { return };
         let raft = &raw.raft;
-        let (term, me) = (Term(raft.term), replica.id());
+        let term = Term(raft.term);
+        let me = replica.id();
         let has_leader = replica.active_leader().is_some();
         let stale = request.term < term || request.term == Term(0);
         let lacking = self.recovered.denies(replica, &request) || may_lack_entries(replica, &request);
@@ -241,7 +242,8 @@ impl Elections {
         if !counts || result.term == Term(0) {
             return;
         }
-        let (me, term) = (replica.id(), Term(raw.raft.term));
+        let me = replica.id();
+        let term = Term(raw.raft.term);
         let asked = Term(term.0.saturating_add(1));
         let kind = match pre_vote {
             true => MessageType::MsgRequestPreVoteResponse,

@@ -67,7 +67,8 @@ mod tests {
 
     fn check(mut disk: impl SharedDisk) {
         let file = disk.create("pages").unwrap();
-        let (file, mut out) = (disk.share(file), [1; 4096]);
+        let file = disk.share(file);
+        let mut out = [1; 4096];
         file.write(4096, &[7; 8192]).unwrap();
         // Where the system cannot tell, this is `false`.
         if file.try_read(8192, &mut out) {

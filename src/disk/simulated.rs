@@ -204,7 +204,8 @@ impl State {
     /// Whether there is space for these bytes of a file; if not, the error is the end of those that have it.
     fn room(&self, inode: usize, bytes: Range<u64>) -> Result<(), u64> {
         let now = self.model.len(inode);
-        let (grown, holes) = (bytes.end.saturating_sub(now), self.model.hole_bytes(inode, bytes.clone()));
+        let grown = bytes.end.saturating_sub(now);
+        let holes = self.model.hole_bytes(inode, bytes.clone());
         let free = self.capacity.map_or(u64::MAX, |all| all.saturating_sub(self.model.used_bytes()));
         let free = free.checked_sub(holes).ok_or(bytes.start)?;
         if grown > free { Err(now + free) } else { Ok(()) }

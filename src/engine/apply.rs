@@ -52,7 +52,8 @@ impl Applier {
         if let Some(frames) = shared_frames(payload) {
             let shared = |(number, page): (PageNo, &Arc<[u8]>)| (number, Page::from(Arc::clone(page)));
             let pages = frames.pages.into_iter().map(shared);
-            let (filename, is_commit) = (frames.filename, frames.is_commit);
+            let filename = frames.filename;
+            let is_commit = frames.is_commit;
             return self.take(databases, index, (filename, is_commit), pages, commit_ids(payload));
         }
         let reason = |error: DecodeError| ApplyFailure { index, reason: error.to_string() };
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn pages_that_came_from_another_server_are_held_once_by_the_log_and_the_database() {
-        let (mut databases, mut applier) = (databases(), Applier::default());
+        let mut databases = databases();
+        let mut applier = Applier::default();
         let payload = split(EntryKind::Command, &bytes(7, true));
         applier.apply(&mut databases, Index(1), &payload).unwrap();
         for (number, part) in (2..).zip(payload.shared_parts().skip(1)) {
@@ -144,7 +146,8 @@ mod tests {
     #[test]
     fn a_transaction_in_several_commands_is_seen_when_it_ends() {
         for make in [|bytes: &[u8]| split(EntryKind::Command, bytes), Payload::from_bytes] {
-            let (mut databases, mut applier) = (databases(), Applier::default());
+            let mut databases = databases();
+            let mut applier = Applier::default();
             applier.apply(&mut databases, Index(1), &make(&bytes(1, true))).unwrap();
             applier.apply(&mut databases, Index(2), &make(&bytes(5, false))).unwrap();
             assert_eq!(page(&mut databases, 2).as_slice(), [1; 4096]);

@@ -98,7 +98,8 @@ fn verb<'a>(tokens: &mut Tokens<'a>) -> Option<Token<'a>> {
         return Some(first);
     }
     // The verb follows the closing parenthesis of the last common table expression.
-    let (mut depth, mut has_closed) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut has_closed = false;
     tokens.find(|token| {
         let is_verb = has_closed && depth == 0 && (token.is(CHANGES_ROWS) || token.is(QUERIES));
         has_closed = *token == Token::Symbol(b')');
@@ -109,7 +110,9 @@ fn verb<'a>(tokens: &mut Tokens<'a>) -> Option<Token<'a>> {
 
 /// The number of statements, and a hash of all tokens but strings.
 fn count_and_shape(tokens: Tokens<'_>) -> (usize, u64) {
-    let (mut statements, mut is_between, mut shape) = (0, true, DefaultHasher::new());
+    let mut statements = 0;
+    let mut is_between = true;
+    let mut shape = DefaultHasher::new();
     for token in tokens {
         let was_between = std::mem::replace(&mut is_between, token == Token::Symbol(b';'));
         statements += usize::from(was_between && !is_between);

@@ -164,7 +164,9 @@ impl Databases {
     }
 
     fn restore_one(&mut self, db: DatabaseId, fresh: Arc<Database>) -> Vec<Arc<Version>> {
-        let (writable, transaction_max, store) = (self.writable, self.transaction_max, self.store.clone());
+        let writable = self.writable;
+        let transaction_max = self.transaction_max;
+        let store = self.store.clone();
         let Some(state) = self.get_mut(db) else { return Vec::new() };
         let old = match state.database.restore_from(&fresh) {
             Ok(old) => old,

@@ -130,7 +130,8 @@ impl Forecasts {
     ) -> bool {
         // The parameters of a retry may differ, for example by the time.
         let first = self.refused.get(&conn).copied().filter(|it| it.has_shape_of(first)).unwrap_or(first);
-        let (mut is_retry, mut reserves) = (false, false);
+        let mut is_retry = false;
+        let mut reserves = false;
         if let Some(contended) = self.contended.get_mut(&first.exact()) {
             is_retry = contended.retries > 0;
             contended.retries -= u32::from(is_retry);

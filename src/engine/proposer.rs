@@ -140,7 +140,8 @@ impl Proposer {
                 limits::GROUP_PAGES_MAX * database.page_size() as usize,
             )?;
             if !group.pages.is_empty() {
-                let (seq, transactions) = (group.last_seq, group.transactions);
+                let seq = group.last_seq;
+                let transactions = group.transactions;
                 let pages = group.pages.into_iter().map(|(number, page)| (number, page.into_shared()));
                 let payload = encode_frames(database.name(), database.page_size(), pages.collect());
                 let payload = with_commit_ids(payload, &group.ids);
@@ -190,7 +191,8 @@ impl Proposer {
         if oldest.index != index || oldest.term != term {
             return false;
         }
-        let (db, seq) = (oldest.db, oldest.seq);
+        let db = oldest.db;
+        let seq = oldest.seq;
         self.latency.record(now.since(oldest.since));
         self.committed = self.committed.saturating_add(u64::from(oldest.transactions));
         self.in_flight.pop_front();

@@ -97,7 +97,8 @@ pub unsafe extern "C" fn dqlite_directory_export(
     else {
         return MISUSE;
     };
-    let (directory, target) = (OsStr::from_bytes(directory).as_ref(), OsStr::from_bytes(target).as_ref());
+    let directory = OsStr::from_bytes(directory).as_ref();
+    let target = OsStr::from_bytes(target).as_ref();
     let export = Export { directory, database, position: (position > 0).then_some(Index(position)), target };
     let report = |finding: Finding, text: String| {
         let text = CString::new(text.replace('\0', " ")).unwrap_or_default();

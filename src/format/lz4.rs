@@ -46,7 +46,8 @@ pub fn decompress(reader: impl Read, mut writer: impl Write) -> io::Result<()> {
 
 /// [`io::copy`] with a chunk of the frame's block size.
 fn copy(reader: &mut impl Read, writer: &mut impl Write) -> io::Result<u64> {
-    let (mut chunk, mut total) = (vec![0; CHUNK_BYTES], 0);
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut total = 0;
     loop {
         let len = reader.read(&mut chunk)?;
         let Some(read) = chunk.get(..len).filter(|read| !read.is_empty()) else { return Ok(total) };

@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn any_name_comes_back_and_no_part_of_the_text_decodes() {
-        let (outvoted, text) = (Outvoted { index: 5, database: b"\n\xff".to_vec() }, "5 0 10 255\n");
+        let outvoted = Outvoted { index: 5, database: b"\n\xff".to_vec() };
+        let text = "5 0 10 255\n";
         assert_eq!((encode(&outvoted).as_str(), decode(text)), (text, Some(outvoted)));
         assert_eq!(decode("5 6 10 255\n"), decode(text), "as release 6 writes it");
         assert!((0..text.len()).all(|end| decode(&text[..end]).is_none()));

@@ -73,7 +73,8 @@ impl<A: IntoIterator<Item = Option<PageAddress>, IntoIter: ExactSizeIterator>> P
     /// # Errors
     /// Those of `out`.
     pub fn encode(self, mut out: impl Write) -> io::Result<()> {
-        let (mut chunk, mut sum) = (Writer::new(), 0);
+        let mut chunk = Writer::new();
+        let mut sum = 0;
         let mut write_from = |len: usize, chunk: &mut Writer| {
             if chunk.len() < len {
                 return Ok(());
@@ -117,7 +118,8 @@ impl PageTable {
 
 fn decode(bytes: &[u8]) -> Result<PageTable, FormatError> {
     let (covered, expected) = bytes.split_last_chunk().unwrap_or((&[], &[0; 4]));
-    let (expected, found) = (u32::from_le_bytes(*expected), checksum(0, covered));
+    let expected = u32::from_le_bytes(*expected);
+    let found = checksum(0, covered);
     if expected != found {
         return Err(FormatError::new(
             Class::Corrupt,
@@ -125,11 +127,13 @@ fn decode(bytes: &[u8]) -> Result<PageTable, FormatError> {
         ));
     }
     let mut reader = Reader::new(covered);
-    let (magic, format) = (reader.take("magic", MAGIC.len())?, reader.u64("format")?);
+    let magic = reader.take("magic", MAGIC.len())?;
+    let format = reader.u64("format")?;
     if (magic, format) != (&MAGIC, FORMAT) {
         return Err(malformed(format!("format {FORMAT} expected, found {format}")));
     }
-    let (file_id, generation) = (reader.u64("id of the page file")?, reader.u64("generation")?);
+    let file_id = reader.u64("id of the page file")?;
+    let generation = reader.u64("generation")?;
     let count = reader.count("number of databases", u64::MAX, DATABASE_BYTES_MIN)?;
     let databases = (0..count).map(|_| decode_database(&mut reader)).collect::<Result<Vec<_>, _>>()?;
     let mut names = BTreeSet::new();
@@ -143,7 +147,8 @@ fn decode(bytes: &[u8]) -> Result<PageTable, FormatError> {
 }
 
 fn decode_database(reader: &mut Reader<'_>) -> Result<TableDatabase, FormatError> {
-    let (name, found) = (reader.text("database name")?.to_vec(), reader.u64("page size")?);
+    let name = reader.text("database name")?.to_vec();
+    let found = reader.u64("page size")?;
     let page_size =
         super::snapshot::valid_page_size(u32::try_from(found).unwrap_or(u32::MAX)).map_err(malformed)?;
     let count = reader.count("number of images", PAGES_MAX, page_size as usize)?;

@@ -355,7 +355,8 @@ impl Planner<'_> {
     }
 
     fn copy_aside(&mut self, file: &SegmentFile, why: &str, is_torn: bool) {
-        let (from, to) = (file.name.clone(), self.aside_name(&file.name));
+        let from = file.name.clone();
+        let to = self.aside_name(&file.name);
         self.plan.notes.push(format!("{from} copied to {to} and truncated after its last good batch: {why}"));
         self.plan.steps.push(match is_torn {
             true => RecoveryStep::CopyTorn { from, to, used: file.used },

@@ -59,7 +59,8 @@ pub fn plans(files: &[(String, u64)], listing: &Listing, log: &Log) -> Vec<Repla
 /// The plan for the longest beginning of the log that has one, and why the whole log has none. `reach` is the index of
 /// a newer snapshot: an open segment without marks may belong behind that.
 fn accepted(log: &Log, snapshot: Option<&SnapshotFiles>, reach: Index) -> (LogPlan, Option<String>) {
-    let (mut log, mut refusal) = (Cow::Borrowed(log), None);
+    let mut log = Cow::Borrowed(log);
+    let mut refusal = None;
     loop {
         let reach = if log.open.is_empty() { Index(0) } else { reach };
         match recovery::plan_log(&log, snapshot, reach, SETTINGS) {

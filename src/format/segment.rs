@@ -270,7 +270,8 @@ fn decode_headers(headers: &[u8]) -> Result<(Vec<EntryHeader>, u64), FormatError
     let mut total = 0u64;
     while !reader.is_empty() {
         let mut fields = || {
-            let (term, code) = (reader.u64("entry term")?, reader.u8("entry type")?);
+            let term = reader.u64("entry term")?;
+            let code = reader.u8("entry type")?;
             reader.take("unused bytes", 3)?;
             Ok((term, code, reader.u32("entry size")?))
         };

@@ -61,7 +61,10 @@ pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), F
     };
     let mut reader = Reader::new(bytes);
     let mut field = || reader.u64("").map_err(|_| short(bytes.len(), META_HEADER_BYTES as u64));
-    let (format, expected, configuration_index, len) = (field()?, field()?, field()?, field()?);
+    let format = field()?;
+    let expected = field()?;
+    let configuration_index = field()?;
+    let len = field()?;
     if format != FORMAT {
         let text = format!("read {name}: bad format version {format}, 1 expected");
         return Err(FormatError::new(Class::Malformed, text));

@@ -194,7 +194,8 @@ impl Core {
             }
         }
         if self.databases.has_garbage() || self.consensus.has_garbage() {
-            let (garbage, payloads) = (self.databases.take_garbage(), self.consensus.take_garbage());
+            let garbage = self.databases.take_garbage();
+            let payloads = self.consensus.take_garbage();
             self.outbox.push(Effect::Drop(Discarded { garbage, payloads }));
         }
     }

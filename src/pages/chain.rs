@@ -335,7 +335,8 @@ impl Chain {
         if !self.records.is_empty() {
             return Err(ApplyError::Speculation { transactions: self.records.len() });
         }
-        let (seq, counter) = (self.next_seq, self.fresh_counter());
+        let seq = self.next_seq;
+        let counter = self.fresh_counter();
         let mut garbage = Garbage::default();
         if let Some(version) = built {
             garbage.pages =

@@ -23,7 +23,8 @@ impl EntryShape {
         if !(1..=PAGE_NO_MAX).contains(&n_pages) {
             return Err(format!("1 to {PAGE_NO_MAX} pages expected, found {n_pages}"));
         }
-        let (mut lowest, lock_page) = (1, pending_page(page_size));
+        let mut lowest = 1;
+        let lock_page = pending_page(page_size);
         for (no, image) in pages {
             if !(lowest..=n_pages).contains(&no.0) || *no == lock_page {
                 return Err(format!(

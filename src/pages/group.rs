@@ -60,7 +60,9 @@ pub(super) fn merge<'a>(
 ) -> Option<Result<Group, String>> {
     let mut records = records.peekable();
     let first = records.next()?;
-    let (before, mut floor, mut last) = (first.before, first.before.min(first.n_pages), first);
+    let before = first.before;
+    let mut floor = first.before.min(first.n_pages);
+    let mut last = first;
     let mut pages: BTreeMap<PageNo, Page> = first.pages.iter().cloned().collect();
     let mut transactions = u32::from(!first.pages.is_empty());
     let mut ids = Vec::from_iter(first.id);
@@ -85,7 +87,8 @@ pub(super) fn merge<'a>(
     for no in regrown.map(PageNo).filter(|no| *no != pending_page(page_size)) {
         pages.entry(no).or_insert_with(|| Page::zeroed(page_size));
     }
-    let (last_seq, n_pages) = (last.seq, last.n_pages);
+    let last_seq = last.seq;
+    let n_pages = last.n_pages;
     let group = Group { last_seq, pages: pages.into_iter().collect(), n_pages, transactions, ids };
     let shape = EntryShape { page_size, before, n_pages, deletes: last.deletes };
     Some(shape.check(&group.pages).map(|()| group))

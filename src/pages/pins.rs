@@ -143,7 +143,8 @@ impl Pinned {
 
 impl Pins {
     pub(super) fn add(&self, who: WriterId) -> Pinned {
-        let (seq, times) = (AtomicU64::new(NONE), AtomicU64::new(0));
+        let seq = AtomicU64::new(NONE);
+        let times = AtomicU64::new(0);
         let pin = Arc::new(Pin { who, seq, times, version: Mutex::new(Weak::new()), kept: Mutex::new(None) });
         let mut places = lock(&self.0);
         let key = (who, places.next);
@@ -196,7 +197,8 @@ impl Pins {
             .filter(|(who, version)| version.seq() < committed.seq() && counts(*who, version.seq()))
             .collect();
         old.sort_by_key(|(who, version)| (std::cmp::Reverse(version.seq()), *who));
-        let (mut newer, mut pages) = (committed.tree.clone(), 0_usize);
+        let mut newer = committed.tree.clone();
+        let mut pages = 0_usize;
         let mut held = Vec::with_capacity(old.len());
         for (who, version) in &old {
             if pages <= limit {
@@ -241,7 +243,8 @@ mod tests {
         for seed in 0..20 {
             let mut prng = Prng::new(seed);
             let mut below = |max: u32| u32::try_from(prng.below(u64::from(max))).unwrap();
-            let (pins, mut readers) = (Pins::default(), Vec::new());
+            let pins = Pins::default();
+            let mut readers = Vec::new();
             let tree = Tree::new();
             let mut committed = Arc::new(Version {
                 seq: 0,

@@ -87,7 +87,8 @@ impl Recent {
             return None;
         }
         let after = |seq: u64| self.changes.partition_point(|change| change.seq <= seq);
-        let (first, end) = (after(from), after(to));
+        let first = after(from);
+        let end = after(to);
         let before = first.checked_sub(1).and_then(|at| self.changes.get(at));
         // Pages that a version cut off and a later one brought back may be zeros now, which no list contains.
         let mut kept = before.map_or(base_pages, |change| change.n_pages);
@@ -129,7 +130,9 @@ mod tests {
         // Content of each page, by version; pages without content are zeros.
         let mut versions: Vec<(u64, u32, BTreeMap<u32, u64>)> = vec![(0, 1, BTreeMap::new())];
         recent.between(0, 0, (0, 1));
-        let (mut lists, mut seq, mut lost) = (0, 0, 0);
+        let mut lists = 0;
+        let mut seq = 0;
+        let mut lost = 0;
         for _ in 0..3000 {
             let (head, mut n_pages, mut content) = versions.last().cloned().unwrap();
             seq += 1;

@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_damaged_database_takes_only_the_transaction_that_replaces_it() {
-        let (database, who) = (database(), WriterId(1));
+        let database = database();
+        let who = WriterId(1);
         database.set_damaged(true);
         for _ in 0..2 {
             database.reserve(who, &database.pin(View::Head)).unwrap();
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_changed_page_gets_no_new_checksum_from_a_snapshot_or_the_page_file() {
-        let (database, store) = (database(), Arc::new(MemoryFile::default().store(32)));
+        let database = database();
+        let store = Arc::new(MemoryFile::default().store(32));
         store.attach(&database);
         let mut version = Version::clone(&database.pin(View::Committed));
         version.tree.damage(PageNo(7), page(0));
@@ -120,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_transaction_that_began_before_the_finding_is_not_committed() {
-        let (database, who) = (database(), WriterId(1));
+        let database = database();
+        let who = WriterId(1);
         database.reserve(who, &database.pin(View::Head)).unwrap();
         database.set_damaged(true);
         assert_eq!(database.check_commit(who, 1), Err(CommitDenied::Damaged));

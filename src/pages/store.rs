@@ -110,7 +110,8 @@ pub struct PageError(pub String);
 impl PageError {
     /// The error for the image at `address`, which is this page of this database.
     pub fn of(database: &[u8], no: PageNo, address: PageAddress, why: &str) -> Self {
-        let (name, slot) = (String::from_utf8_lossy(database), address.slot());
+        let name = String::from_utf8_lossy(database);
+        let slot = address.slot();
         Self(format!("page file, slot {slot}: page {} of database '{name}': {why}", no.0))
     }
 }
@@ -270,7 +271,8 @@ impl PageStore {
         let bytes = bytes_of_slots;
         let held = self.count_held();
         let Usage { on_disk, free } = *lock(&self.usage);
-        let (cached, cache_hits) = (bytes(self.cache.len()), self.cache.hits());
+        let cached = bytes(self.cache.len());
+        let cache_hits = self.cache.hits();
         PageStats { cached, held: bytes(held), file: bytes(on_disk), free: bytes(free), cache_hits }
     }
 

@@ -182,7 +182,8 @@ fn a_group_ends_at_its_limits_and_never_splits_a_transaction() {
 
 #[test]
 fn pages_cut_off_and_grown_again_within_a_group_are_zeros_on_both_sides() {
-    let (db, follower) = (database(), database());
+    let db = database();
+    let follower = database();
     write(&db, A, 6, 1, &[(2, 1), (3, 1), (4, 1), (5, 1), (6, 1)]);
     replay(&take(&db).unwrap(), &follower);
     write(&db, A, 2, 2, &[]);
@@ -265,7 +266,8 @@ fn a_running_writer_loses_its_ground_with_the_speculation() {
 
 #[test]
 fn an_apply_breaks_the_slot_of_a_transaction_left_open() {
-    let (db, leader) = (database(), database());
+    let db = database();
+    let leader = database();
     db.reserve(A, &db.pin(View::Head)).unwrap();
     write(&leader, A, 2, 1, &[(2, 1)]);
     replay(&take(&leader).unwrap(), &db);
@@ -275,7 +277,8 @@ fn an_apply_breaks_the_slot_of_a_transaction_left_open() {
 
 #[test]
 fn a_deletion_is_a_group_of_its_own_with_one_page() {
-    let (db, follower) = (database(), database());
+    let db = database();
+    let follower = database();
     write(&db, A, 3, 1, &[(2, 1), (3, 1)]);
     let pinned = db.pin(View::Head);
     db.reserve(A, &pinned).unwrap();
@@ -325,7 +328,8 @@ fn an_entry_that_cannot_be_is_refused_and_changes_nothing() {
 #[test]
 fn an_apply_without_page_1_grows_to_its_highest_page_and_the_last_of_equal_numbers_wins() {
     let db = database();
-    let (one, two) = (page(1), page(2));
+    let one = page(1);
+    let two = page(2);
     db.apply(&[(PageNo(5), one.as_slice()), (PageNo(3), one.as_slice()), (PageNo(5), two.as_slice())])
         .unwrap();
     let version = db.pin(View::Committed);
@@ -364,7 +368,8 @@ fn a_snapshot_comes_back_as_it_was_and_can_replace_a_database_in_use() {
 fn random_history(seed: u64) {
     let mut prng = Prng::new(seed);
     let mut below = |bound: u32| u32::try_from(prng.below(u64::from(bound))).unwrap();
-    let (mut db, follower) = (database(), database());
+    let mut db = database();
+    let follower = database();
     let mut in_flight = std::collections::VecDeque::new();
     let mut pins: Vec<(Arc<Version>, Vec<Vec<u8>>)> = Vec::new();
     let mut contents: BTreeMap<u32, Vec<Vec<u8>>> = BTreeMap::new();
@@ -386,7 +391,8 @@ fn random_history(seed: u64) {
                 if let Some(group) = in_flight.pop_front() {
                     replay(&group, &follower);
                     db.commit_to(group.last_seq);
-                    let (ours, theirs) = (db.pin(View::Committed), follower.pin(View::Committed));
+                    let ours = db.pin(View::Committed);
+                    let theirs = follower.pin(View::Committed);
                     assert_eq!(bytes(&ours), bytes(&theirs), "seed {seed} step {step}");
                 }
             }

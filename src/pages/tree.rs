@@ -241,7 +241,8 @@ impl Tree {
 
     /// This tree, with the pages of `other` in the place of leaves that were dropped.
     pub(super) fn with_front_of(&self, other: &Self) -> Self {
-        let (mut tree, mut other) = (self.clone(), other.clone());
+        let mut tree = self.clone();
+        let mut other = other.clone();
         if tree.get(PageNo(1)).is_none() {
             while tree.level < other.level {
                 tree.raise();
@@ -257,7 +258,8 @@ impl Tree {
     /// The number of pages in memory that this tree has and `other` does not share, counted until there are
     /// `limit`.
     pub(super) fn count_beside(&self, other: &Self, limit: usize) -> usize {
-        let (mut mine, mut theirs) = (Some(&self.root), Some(&other.root));
+        let mut mine = Some(&self.root);
+        let mut theirs = Some(&other.root);
         let mut level = self.level;
         // Pages beyond the reach of the lower tree are not shared.
         let mut found = 0;

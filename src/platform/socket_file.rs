@@ -67,7 +67,8 @@ impl SocketFile {
             let text = format!("a path of at most {PATH_BYTES_MAX} bytes expected, found {bytes}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
-        let (address, path) = (SocketAddrUnix::new(path)?, path::absolute(path)?);
+        let address = SocketAddrUnix::new(path)?;
+        let path = path::absolute(path)?;
         match bind(socket, &address) {
             Err(Errno::ADDRINUSE) => {
                 remove_if_stale(&path, &address)?;
@@ -216,7 +217,8 @@ mod tests {
     #[test]
     fn exactly_one_of_those_that_find_a_stale_file_gets_it() {
         let place = tempfile::tempdir().unwrap();
-        let (path, start) = (place.path().join("@dqlite-1"), Barrier::new(4));
+        let path = place.path().join("@dqlite-1");
+        let start = Barrier::new(4);
         for _ in 0..20 {
             abandon(&path);
             let race = || {

@@ -76,7 +76,8 @@ fn the_descriptor_limit_is_within_that_of_the_process() {
 #[test]
 fn the_clocks_advance_and_never_go_back() {
     for clock in [boot_time, thread_cpu_time] {
-        let (first, mut last) = (clock(), clock());
+        let first = clock();
+        let mut last = clock();
         while last == first {
             last = clock();
         }

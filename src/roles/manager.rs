@@ -262,8 +262,8 @@ impl Manager {
             self.state = State::Waiting(now.after(PERIOD));
             return;
         };
-        let (awaited, screened) =
-            (self.note_absences(servers, now), self.seen.candidates.screen(servers, round));
+        let awaited = self.note_absences(servers, now);
+        let screened = self.seen.candidates.screen(servers, round);
         self.seen
             .replacements
             .handle_check(servers, || plan(&screened, &BTreeSet::new(), self.targets, self.me));

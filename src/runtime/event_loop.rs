@@ -268,8 +268,10 @@ impl EventLoop {
             Phase::Draining(until) => Some(until),
             Phase::Serving | Phase::Closing | Phase::Done => None,
         };
-        let (accept, space) = (self.sockets.accept_again, self.sockets.space_requests.poll_timeout());
-        let (core, pool) = (self.core.poll_timeout(), self.pool.poll_timeout());
+        let accept = self.sockets.accept_again;
+        let space = self.sockets.space_requests.poll_timeout();
+        let core = self.core.poll_timeout();
+        let pool = self.pool.poll_timeout();
         Time::earliest([
             core,
             pool,

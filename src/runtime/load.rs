@@ -89,7 +89,8 @@ fn load_with<D: SharedDisk>(
         }
         None => delete_unused(disk).unwrap_or_else(|error| log::warn!("page file: not deleted: {error}")),
     }
-    let (mut writer, mut snapshot_time) = (WriterState::from(&loaded), loaded.newest_snapshot_time);
+    let mut writer = WriterState::from(&loaded);
+    let mut snapshot_time = loaded.newest_snapshot_time;
     let loaded_checksum = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.unconfirmed_checksum);
     let divergence =
         records::settle_divergence(disk, loaded.last_index).map_err(|error| format!("io: {error}"))?;

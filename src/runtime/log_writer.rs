@@ -467,11 +467,12 @@ mod tests {
                 .send(DiskWork::Persist { ticket, truncate_from: None, entries: Vec::new(), metadata })
                 .unwrap();
         }
-        let (reports, planned) = (RefCell::new(Vec::new()), Cell::new(true));
+        let reports = RefCell::new(Vec::new());
+        let planned = Cell::new(true);
         let writer =
             DirectoryWriter::new(SimulatedDisk::new(1), WriterState::default(), WriterConfig::default());
-        let (shared_writer, (requester, _nudges)) =
-            (SharedWriter::new(LogWriter::new(writer)), prepare_requests());
+        let shared_writer = SharedWriter::new(LogWriter::new(writer));
+        let (requester, _nudges) = prepare_requests();
         let report = |done| {
             if planned.replace(false) {
                 std::panic::resume_unwind(Box::new("planned"));

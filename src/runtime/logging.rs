@@ -177,7 +177,9 @@ fn current_line(record: &Record<'_>) -> String {
 fn line(format: LogFormat, now: Duration, pid: u32, thread: &str, record: &Record<'_>) -> String {
     let seconds = now.as_secs();
     let (year, month, day) = civil_date(seconds / 86_400);
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    let hour = seconds / 3600 % 24;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     let time = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");
     let (level, priority) = match record.level() {
         Level::Error => ("ERROR", 3),

@@ -135,7 +135,8 @@ impl StatsSource {
 
     /// Adds all metrics of the node to the page, with `id` as the value of the label `node`.
     pub fn collect(&self, id: &str, page: &mut Exposition) {
-        let (mut report, capacity) = (self.probe_and_ask(), self.space.read(TIMEOUT));
+        let mut report = self.probe_and_ask();
+        let capacity = self.space.read(TIMEOUT);
         let meters = &self.meters;
         let node: &[(&str, &str)] = &[("node", id)];
         page.add("dqlite_up", node, u64::from(report.is_some()));
@@ -206,7 +207,8 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
     ] {
         page.add(name, node, value);
     }
-    let (expiry, archive) = (stats.dates.expiry, stats.dates.archive);
+    let expiry = stats.dates.expiry;
+    let archive = stats.dates.archive;
     if archive.due > 0 {
         page.add("dqlite_archive_commit_timestamp_seconds", node, archive.commit);
         page.add("dqlite_archive_complete_timestamp_seconds", node, archive.complete);
@@ -232,7 +234,8 @@ fn add_state(page: &mut Exposition, id: &str, stats: &NodeStats) {
 }
 
 fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
-    let (node, stats): (&[(&str, &str)], _) = (&[("node", id)], &report.stats);
+    let node: &[(&str, &str)] = &[("node", id)];
+    let stats = &report.stats;
     for (name, value) in [
         ("dqlite_clients", stats.clients),
         ("dqlite_sql_connections", report.sql_connections),
@@ -277,7 +280,8 @@ fn add_disk(page: &mut Exposition, id: &str, uses: &[&str], disk: &DiskCounters)
 }
 
 fn add_pages(page: &mut Exposition, id: &str, store: &PageStore, reads: &PageCounters) {
-    let (node, stats): (&[(&str, &str)], _) = (&[("node", id)], store.stats());
+    let node: &[(&str, &str)] = &[("node", id)];
+    let stats = store.stats();
     for (name, value) in [
         ("dqlite_page_cache_bytes", stats.cached),
         ("dqlite_pages_held_bytes", stats.held),

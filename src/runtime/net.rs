@@ -349,7 +349,8 @@ mod tests {
 
     #[test]
     fn deferred_replies_keep_their_order_and_do_not_pile_up_for_a_client_that_reads_nothing() {
-        let ((near, mut far), poll) = (std::os::unix::net::UnixStream::pair().unwrap(), Poll::new().unwrap());
+        let (near, mut far) = std::os::unix::net::UnixStream::pair().unwrap();
+        let poll = Poll::new().unwrap();
         near.set_nonblocking(true).unwrap();
         let mut connection =
             Connection::new(OwnedFd::from(near).try_into().unwrap(), poll.registry(), Token(1)).unwrap();

@@ -179,7 +179,8 @@ impl RunningNode {
         let poll = Poll::new()?;
         let (mailbox, inbox) = mailbox(Waker::new(poll.registry(), WAKE)?);
         poll.registry().register(acceptor.source(), LISTEN, Interest::READABLE)?;
-        let (lock, parked) = (Arc::new(lock), Arc::new(ParkedLoop::default()));
+        let lock = Arc::new(lock);
+        let parked = Arc::new(ParkedLoop::default());
         let handle =
             LoopHandle { parked, mailbox, threads: Arc::default(), recorder: core.recorder().clone() };
         let _panics = handle.fail_on_panics();
@@ -193,7 +194,8 @@ impl RunningNode {
             .map(|file| serve_page_file(file, (&directory, &lock), &handle, &mut disk_threads))
             .transpose()?;
         let mut access = LocalAccess::new(&options.directory, &directory, &lock);
-        let (own, place) = ((&*options.directory, &*options.address), (poll.registry(), ACCESS));
+        let own = (&*options.directory, &*options.address);
+        let place = (poll.registry(), ACCESS);
         let connector = options.settings.local_access.then(|| describe.connector());
         let source = stats_source(options.id, &handle, Arc::clone(&meters), &directory);
         let (starting, started) = bounded(0);
@@ -313,8 +315,11 @@ impl RunningNode {
     /// # Errors
     /// No other node can take over leadership, or none the vote.
     pub fn hand_over(&self) -> Result<(), String> {
-        let (handle, describe) = (self.handle.clone(), self.describe.clone());
-        let (id, election_timeout, role_grace) = (self.source.id, self.election_timeout, self.role_grace);
+        let handle = self.handle.clone();
+        let describe = self.describe.clone();
+        let id = self.source.id;
+        let election_timeout = self.election_timeout;
+        let role_grace = self.role_grace;
         let handovers = Handover { handle, describe, id, election_timeout, role_grace };
         let (report, result) = bounded(1);
         // The program's connect function is never called on a thread of the program.
@@ -375,7 +380,8 @@ fn wait_for_start<T>(started: &crossbeam_channel::Receiver<T>) {
 /// Starts the threads that run SQL. They step the event loop with their results; those of long reads only post them.
 fn start_sql_pool(threads: usize, clock: Clock, handle: &LoopHandle) -> std::io::Result<SqlPool> {
     set_progress_hook(super::event_loop::inline::handle_progress);
-    let (report, mailbox) = (handle.clone(), handle.mailbox.clone());
+    let report = handle.clone();
+    let mailbox = handle.mailbox.clone();
     let step = move |done| report.deliver(Message::Sql(done));
     SqlPool::start(threads, clock, step, move |done| mailbox.post(Message::Sql(done)))
 }
@@ -398,7 +404,8 @@ fn stats_source(id: NodeId, handle: &LoopHandle, meters: Arc<Meters>, directory:
     let space = SpaceGauge::new(directory.capacity_probe());
     let mailbox = handle.mailbox.clone();
     let request = Arc::new(move |reply| mailbox.post(Message::Stats(reply)));
-    let (write, open) = (directory.write_probe(), directory.downgrade());
+    let write = directory.write_probe();
+    let open = directory.downgrade();
     let shared = Arc::clone(&meters);
     let write_probe = Arc::new(move || {
         // Scrapes learn here that the operator has deleted a copy.

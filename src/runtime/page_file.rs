@@ -111,7 +111,8 @@ impl Drop for PageFileHandle {
 }
 
 fn serve(file: &PageFile, disk: &mut impl Disk, requested: &Receiver<()>, report: &dyn Fn(PageEvent)) {
-    let (clock, store) = (Clock::start(), file.store());
+    let clock = Clock::start();
+    let store = file.store();
     // The size of the file when it was last reported as full, and the time for the next report of that.
     let mut reported: Option<(u64, Time)> = None;
     while !file.has_ended() {
@@ -125,7 +126,8 @@ fn serve(file: &PageFile, disk: &mut impl Disk, requested: &Receiver<()>, report
             continue;
         }
         // Each report causes a release, and each attempt causes requests itself.
-        let (bytes, now) = (store.file_bytes(), clock.now());
+        let bytes = store.file_bytes();
+        let now = clock.now();
         let until = match reported.filter(|(before, until)| bytes <= *before && now < *until) {
             Some((_, until)) => until,
             None => {
@@ -154,7 +156,8 @@ mod tests {
 
     #[test]
     fn writers_that_wait_are_told_of_a_full_disk_and_the_thread_tries_again_by_itself() {
-        let (mut disk, thread) = (SimulatedDisk::new(1), PageThread::new(|read| read(), &Arc::default()));
+        let mut disk = SimulatedDisk::new(1);
+        let thread = PageThread::new(|read| read(), &Arc::default());
         let file = Arc::new(PageFile::open(&mut disk, thread.options(MemoryBudget::new(1 << 20))).unwrap());
         let database = Database::new(b"test", 4096, 3_040_001);
         file.store().attach(&database);

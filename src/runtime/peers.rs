@@ -80,7 +80,8 @@ impl Peers {
             return None;
         }
         self.sent += 1;
-        let (last_used, attempts) = (self.sent, self.attempts_forgotten);
+        let last_used = self.sent;
+        let attempts = self.attempts_forgotten;
         let peer = self.peers.entry(to).or_insert_with(|| Peer {
             channel: Channel::new(address.to_owned(), attempts),
             link: None,
@@ -295,7 +296,8 @@ mod tests {
 
     #[test]
     fn messages_cross_a_socket_that_takes_a_part_at_a_time() {
-        let (poll, mut peers) = (Poll::new().unwrap(), Peers::default());
+        let poll = Poll::new().unwrap();
+        let mut peers = Peers::default();
         let registry = poll.registry();
         let data = Payload::from_bytes(&vec![7; 4 << 20]);
         peers.send(TO, "a", EncodedMessage::append(b"head".to_vec(), std::iter::once(&data)));
@@ -305,7 +307,8 @@ mod tests {
         near.set_nonblocking(true).unwrap();
         peers.handle_dialed((TO, 1), Ok(near.into()), LINK, registry, NOW);
         assert!(peers.owns(LINK.0));
-        let (mut found, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+        let mut found = Vec::new();
+        let mut buffer = vec![0; 64 << 10];
         while found.len() < 4 + data.len() {
             peers.handle_ready(LINK.0, false, &mut [], NOW);
             assert_eq!(peers.poll(registry, NOW), None);
@@ -336,7 +339,8 @@ mod tests {
     /// Otherwise a peer that never stops writing would keep the event loop reading.
     #[test]
     fn a_peer_that_writes_on_a_connection_to_it_is_hung_up() {
-        let (poll, mut peers) = (Poll::new().unwrap(), Peers::default());
+        let poll = Poll::new().unwrap();
+        let mut peers = Peers::default();
         peers.send(TO, "a", EncodedMessage::new(b"x".to_vec()));
         assert_eq!(peers.poll(poll.registry(), NOW), dial(1));
         let (near, mut far) = UnixStream::pair().unwrap();
@@ -350,7 +354,8 @@ mod tests {
 
     #[test]
     fn a_socket_that_comes_too_late_is_closed() {
-        let (poll, mut peers) = (Poll::new().unwrap(), Peers::default());
+        let poll = Poll::new().unwrap();
+        let mut peers = Peers::default();
         peers.send(TO, "old", EncodedMessage::new(b"x".to_vec()));
         peers.send(TO, "a", EncodedMessage::new(b"x".to_vec()));
         while peers.poll(poll.registry(), NOW).is_some() {}
@@ -370,7 +375,8 @@ mod tests {
 
     #[test]
     fn a_connection_that_was_made_for_a_forgotten_channel_is_not_taken_for_that_of_the_next() {
-        let (poll, mut peers) = (Poll::new().unwrap(), Peers::default());
+        let poll = Poll::new().unwrap();
+        let mut peers = Peers::default();
         for (id, address) in
             std::iter::once((2, "old")).chain((10..300).map(|id| (id, "a"))).chain([(2, "new")])
         {
@@ -386,7 +392,8 @@ mod tests {
 
     #[test]
     fn whoever_claims_many_ids_does_not_fill_the_memory() {
-        let (poll, mut peers) = (Poll::new().unwrap(), Peers::default());
+        let poll = Poll::new().unwrap();
+        let mut peers = Peers::default();
         for id in 0..266 {
             peers.send(NodeId(id), "a", EncodedMessage::new(vec![0; 100]));
             while peers.poll(poll.registry(), NOW).is_some() {}

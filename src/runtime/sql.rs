@@ -140,7 +140,8 @@ impl SqlConn {
         let first_page =
             database.use_first_page().map_err(|error| SqlError::new(codes::IOERR_READ, error.0))?;
         let control = Control::new(Arc::clone(database), WriterId(who));
-        let (untrusted, schema_epoch) = (database.takes_pages(), database.schema_epoch());
+        let untrusted = database.takes_pages();
+        let schema_epoch = database.schema_epoch();
         let cache_share = database.cache_share();
         let cache_budget = cache_share.as_ref().map(CacheShare::cache_bytes);
         let conn = control
@@ -301,7 +302,8 @@ impl SqlConn {
         if let Some(Reply::Failure(failure)) = &mut reply {
             self.note_lost_transaction(failure);
         }
-        let (released_lock, stage) = (self.control.has_released_lock(), self.stage());
+        let released_lock = self.control.has_released_lock();
+        let stage = self.stage();
         self.limit_cache(stage == Stage::Writing);
         if released_lock {
             let written = self.conn.take_pages_written();
@@ -361,7 +363,8 @@ impl SqlConn {
         if let Some(replaced) = self.kept.insert(stmt, id) {
             self.conn.finalize(replaced);
         }
-        let (params, tail) = (self.conn.stmt_param_count(id) as u64, prepared.tail as u64);
+        let params = self.conn.stmt_param_count(id) as u64;
+        let tail = prepared.tail as u64;
         Ok((Reply::Prepared { params, tail }, self.writes(id)))
     }
 

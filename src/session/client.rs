@@ -211,7 +211,8 @@ impl Client {
 
     fn open(&mut self, name: &[u8], flags: u64, leading: bool) -> Result<Next, Failure> {
         self.rights.check_database(name)?;
-        let (follower_reads, detail) = (flags & OPEN_FOLLOWER_READS != 0, RowDetail::from_flags(flags));
+        let follower_reads = flags & OPEN_FOLLOWER_READS != 0;
+        let detail = RowDetail::from_flags(flags);
         if !leading && !follower_reads {
             return Err(NOT_LEADER);
         }

@@ -60,9 +60,11 @@ impl Client {
 
     /// Polls and writes until nothing more happens.
     fn settle(&mut self) -> (Vec<SessionEvent>, Vec<u8>) {
-        let (mut events, mut bytes) = (self.events(), self.written());
+        let mut events = self.events();
+        let mut bytes = self.written();
         loop {
-            let (more, sent) = (self.events(), self.written());
+            let more = self.events();
+            let sent = self.written();
             if more.is_empty() && sent.is_empty() {
                 return (events, bytes);
             }
@@ -214,7 +216,8 @@ fn schema_comes_before_leadership_and_leadership_before_the_database_and_that_be
     assert_eq!(client.settle(), (vec![], refusal(&failure::STATEMENT_SCHEMA)));
     let id = NodeId(1);
     let finalize = Request::Finalize { db: 0, stmt: 0 };
-    let (add, assign) = (Request::Add { id, address: b"1" }, Request::Assign { id, role: Role::Voter });
+    let add = Request::Add { id, address: b"1" };
+    let assign = Request::Assign { id, role: Role::Voter };
     let members = [add, Request::Promote { id }, assign, Request::Remove { id }, Request::Transfer { id }];
     for request in [open(), prepare(Schema::V0), exec(0), query_sql()].into_iter().chain(members) {
         assert_eq!(client.answer(request), refusal(&failure::NOT_LEADER), "{request:?}");
@@ -460,7 +463,9 @@ fn a_connect_hands_the_rest_of_the_bytes_to_the_peer_protocol() {
     let mut bytes = Request::Connect { id: NodeId(5), address: b"1.2.3.4:5" }.encode().unwrap();
     bytes[5] = 3;
     client.session.handle_bytes(&[bytes.as_slice(), &[9, 9, 9]].concat());
-    let (id, address, rest) = (NodeId(5), b"1.2.3.4:5".to_vec(), vec![9, 9, 9]);
+    let id = NodeId(5);
+    let address = b"1.2.3.4:5".to_vec();
+    let rest = vec![9, 9, 9];
     assert_eq!(
         client.settle(),
         (

@@ -94,7 +94,8 @@ impl Bindings {
 /// # Safety
 /// The statement is live.
 unsafe fn bind(statement: NonNull<ffi::sqlite3_stmt>, index: usize, value: ValueRef<'_>) -> bool {
-    let (raw, index) = (statement.as_ptr(), c_int::try_from(index).unwrap_or(c_int::MAX));
+    let raw = statement.as_ptr();
+    let index = c_int::try_from(index).unwrap_or(c_int::MAX);
     // SAFETY: the caller's contract; SQLite copies texts and blobs before it returns.
     let code = unsafe {
         let copy = ffi::SQLITE_TRANSIENT();
@@ -102,7 +103,8 @@ unsafe fn bind(statement: NonNull<ffi::sqlite3_stmt>, index: usize, value: Value
             ValueRef::Integer(value) => ffi::sqlite3_bind_int64(raw, index, value),
             ValueRef::Float(value) => ffi::sqlite3_bind_double(raw, index, value),
             ValueRef::Text(text) => {
-                let (start, utf8) = (text.as_ptr().cast(), UTF8);
+                let start = text.as_ptr().cast();
+                let utf8 = UTF8;
                 ffi::sqlite3_bind_text64(raw, index, start, text.len() as u64, copy, utf8)
             }
             ValueRef::Blob(blob) => {

@@ -232,7 +232,8 @@ impl Conn {
     /// The memory of SQLite's page caches.
     pub fn cache_bytes(&self) -> usize {
         let _guard = threads::enter();
-        let (mut bytes, mut peak) = (0, 0);
+        let mut bytes = 0;
+        let mut peak = 0;
         // SAFETY: the handle is open, and both numbers have a place.
         unsafe {
             ffi::sqlite3_db_status(

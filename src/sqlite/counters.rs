@@ -22,7 +22,9 @@ impl Conn {
     /// Takes the number of pages that the connection has written.
     pub fn take_pages_written(&mut self) -> u64 {
         let _guard = threads::enter();
-        let (mut pages, mut unused, counter) = (0, 0, ffi::SQLITE_DBSTATUS_CACHE_WRITE);
+        let mut pages = 0;
+        let mut unused = 0;
+        let counter = ffi::SQLITE_DBSTATUS_CACHE_WRITE;
         // SAFETY: the handle is open, and both numbers have a place.
         unsafe { ffi::sqlite3_db_status(self.db.as_ptr(), counter, &raw mut pages, &raw mut unused, 1) };
         pages.cast_unsigned().into()

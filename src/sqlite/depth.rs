@@ -51,7 +51,9 @@ impl Depth {
     }
 
     fn count(sql: &[u8]) -> Self {
-        let (mut linear, mut queries, mut has_with) = (0_u64, 0_u64, false);
+        let mut linear = 0_u64;
+        let mut queries = 0_u64;
+        let mut has_with = false;
         for (before, token) in first_statement(sql) {
             match (before, token) {
                 // A further row of VALUES is no deeper than the one before.

@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn neither_long_nor_many_texts_exceed_the_limit() {
-        let (memo, long) = (Memo::new(), "a".repeat(TEXT_BYTES_MAX + 1));
+        let memo = Memo::new();
+        let long = "a".repeat(TEXT_BYTES_MAX + 1);
         assert!(computes(&memo, &long) && computes(&memo, &long));
         for length in TEXT_BYTES_MAX - 100..TEXT_BYTES_MAX {
             assert!(computes(&memo, &long[..length]) && !computes(&memo, &long[..length]));

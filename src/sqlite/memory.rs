@@ -77,7 +77,8 @@ pub fn keep_reserve() {
     if cfg!(all(feature = "embedded", not(feature = "allocator"))) || memory::has_reserve() {
         return;
     }
-    let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+    let access = libc::PROT_READ | libc::PROT_WRITE;
+    let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // SAFETY: asks for new pages at a place of the system's choice.
     let place = unsafe { libc::mmap(ptr::null_mut(), MEMORY_RESERVE_BYTES, access, kind, -1, 0) };
     if place != libc::MAP_FAILED && !memory::keep_reserve(place.addr()) {

@@ -74,7 +74,8 @@ impl Conn {
 
     /// Runs all statements of a text. Returns the texts and integers in the first column of their rows, as texts.
     pub(super) fn run_all(&mut self, text: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
-        let (mut texts, mut rest) = (Vec::new(), text);
+        let mut texts = Vec::new();
+        let mut rest = text;
         while let prepared = self.prepare(rest, false)?
             && let Some(id) = prepared.id
         {
@@ -97,7 +98,8 @@ impl Conn {
         id: StmtId,
         mut row: impl FnMut(&Self, StmtId) -> Result<(), SqlError>,
     ) -> Result<usize, SqlError> {
-        let (mut rows, mut step) = (0, self.step(id));
+        let mut rows = 0;
+        let mut step = self.step(id);
         while step == Ok(Step::Row) {
             (rows, step) = (rows + 1, row(self, id).and_then(|()| self.step(id)));
         }

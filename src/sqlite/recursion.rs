@@ -116,7 +116,8 @@ thread_local! {
 impl Conn {
     /// Lets the guard see what SQLite runs. Call this before anything reads the schema.
     pub(super) fn install_guard(&mut self) -> Result<(), SqlError> {
-        let (db, events) = (self.db.as_ptr(), TRACE_STMT | TRACE_ROW);
+        let db = self.db.as_ptr();
+        let events = TRACE_STMT | TRACE_ROW;
         // SAFETY: the handle is open, and the callback gets it as its data only while it is.
         match unsafe { ffi::sqlite3_trace_v2(db, events, Some(trace), db.cast()) } {
             ffi::SQLITE_OK => Ok(()),
@@ -135,7 +136,8 @@ impl Conn {
             let reserved = self.guard.stacks.reserve(depth);
             self.guard.was_denied = reserved.is_err();
             let mut stack = reserved?;
-            let (capacity, schema) = (stack.capacity(), std::mem::take(&mut self.guard.schema));
+            let capacity = stack.capacity();
+            let schema = std::mem::take(&mut self.guard.schema);
             CALL.set(Some(Call { kind, capacity, schema, stop: None, was_writable: false }));
             let outcome = stack.run(|| call(self));
             self.guard.stacks.put_back(stack);
@@ -213,7 +215,8 @@ impl Conn {
 /// # Safety
 /// `db` is an open connection that this thread uses.
 unsafe fn switch(db: *mut ffi::sqlite3, option: c_int, new: Option<bool>) -> bool {
-    let (new, mut is_on): (c_int, c_int) = (new.map_or(-1, c_int::from), 1);
+    let new: c_int = new.map_or(-1, c_int::from);
+    let mut is_on: c_int = 1;
     // SAFETY: the caller's contract; switches take an int, of which -1 changes nothing, and a place for their value.
     unsafe { ffi::sqlite3_db_config(db, option, new, &raw mut is_on) };
     is_on != 0
@@ -252,7 +255,8 @@ fn refuse(reason: SqlError) {
 }
 
 unsafe extern "C" fn trace(event: c_uint, db: *mut c_void, statement: *mut c_void, _: *mut c_void) -> c_int {
-    let (db, statement) = (db.cast::<ffi::sqlite3>(), statement.cast::<ffi::sqlite3_stmt>());
+    let db = db.cast::<ffi::sqlite3>();
+    let statement = statement.cast::<ffi::sqlite3_stmt>();
     let may_go_on = catch_unwind(|| {
         if event == TRACE_STMT {
             return check_stack();

@@ -142,8 +142,8 @@ pub(super) fn set_known_pragmas(names: Vec<Vec<u8>>) {
 pub(super) unsafe fn impose(db: *mut ffi::sqlite3, options: &ConnOptions) -> Result<(), SqlError> {
     let defensive = options.defensive || options.read_only;
     for (name, arguments, function) in REPLACED_FUNCTIONS {
-        let (name, flags) =
-            (name.as_ptr(), ffi::SQLITE_UTF8 | ffi::SQLITE_DETERMINISTIC | ffi::SQLITE_INNOCUOUS);
+        let name = name.as_ptr();
+        let flags = ffi::SQLITE_UTF8 | ffi::SQLITE_DETERMINISTIC | ffi::SQLITE_INNOCUOUS;
         // SAFETY: the caller's contract; the functions need no data and nothing to free it.
         let code = unsafe {
             ffi::sqlite3_create_function_v2(
@@ -256,7 +256,8 @@ unsafe extern "C" fn authorize<const DEFENSIVE: bool, const READ_ONLY: bool>(
     // SAFETY: SQLite passes null or a NUL-terminated text that lives as long as this call; `bytes` copies
     // none.
     let bytes = |text: *const c_char| unsafe { (!text.is_null()).then(|| CStr::from_ptr(text).to_bytes()) };
-    let (first, second) = (bytes(first), bytes(second));
+    let first = bytes(first);
+    let second = bytes(second);
     effects::record(action, first, second, bytes(database));
     let sets = |pragma: &[u8]| {
         action == ffi::SQLITE_PRAGMA

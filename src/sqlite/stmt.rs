@@ -73,10 +73,13 @@ impl Conn {
             return Err(SqlError::new(codes::TOOBIG, "string or blob too big"));
         };
         let depth = Depth::of(sql)?;
-        let (mut raw, mut end) = (ptr::null_mut(), ptr::null());
-        let (start, flags) = (sql.as_ptr().cast::<c_char>(), ffi::SQLITE_PREPARE_PERSISTENT);
+        let mut raw = ptr::null_mut();
+        let mut end = ptr::null();
+        let start = sql.as_ptr().cast::<c_char>();
+        let flags = ffi::SQLITE_PREPARE_PERSISTENT;
         let compile = |conn: &Self| {
-            let (db, _of_an_earlier_one) = (conn.db.as_ptr(), effects::take());
+            let db = conn.db.as_ptr();
+            let _of_an_earlier_one = effects::take();
             // SAFETY: the handle is open, the text has this length, and both results have a place.
             let code =
                 || unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };

@@ -188,7 +188,8 @@ fn an_interrupter_may_outlive_its_connection() {
 #[test]
 fn a_text_prepared_again_uses_the_cached_statement_while_it_is_free() {
     let mut conn = open();
-    let (text, own) = (b"SELECT ?1; SELECT 2", "SELECT ?1;".len());
+    let text = b"SELECT ?1; SELECT 2";
+    let own = "SELECT ?1;".len();
     let first = conn.prepare(text, true).expect("prepare");
     conn.bind(first.id.unwrap(), 1, ValueRef::Integer(7)).expect("bind");
     assert_eq!(conn.cached_statements(), (0, 0));
@@ -317,7 +318,8 @@ fn statements_tell_what_they_are() {
 /// Bytes that SQLite's cache of the connection has.
 #[expect(unsafe_code, reason = "asks SQLite")]
 fn cached_bytes(conn: &Conn) -> i32 {
-    let (mut now, mut highest) = (0, 0);
+    let mut now = 0;
+    let mut highest = 0;
     // SAFETY: the connection is open, and both places are there.
     let code = unsafe {
         ffi::sqlite3_db_status(conn.db.as_ptr(), ffi::SQLITE_DBSTATUS_CACHE_USED, &mut now, &mut highest, 0)
@@ -352,7 +354,8 @@ fn triggers_that_fire_each_other_are_refused_before_the_stack_ends() {
     rows(&mut conn, "CREATE TABLE t0(a)").expect("a table");
     for at in 1..200 {
         rows(&mut conn, &format!("CREATE TABLE t{at}(a)")).expect("a table");
-        let (on, to) = (at - 1, format!("INSERT INTO t{at} VALUES(new.a)"));
+        let on = at - 1;
+        let to = format!("INSERT INTO t{at} VALUES(new.a)");
         rows(&mut conn, &format!("CREATE TRIGGER g{at} AFTER INSERT ON t{on} BEGIN {to}; END"))
             .expect("a trigger");
     }

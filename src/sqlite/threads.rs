@@ -194,7 +194,8 @@ fn decide(setting: Setting) -> Result<Mode, ThreadsError> {
 /// about misuse into the program's log of SQLite. SQLite has allocated memory since then, unless the program
 /// switched off its memory statistics.
 fn is_in_use() -> bool {
-    let (mut now, mut most) = (0, 0);
+    let mut now = 0;
+    let mut most = 0;
     // SAFETY: two places for numbers; this initialises nothing.
     unsafe { ffi::sqlite3_status64(ffi::SQLITE_STATUS_MEMORY_USED, &raw mut now, &raw mut most, 0) };
     most > 0

@@ -99,13 +99,15 @@ pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64, checks: bool) -
     if reader.read(0, SEGMENT_HEADER.len()).ok()? != SEGMENT_HEADER {
         return None;
     }
-    let (mut entries, mut batches) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut batches = Vec::new();
     while reader.at < size {
         let Next::Batch(head) = reader.next().ok()? else { return None };
         if checks && !reader.is_good(&head).ok()? {
             return None;
         }
-        let (len, count) = (head.head_bytes + head.data_bytes, head.entries.len() as u64);
+        let len = head.head_bytes + head.data_bytes;
+        let count = head.entries.len() as u64;
         batches.push(BatchInfo { offset: reader.at, len, count, mark: head.mark });
         let stored = |(term, kind, len)| StoredEntry { term, kind, payload: Payload::on_disk(len) };
         entries.extend(head.entries.into_iter().map(stored));
@@ -134,7 +136,8 @@ impl Segments {
     fn list<D: Disk>(disk: &mut D) -> Result<Self, Unread> {
         let listing = disk.list().map_err(|error| failed("list the data directory", &error))?;
         let snapshot = complete_snapshots(&listing).iter().map(|name| name.index).max();
-        let (mut closed, mut open) = (Vec::new(), Vec::new());
+        let mut closed = Vec::new();
+        let mut open = Vec::new();
         for (name, _) in listing {
             match FileName::parse(&name) {
                 FileName::Closed(first, last) => closed.push((first, last, name)),
@@ -251,7 +254,9 @@ impl Found<'_, '_> {
         head: &BatchHead,
         mut index: Index,
     ) -> io::Result<bool> {
-        let (taken, first, mut sum) = (self.entries.len(), self.next, 0);
+        let taken = self.entries.len();
+        let first = self.next;
+        let mut sum = 0;
         let mut at = batches.at + head.head_bytes;
         for (term, kind, len) in &head.entries {
             if index == self.next && !self.is_complete() {

@@ -279,7 +279,8 @@ fn table_of(
     name: &[u8],
     version: &Version,
 ) -> Result<TableDatabase<impl ExactSizeIterator<Item = Option<PageAddress>>>, PageError> {
-    let (page_size, n_pages) = (version.page_size(), version.n_pages());
+    let page_size = version.page_size();
+    let n_pages = version.n_pages();
     let held = if version.has_store() { 1 } else { n_pages };
     let image =
         |no| Ok(version.scan(PageNo(no))?.map_or_else(|| Page::zeroed(page_size).shared(), |it| it.shared()));

@@ -226,7 +226,8 @@ impl<F> OpenSegment<F> {
         io: &mut Io<D>,
         batches: impl Iterator<Item = &'a [Entry]>,
     ) -> Result<(), StorageError> {
-        let (mut at, mut before) = (self.used, Before::Durable);
+        let mut at = self.used;
+        let mut before = Before::Durable;
         for batch in batches {
             let mut head = Vec::new();
             encode_batch_head(batch, before, &mut head);

@@ -109,7 +109,8 @@ pub struct FinishedSnapshot {
 impl FinishedSnapshot {
     /// Gives the pair of files their final names. One without the other is deleted at the next start.
     pub(super) fn place<D: Disk>(&self, io: &mut Io<D>) -> Result<(), StorageError> {
-        let (meta, data) = (names::snapshot_meta_name(self.name), names::snapshot_name(self.name));
+        let meta = names::snapshot_meta_name(self.name);
+        let data = names::snapshot_name(self.name);
         io.rename(&self.temporary_meta, &meta)?;
         io.rename(&self.temporary_data, &data).inspect_err(|_| io.discard(&meta))?;
         // Before anything is deleted that the snapshot replaces: else a crash can lose both.
@@ -212,7 +213,9 @@ fn write_data<D: Disk, T>(
     let mut writer =
         DataWriter { io, name, file: &mut file, chunk: Vec::new(), len: 0, synced: 0, sum: 0, failed: None };
     let streamed = stream(&mut writer).and_then(|()| writer.flush());
-    let (len, sum, failed) = (writer.len, writer.sum, writer.failed.take());
+    let len = writer.len;
+    let sum = writer.sum;
+    let failed = writer.failed.take();
     if let Some(failed) = failed {
         return Err(failed);
     }
@@ -237,7 +240,8 @@ fn read_back<D: Disk, T>(
     let found = check(&mut reader, len);
     // `check` may not have read all of it.
     let found = found.and_then(|found| copy(&mut reader, io::sink()).map(|()| found));
-    let (found_len, found_sum) = (reader.at, reader.sum);
+    let found_len = reader.at;
+    let found_sum = reader.sum;
     match found {
         Ok(found) if (found_len, found_sum) == (len, sum) => Ok(found),
         Ok(_) => Err(io.fail(format!(

@@ -155,7 +155,8 @@ impl ClientFile {
             .kept()
             .filter(|_| self.control.holds_lock())
             .ok_or(CommitError::NoWriteLock)?;
-        let (database, who) = (Arc::clone(self.control.database()), self.control.who());
+        let database = Arc::clone(self.control.database());
+        let who = self.control.who();
         let deleted = database.check_commit(who, pin.page_size().into()).map(|()| {
             let version = database.publish_delete(who, pin);
             self.set_pin(Arc::clone(&version));
@@ -269,7 +270,8 @@ mod tests {
     fn open() -> (Arc<Database>, ClientFile, ClientFile) {
         let database = Database::new(b"test", 512, 3_040_001);
         let file = |who| ClientFile::new(Arc::clone(&database), WriterId(who));
-        let (a, b) = (file(1), file(2));
+        let a = file(1);
+        let b = file(2);
         (database, a, b)
     }
 

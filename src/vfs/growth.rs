@@ -17,7 +17,8 @@ pub(super) fn commit_bytes(
     n_pages: u32,
     pages: impl Iterator<Item = PageNo>,
 ) -> Result<u64, CommitDenied> {
-    let (mut written, mut unwritten) = (0_u64, u64::from(n_pages.saturating_sub(base.n_pages())));
+    let mut written = 0_u64;
+    let mut unwritten = u64::from(n_pages.saturating_sub(base.n_pages()));
     for no in pages {
         written += 1;
         unwritten = unwritten.saturating_sub(u64::from(no.0 > base.n_pages()));

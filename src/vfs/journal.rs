@@ -90,7 +90,8 @@ impl Journal {
         if self.references.is_empty() {
             return Ok(());
         }
-        let (mut plain, mut buffer) = (TempFile::new(&UNDO_BUDGET), [0; 4096]);
+        let mut plain = TempFile::new(&UNDO_BUDGET);
+        let mut buffer = [0; 4096];
         for offset in (0..self.size()).step_by(buffer.len()) {
             self.read(offset, &mut buffer)?;
             plain.write(offset, &buffer)?;
@@ -130,7 +131,9 @@ mod tests {
     #[test]
     fn random_writes_read_back_as_from_a_plain_file() {
         for seed in 0..50 {
-            let (mut journal, mut plain, mut prng) = (journal(), Vec::new(), Prng::new(seed));
+            let mut journal = journal();
+            let mut plain = Vec::new();
+            let mut prng = Prng::new(seed);
             let mut below = |bound: usize| usize::try_from(prng.below(bound as u64)).unwrap();
             for _ in 0..60 {
                 let no = u32::try_from(below(12)).unwrap();
@@ -144,7 +147,8 @@ mod tests {
                     plain.truncate(below(plain.len()));
                     journal.truncate(plain.len() as u64).unwrap();
                 }
-                let (at, mut found) = (below(plain.len() + 9), vec![7; 1 + below(2000)]);
+                let at = below(plain.len() + 9);
+                let mut found = vec![7; 1 + below(2000)];
                 let is_whole = journal.read(at as u64, &mut found).unwrap();
                 let expected: Vec<_> =
                     (at..at + found.len()).map(|at| plain.get(at).copied().unwrap_or(0)).collect();

@@ -130,7 +130,8 @@ impl MainFile {
     }
 
     fn reserve(&mut self) -> Result<(), Code> {
-        let (database, who) = (self.control.database(), self.control.who());
+        let database = self.control.database();
+        let who = self.control.who();
         let Some(pin) = &self.pin else { return Err(ffi::SQLITE_IOERR_LOCK) };
         match database.reserve(who, pin) {
             Ok(()) => {
@@ -183,7 +184,8 @@ impl MainFile {
         };
         let len = out.len();
         let mut complete = true;
-        let (mut at, mut rest) = (offset, &mut *out);
+        let mut at = offset;
+        let mut rest = &mut *out;
         while !rest.is_empty() {
             let (no, within) = locate(at, version.page_size());
             let part_len = rest.len().min((version.page_size() as usize).saturating_sub(within));
@@ -197,7 +199,8 @@ impl MainFile {
             at = at.saturating_add(part_len as u64);
             rest = next;
         }
-        let (counter, pinned) = (version.full_counter(), self.pin.is_some());
+        let counter = version.full_counter();
+        let pinned = self.pin.is_some();
         if pinned && self.control.spoils_schema() {
             // The pager drops its cache before it reads that page, and again afterwards.
             self.spoil = true;
@@ -286,7 +289,8 @@ impl MainFile {
         let size = pin.page_size();
         let writes = self.writes.get_or_insert_with(|| untouched(pin));
         let before = writes.pages.len();
-        let (mut at, mut rest) = (offset, bytes);
+        let mut at = offset;
+        let mut rest = bytes;
         while !rest.is_empty() {
             let (no, within) = locate(at, size);
             let no = no.ok_or(ffi::SQLITE_FULL)?;
@@ -375,7 +379,8 @@ impl MainFile {
     pub(super) fn commit(&mut self) {
         let Some(pin) = self.pin.as_ref().filter(|_| self.holds_lock) else { return };
         let pin = Arc::clone(pin);
-        let (database, who) = (self.control.database(), self.control.who());
+        let database = self.control.database();
+        let who = self.control.who();
         // With other changes in the transaction the deletion is ignored, as C does.
         let unchanged = self.writes.as_ref().is_none_or(|w| w.pages.is_empty() && w.n_pages == pin.n_pages());
         if self.control.deletes() && unchanged {

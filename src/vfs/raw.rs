@@ -295,7 +295,8 @@ unsafe fn pragma(file: &mut MainFile, arguments: *mut *mut c_char) -> c_int {
         // SAFETY: the text is null or a C string that lives during the call.
         (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) }.to_bytes())
     };
-    let (name, value) = (bytes(*name), bytes(*value));
+    let name = bytes(*name);
+    let value = bytes(*value);
     let Some(name) = name else { return ffi::SQLITE_NOTFOUND };
     let (text, code) = match file.pragma(name, value) {
         Answer::NotOurs => return ffi::SQLITE_NOTFOUND,

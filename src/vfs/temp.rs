@@ -198,7 +198,8 @@ impl TempFile {
                 disk.write(offset, bytes)?;
             }
             None => {
-                let (mut at, mut rest) = (offset, bytes);
+                let mut at = offset;
+                let mut rest = bytes;
                 while !rest.is_empty() {
                     let (chunk, within) = place(at);
                     let (part, next) = rest.split_at(rest.len().min(CHUNK - within));
@@ -287,7 +288,8 @@ fn place(offset: u64) -> (usize, usize) {
 
 /// Splits `bytes`, which lie at `offset`, at the ends of chunks.
 fn pieces_mut(offset: u64, bytes: &mut [u8]) -> impl Iterator<Item = (usize, usize, &mut [u8])> {
-    let (mut at, mut rest) = (offset, bytes);
+    let mut at = offset;
+    let mut rest = bytes;
     std::iter::from_fn(move || {
         if rest.is_empty() {
             return None;

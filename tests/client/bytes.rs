@@ -10,7 +10,8 @@ use crate::{NAME, serve};
 pub fn conversation() -> Vec<Vec<u8>> {
     let params = OwnedParams::new(&[Param::Integer(7), Param::Text(b"seven")]);
     let none = OwnedParams::default();
-    let (schema, db) = (Schema::V0, 0);
+    let schema = Schema::V0;
+    let db = 0;
     let exec = |sql: &'static str| Request::ExecSql { schema, db, sql: sql.as_bytes(), params: none.view() };
     let requests = [
         Request::Leader,
@@ -39,7 +40,8 @@ fn message(client: &mut Client) -> Vec<u8> {
 }
 
 fn exactly(client: &mut Client, len: usize) -> Vec<u8> {
-    let (mut bytes, mut have) = (vec![0; len], 0);
+    let mut bytes = vec![0; len];
+    let mut have = 0;
     while have < len {
         match client.read(&mut bytes[have..]).unwrap() {
             0 => panic!("closed after {have} of {len} bytes"),
@@ -86,7 +88,8 @@ fn requests_sent_far_ahead_are_all_answered_in_order() {
     client.exec("CREATE TABLE t(a, b)", &[]).ok();
     // More than the node reads ahead, with answers of more bytes than sockets hold.
     let padding = "x".repeat(6000);
-    let (mut sent, count) = (Vec::new(), 3000);
+    let mut sent = Vec::new();
+    let count = 3000;
     for number in 0..count {
         let none = OwnedParams::default();
         let sql = format!("SELECT {number}, '{padding}'");

@@ -38,7 +38,8 @@ fn killed_with(snapshots: SnapshotPolicy, rows: i64, bytes: i64) -> TempDir {
         names
     };
     loop {
-        let (copy, before) = (TempDir::new().unwrap(), names());
+        let copy = TempDir::new().unwrap();
+        let before = names();
         let whole =
             before.iter().all(|name| fs::copy(node.directory().join(name), copy.path().join(name)).is_ok());
         // Segments are still being closed and snapshots finished: a kill leaves the files of one moment.

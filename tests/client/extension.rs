@@ -71,7 +71,8 @@ fn a_function_that_is_not_deterministic_never_runs_twice_for_one_read() {
     let schema = "CREATE TABLE t(a); CREATE TABLE u(a); INSERT INTO t VALUES(1), (2);
                   CREATE VIEW v AS SELECT Program_Effect() IS NULL FROM t WHERE rowid = 1";
     first.exec(schema, &[]).ok();
-    let (same_page, elsewhere) = ("UPDATE t SET a = a + 1 WHERE rowid = 2", "INSERT INTO u VALUES(1)");
+    let same_page = "UPDATE t SET a = a + 1 WHERE rowid = 2";
+    let elsewhere = "INSERT INTO u VALUES(1)";
     for (read, change, calls, is_refused) in [
         ("SELECT program_answer() FROM t WHERE rowid = 1", same_page, 0, false),
         ("SELECT * FROM v", elsewhere, 1, false),

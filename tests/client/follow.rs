@@ -12,7 +12,8 @@ use crate::support::node::TestNode;
 /// The type and the body of the next message.
 fn message(client: &mut Client) -> (u8, Vec<u8>) {
     let mut read = |length: usize| {
-        let (mut bytes, mut filled) = (vec![0; length], 0);
+        let mut bytes = vec![0; length];
+        let mut filled = 0;
         while filled < length {
             let count = client.read(&mut bytes[filled..]).unwrap();
             assert!(count > 0, "the node has closed the connection");

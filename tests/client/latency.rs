@@ -43,7 +43,9 @@ fn write_beside(node: &TestNode, statement: &str, time: Duration) -> (u64, Durat
                 }
             }
         });
-        let (begun, mut count, mut slowest) = (Instant::now(), 0, Duration::ZERO);
+        let begun = Instant::now();
+        let mut count = 0;
+        let mut slowest = Duration::ZERO;
         // The statement never ends: a write that waited for it would time out.
         while begun.elapsed() < time || count <= 10 {
             let asked = Instant::now();
@@ -112,7 +114,8 @@ fn a_dump_leaves_the_others_their_turns() {
     client.exec(&fill, &[]).ok();
     let before = node.loop_latency().count();
     client.request(&Request::Dump { filename: b"test" }).unwrap();
-    let (mut taken, mut buffer) = (0, vec![0; 4 << 20]);
+    let mut taken = 0;
+    let mut buffer = vec![0; 4 << 20];
     while taken < MIB << 20 {
         match client.read(&mut buffer).unwrap() {
             0 => panic!("the node closed the connection after {taken} bytes"),

@@ -36,7 +36,8 @@ const STEPS: [(&str, &str, &str); 12] = [
 #[test]
 fn right_after_a_change_of_the_schema_everybody_sees_the_columns_as_they_are() {
     let (node, mut client) = serve();
-    let (mut other, mut changer) = (connect(&node), connect(&node));
+    let mut other = connect(&node);
+    let mut changer = connect(&node);
     for own in [true, false] {
         for prepared in [false, true] {
             client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();

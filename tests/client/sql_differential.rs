@@ -115,7 +115,8 @@ fn run(seed: u64, count: usize) {
     let rest = std::iter::from_fn(|| Some(generator.next())).take(count);
     let mut after_vacuum = false;
     for (at, statement) in start.chain(rest).enumerate() {
-        let (expected, found) = (plain(&plain_db, &statement), ours(&mut client, &statement));
+        let expected = plain(&plain_db, &statement);
+        let found = ours(&mut client, &statement);
         match (&expected, &found) {
             (Did::Changed(_, expected), Did::Changed(_, found)) if after_vacuum || is_vacuum(&statement) => {
                 assert_eq!(expected, found, "seed {seed}, statement {at}: {statement:?}");

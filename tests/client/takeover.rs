@@ -22,7 +22,8 @@ const DEAF: &str = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM
 static ALONE: Mutex<()> = Mutex::new(());
 
 fn send(client: &mut Client, sql: &str) {
-    let (sql, params) = (sql.as_bytes(), Params::default());
+    let sql = sql.as_bytes();
+    let params = Params::default();
     client.request(&Request::QuerySql { schema: Schema::V0, db: 0, sql, params }).unwrap();
 }
 
@@ -110,7 +111,8 @@ fn a_long_write_is_answered_and_whoever_waits_for_it_goes_on() {
             "INSERT INTO t WITH RECURSIVE c(x) AS (SELECT {round} UNION ALL SELECT x + 1 FROM c LIMIT 200000) \
              SELECT x FROM c"
         );
-        let (sql, params) = (sql.as_bytes(), Params::default());
+        let sql = sql.as_bytes();
+        let params = Params::default();
         writer.request(&Request::ExecSql { schema: Schema::V0, db: 0, sql, params }).unwrap();
         let sql = b"INSERT INTO t VALUES(0)";
         waiting.request(&Request::ExecSql { schema: Schema::V0, db: 0, sql, params }).unwrap();

@@ -15,7 +15,8 @@ fn count(client: &mut Client) -> i64 {
 /// A node, a client with a table, and another client.
 fn serve_two(change: impl FnOnce(&mut dqlite::runtime::NodeOptions)) -> (TestNode, Client, Client) {
     let node = TestNode::start_with(change);
-    let (mut first, second) = (connect(&node), connect(&node));
+    let mut first = connect(&node);
+    let second = connect(&node);
     first.exec("CREATE TABLE t(a)", &[]).ok();
     (node, first, second)
 }

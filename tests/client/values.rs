@@ -15,7 +15,8 @@ fn integers(count: usize) -> (Vec<Param<'static>>, i64, String) {
 /// The highest parameter number of this machine's SQLite: 32,766 unless it was built for more.
 fn highest_parameter() -> usize {
     let plain = rusqlite::Connection::open_in_memory().unwrap();
-    let (mut fits, mut too_many) = (1, 1 << 30);
+    let mut fits = 1;
+    let mut too_many = 1 << 30;
     while too_many - fits > 1 {
         let middle = fits + (too_many - fits) / 2;
         if plain.prepare(&format!("SELECT ?{middle}")).is_ok() { fits = middle } else { too_many = middle }
@@ -109,7 +110,8 @@ fn values_of_every_type_come_back_at_their_limits() {
         assert_eq!(client.query("SELECT ?", &[Param::Integer(integer)]).integer(), integer);
     }
     for length in [0, 1, 6, 7, 8, 9, 4095, 4096, 4097] {
-        let (text, blob) = ("t".repeat(length), vec![7; length]);
+        let text = "t".repeat(length);
+        let blob = vec![7; length];
         let params = [Param::Text(text.as_bytes()), Param::Blob(&blob)];
         let rows = client.query("SELECT ?, ?", &params).rows();
         assert_eq!(rows, [[Value::Text(text.clone()), Value::Blob(blob.clone())]], "{length}");

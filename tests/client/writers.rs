@@ -14,11 +14,14 @@ fn count_up(node: &TestNode, writers: usize, total: u64) -> Vec<u64> {
     let mut client = connect(node);
     client.exec("CREATE TABLE counter(n); INSERT INTO counter VALUES(0)", &[]).ok();
     client.exec("CREATE TABLE log(who, at)", &[]).ok();
-    let (begun, all_there) = (AtomicU64::new(0), Barrier::new(writers));
+    let begun = AtomicU64::new(0);
+    let all_there = Barrier::new(writers);
     let done = Mutex::new(vec![0; writers]);
     thread::scope(|scope| {
         for who in 0..writers {
-            let (begun, all_there, done) = (&begun, &all_there, &done);
+            let begun = &begun;
+            let all_there = &all_there;
+            let done = &done;
             scope.spawn(move || {
                 let mut client = connect(node);
                 let insert = client.prepare("INSERT INTO log SELECT ?, n FROM counter");
@@ -71,7 +74,8 @@ fn transactions_of_many_clients_lose_nothing() {
                 scope.spawn(move || {
                     let mut client = connect(node);
                     for round in 0..25 {
-                        let (from, to) = (1 + (who + round) % 3, 1 + (who + round + 1) % 3);
+                        let from = 1 + (who + round) % 3;
+                        let to = 1 + (who + round + 1) % 3;
                         client.exec("BEGIN IMMEDIATE", &[]).ok();
                         client
                             .exec(&format!("UPDATE account SET amount = amount - 7 WHERE id = {from}"), &[])
@@ -135,7 +139,8 @@ fn endless_selects_do_not_delay_others() {
 fn dumps_taken_during_writes_are_whole() {
     let (node, mut client) = serve();
     client.exec("CREATE TABLE t(a, b); CREATE INDEX i ON t(b)", &[]).ok();
-    let (over, written) = (AtomicBool::new(false), AtomicU64::new(0));
+    let over = AtomicBool::new(false);
+    let written = AtomicU64::new(0);
     thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {

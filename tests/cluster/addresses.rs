@@ -37,10 +37,13 @@ fn a_member_that_moved_is_found_where_it_was_added_again() {
 
 #[test]
 fn a_connect_function_that_hangs_holds_up_neither_the_node_nor_its_stop() {
-    let (called, free) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
-    let (calls, ends) = (Arc::clone(&called), Arc::clone(&free));
+    let called = Arc::new(AtomicBool::new(false));
+    let free = Arc::new(AtomicBool::new(false));
+    let calls = Arc::clone(&called);
+    let ends = Arc::clone(&free);
     let mut cluster = Cluster::apart(1, |options| {
-        let (calls, ends) = (Arc::clone(&calls), Arc::clone(&ends));
+        let calls = Arc::clone(&calls);
+        let ends = Arc::clone(&ends);
         options.connector = Connector::new(move |_| -> Result<OwnedFd, i32> {
             calls.store(true, Ordering::Release);
             while !ends.load(Ordering::Acquire) {

@@ -35,7 +35,8 @@ fn snapshots_of_the_present_term_that_make_no_sense_change_nothing() {
     client.exec("CREATE TABLE t(n)", &[]).ok();
     let term = Term(stored_term(&mut cluster, 1));
     let addresses = cluster.addresses();
-    let (all, others) = (members(&[1, 2, 3]), members(&[1, 2]));
+    let all = members(&[1, 2, 3]);
+    let others = members(&[1, 2]);
     let damaged = [9_u64, 1, u64::MAX, 7].map(u64::to_le_bytes).concat();
     let promised = [1_u64, 1 << 40].map(u64::to_le_bytes).concat();
     let noise: Vec<u8> =

@@ -13,7 +13,9 @@ use crate::{LEADERSHIP_LOST, NAME, NOT_LEADER, refused};
 #[test]
 fn a_transfer_ends_open_transactions_and_the_other_node_serves_without_them() {
     let cluster = Cluster::of(3);
-    let (mut writer, mut reader, mut other) = (cluster.connect(1), cluster.connect(1), cluster.connect(1));
+    let mut writer = cluster.connect(1);
+    let mut reader = cluster.connect(1);
+    let mut other = cluster.connect(1);
     for client in [&mut writer, &mut reader, &mut other] {
         client.open(NAME).ok();
     }
@@ -46,7 +48,8 @@ fn a_transfer_ends_open_transactions_and_the_other_node_serves_without_them() {
 #[test]
 fn a_leader_whose_transfer_fails_serves_on_and_writers_wait_for_its_end() {
     let mut cluster = Cluster::of(3);
-    let (mut writer, mut other) = (cluster.connect(1), cluster.connect(1));
+    let mut writer = cluster.connect(1);
+    let mut other = cluster.connect(1);
     writer.open(NAME).ok();
     writer.exec("CREATE TABLE t(n)", &[]).ok();
     cluster.node(3).stop();
@@ -66,7 +69,8 @@ fn a_leader_whose_transfer_fails_serves_on_and_writers_wait_for_its_end() {
 #[test]
 fn a_statement_that_runs_while_leadership_goes_is_void() {
     let cluster = Cluster::of(3);
-    let (mut busy, mut other) = (cluster.connect(1), cluster.connect(1));
+    let mut busy = cluster.connect(1);
+    let mut other = cluster.connect(1);
     for client in [&mut busy, &mut other] {
         client.open(NAME).ok();
     }
@@ -103,7 +107,9 @@ fn without_a_majority_nothing_is_acknowledged_and_with_one_all_goes_on() {
 #[test]
 fn writers_that_wait_for_the_slot_are_told_when_leadership_goes() {
     let cluster = Cluster::with(3, |options| options.busy_timeout = Some(Duration::from_secs(60)));
-    let (mut holder, mut waiting, mut other) = (cluster.connect(1), cluster.connect(1), cluster.connect(1));
+    let mut holder = cluster.connect(1);
+    let mut waiting = cluster.connect(1);
+    let mut other = cluster.connect(1);
     for client in [&mut holder, &mut waiting, &mut other] {
         client.open(NAME).ok();
     }
@@ -118,7 +124,8 @@ fn writers_that_wait_for_the_slot_are_told_when_leadership_goes() {
 #[test]
 fn rows_that_are_on_their_way_end_with_a_failure() {
     let cluster = Cluster::of(3);
-    let (mut reader, mut other) = (cluster.connect(1), cluster.connect(1));
+    let mut reader = cluster.connect(1);
+    let mut other = cluster.connect(1);
     for client in [&mut reader, &mut other] {
         client.open(NAME).ok();
     }
@@ -172,7 +179,8 @@ fn clients_that_write_while_leadership_is_handed_round_lose_nothing() {
     let acknowledged = writers.run(|progress| {
         for round in 0..6 {
             progress(50);
-            let (leader, to) = (cluster.leader(), 1 + round % 3);
+            let leader = cluster.leader();
+            let to = 1 + round % 3;
             if leader != to {
                 // Refused while the node is behind.
                 cluster.connect(leader).transfer(to as u64);

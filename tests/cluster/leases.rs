@@ -37,8 +37,8 @@ fn reads_use_the_lease_only_where_a_majority_has_that_setting() {
         wait_for("100 reads", || {
             assert_eq!(integers(&mut client, "SELECT n FROM t"), [1]);
             let stats = cluster.node(1).stats();
-            let (local, remote) =
-                (stats.reads_at_once - before.reads_at_once, stats.reads_by_quorum - before.reads_by_quorum);
+            let local = stats.reads_at_once - before.reads_at_once;
+            let remote = stats.reads_by_quorum - before.reads_by_quorum;
             assert!(by_lease || local == 0, "{in_quorum_mode:?}");
             (if by_lease { local } else { remote } >= 100).then_some(())
         });

@@ -133,7 +133,8 @@ fn peak_mib() -> u64 {
 #[test]
 fn a_node_behind_a_slow_link_joins_by_one_snapshot_while_writes_go_on() {
     let long: Option<u64> = std::env::var("DQLITE_TEST_SLOW_LINK_MB").ok().map(|mb| mb.parse().unwrap());
-    let (megabytes, speed) = (long.unwrap_or(8), if long.is_some() { 10 << 20 } else { 6 << 20 });
+    let megabytes = long.unwrap_or(8);
+    let speed = if long.is_some() { 10 << 20 } else { 6 << 20 };
     let links = Links::default();
     let mut cluster = Cluster::apart(2, |options| {
         linked(&links, options);
@@ -151,7 +152,9 @@ fn a_node_behind_a_slow_link_joins_by_one_snapshot_while_writes_go_on() {
         client.exec("INSERT INTO t VALUES(-1, NULL)", &[]).ok();
     });
     let address = cluster.addresses()[0].clone();
-    let (stop, written, begun) = (AtomicBool::new(false), AtomicU64::new(0), Instant::now());
+    let stop = AtomicBool::new(false);
+    let written = AtomicU64::new(0);
+    let begun = Instant::now();
     links.slow_down(speed);
     thread::scope(|scope| {
         scope.spawn(|| write_on(&address, &stop, &written));
@@ -160,7 +163,8 @@ fn a_node_behind_a_slow_link_joins_by_one_snapshot_while_writes_go_on() {
         assert_eq!(client.assign(2, Role::Voter), Answer::Empty);
         stop.store(true, Ordering::Relaxed);
     });
-    let (rows, took) = (written.load(Ordering::Relaxed), begun.elapsed());
+    let rows = written.load(Ordering::Relaxed);
+    let took = begun.elapsed();
     // The dumps are in memory as a whole.
     let peak = peak_mib();
     cluster.equal_dumps(NAME);

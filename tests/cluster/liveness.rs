@@ -30,7 +30,8 @@ fn write_anywhere(cluster: &Cluster, n: usize) -> Option<usize> {
 /// Writes to the node among these that accepts it.
 pub fn write_to(cluster: &Cluster, numbers: &[usize], n: usize) -> Option<usize> {
     let open = Request::Open { filename: NAME.as_bytes(), flags: 0, vfs: b"" };
-    let (sql, params) = (format!("INSERT OR IGNORE INTO t VALUES({n})"), OwnedParams::new(&[]));
+    let sql = format!("INSERT OR IGNORE INTO t VALUES({n})");
+    let params = OwnedParams::new(&[]);
     let insert = Request::ExecSql { schema: Schema::V0, db: 0, sql: sql.as_bytes(), params: params.view() };
     numbers.iter().copied().find(|number| {
         let served = |mut client: Client| -> std::io::Result<bool> {

@@ -79,7 +79,8 @@ fn a_member_that_is_removed_leaves_a_cluster_that_goes_on() {
 fn nobody_dials_a_removed_member_that_is_gone_for_ever() {
     let dials = Arc::new(AtomicUsize::new(0));
     let mut cluster = Cluster::with(3, |options| {
-        let (dials, connector) = (Arc::clone(&dials), options.connector.clone());
+        let dials = Arc::clone(&dials);
+        let connector = options.connector.clone();
         options.connector = Connector::new(move |address| {
             dials.fetch_add(usize::from(address == declared(3)), Ordering::Relaxed);
             connector.connect(address).map_err(|_| 16)
@@ -212,7 +213,8 @@ fn a_removed_node_that_comes_back_disturbs_nobody_and_an_empty_one_takes_its_pla
     cluster.node(3).stop();
     assert_eq!(client.remove(3), Answer::Empty);
     cluster.node(3).start_again();
-    let (begun, mut rows) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut rows = 0;
     while begun.elapsed() < 4 * ELECTION {
         // The connection is usable only as long as the node leads.
         client.exec(&format!("INSERT INTO t VALUES({rows})"), &[]).ok();

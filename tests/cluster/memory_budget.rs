@@ -73,7 +73,8 @@ fn a_database_stays_whole_while_the_budget_is_set_lost_removed_and_set_again() {
     let mut client = Client::with_database(node.address(), "test");
     fill(&mut client);
     write_until_snapshot(&node, &mut client);
-    let (unset, unlimited) = (MemorySetting::Unset, MemorySetting::Unlimited);
+    let unset = MemorySetting::Unset;
+    let unlimited = MemorySetting::Unlimited;
     for (memory, tables) in
         [(SMALL, false), (unset, false), (LARGE, true), (unset, true), (unlimited, false), (LARGE, true)]
     {
@@ -122,7 +123,8 @@ fn fill_with_marked(client: &mut Client) {
 
 /// Flips a bit of that page in the page file.
 fn damage_marked(node: &TestNode) {
-    let (bytes, file) = (disk(node).read_all("pages").unwrap(), disk(node).open("pages").unwrap());
+    let bytes = disk(node).read_all("pages").unwrap();
+    let file = disk(node).open("pages").unwrap();
     let slots = (1..).zip(bytes.chunks(4096)).filter(|(_, page)| page.ends_with(b"the page to damage"));
     assert!(slots.inspect(|(end, _)| file.write_all_at(b"d", end * 4096 - 1).unwrap()).count() > 0);
 }

@@ -27,7 +27,8 @@ fn begin(client: &mut Client) -> PageSet {
 /// Returns the type and the body of the answer.
 fn ask(client: &mut Client, request: &PagesRequest) -> (u8, Vec<u8>) {
     client.request(&Request::Pages { body: &request.encode() }).unwrap();
-    let (mut frames, mut chunk) = (FrameReader::new(1 << 20), [0; 4096]);
+    let mut frames = FrameReader::new(1 << 20);
+    let mut chunk = [0; 4096];
     loop {
         if let Some(frame) = frames.next_frame().unwrap() {
             return (frame.header.kind, frame.body.to_vec());

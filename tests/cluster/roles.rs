@@ -64,7 +64,8 @@ impl Cluster {
 
     /// Starts a node; it is no member yet.
     fn start(&mut self, id: u64, change: impl Fn(u64, &mut NodeOptions)) {
-        let (directory, address) = (TempDir::new().unwrap(), name());
+        let directory = TempDir::new().unwrap();
+        let address = name();
         let mut options = options(directory.path(), &address);
         options.id = NodeId(id);
         options.connector = connector();
@@ -228,7 +229,8 @@ fn a_connect_function_that_hangs_for_one_node_holds_up_neither_roles_nor_the_sto
     let calls = Arc::new(AtomicU64::new(0));
     let (release, released) = std::sync::mpsc::channel::<()>();
     let released = Arc::new(std::sync::Mutex::new(released));
-    let (stuck, counted) = (name(), Arc::clone(&calls));
+    let stuck = name();
+    let counted = Arc::clone(&calls);
     let hangs = stuck.clone();
     let hanging = Connector::new(move |address| -> Result<OwnedFd, i32> {
         if address == hangs {

@@ -25,7 +25,8 @@ struct Managed {
 impl Managed {
     /// A server that was never started. Without `join` it makes a cluster.
     fn new(join: &[&str]) -> Self {
-        let (directory, address) = (TempDir::new().unwrap(), name());
+        let directory = TempDir::new().unwrap();
+        let address = name();
         let mut server = open(directory.path());
         server.set_address(address.as_bytes());
         server.set_auto_bootstrap(join.is_empty());

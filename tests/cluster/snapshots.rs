@@ -29,7 +29,8 @@ fn insert(client: &mut Client, numbers: std::ops::Range<i64>) {
 /// Stops the node and writes until the leader has noticed. Else earlier messages would wait for the node.
 fn write_while_away(cluster: &mut Cluster, number: usize, client: &mut Client, mut next: i64) -> i64 {
     cluster.node(number).stop();
-    let (begin, first) = (Instant::now(), next);
+    let begin = Instant::now();
+    let first = next;
     while begin.elapsed() < 2 * PEER_DIAL_RETRY_MAX + PEER_DIAL_RETRY_MAX / 2 || next < first + 200 {
         insert(client, next..next + 1);
         next += 1;
@@ -100,7 +101,8 @@ fn a_fresh_node_is_promoted_by_way_of_a_snapshot_while_writes_go_on() {
     client.open(NAME).ok();
     client.exec("CREATE TABLE t(n, b)", &[]).ok();
     insert(&mut client, 0..300);
-    let (stop, address) = (AtomicBool::new(false), cluster.node(1).address().to_owned());
+    let stop = AtomicBool::new(false);
+    let address = cluster.node(1).address().to_owned();
     let written = thread::scope(|scope| {
         let writer = scope.spawn(|| {
             let mut client = Client::with_database(&address, NAME);

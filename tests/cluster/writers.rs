@@ -63,7 +63,8 @@ impl Writers {
     }
 
     fn write(&self, client: u64) -> u64 {
-        let (mut connection, mut acknowledged) = (None, 0);
+        let mut connection = None;
+        let mut acknowledged = 0;
         while !self.stop.load(Ordering::Relaxed) {
             let Some(open) = &mut connection else {
                 connection = self.connect();

@@ -20,7 +20,8 @@ use crate::support::node::TestNode;
 const STALE: [u64; 7] = [1, 40, 0, 123_456, 0, 0, 0];
 
 fn messages(bytes: &[u8]) -> Vec<Message> {
-    let (mut reader, mut found) = (PeerReader::new(), Vec::new());
+    let mut reader = PeerReader::new();
+    let mut found = Vec::new();
     reader.push(bytes);
     while let Some(incoming) = reader.next_incoming().unwrap() {
         let Incoming::Message(message) = incoming else { panic!("{incoming:?}") };
@@ -103,7 +104,8 @@ fn replay(release: &str) {
     });
     let mut out = TcpStream::connect(node.address()).unwrap();
     out.write_all(&hello).unwrap();
-    let (mut back, mut own_term) = (None, Term(1));
+    let mut back = None;
+    let mut own_term = Term(1);
     for Vector { what, send, reply } in &vectors {
         out.write_all(send).unwrap();
         let mut expected = reply.as_slice();

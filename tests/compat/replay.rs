@@ -107,7 +107,8 @@ fn with_server<R>(node: &Node, body: impl FnOnce(&str) -> R) -> R {
 }
 
 fn serve(node: &Node, mut stream: TcpStream) {
-    let (mut session, mut chunk) = (Session::new(), [0; 4096]);
+    let mut session = Session::new();
+    let mut chunk = [0; 4096];
     loop {
         while let Some(event) = session.poll_event(node.leading) {
             match event {

@@ -33,14 +33,18 @@ fn append(term: u64, prev: (u64, u64), commit: u64, entries: &[(u64, u8)]) -> Me
 }
 
 fn stored(term: u64, last: u64) -> Message {
-    let (term, last_index) = (Term(term), Index(last));
+    let term = Term(term);
+    let last_index = Index(last);
     Message::AppendResult(AppendResult { term, rejected: 0, last_index, features: Some(0) })
 }
 
 fn ask(term: u64, candidate: u64) -> Message {
-    let (term, candidate) = (Term(term), NodeId(candidate));
-    let (last_index, last_term) = (Index(1), Term(1));
-    let (disrupt_leader, pre_vote) = (false, false);
+    let term = Term(term);
+    let candidate = NodeId(candidate);
+    let last_index = Index(1);
+    let last_term = Term(1);
+    let disrupt_leader = false;
+    let pre_vote = false;
     Message::RequestVote(RequestVote { term, candidate, last_index, last_term, disrupt_leader, pre_vote })
 }
 

@@ -89,7 +89,8 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
         Param::Float(0.5),
     ]);
     let none = OwnedParams::default();
-    let (schema, db) = (Schema::V0, 0);
+    let schema = Schema::V0;
+    let db = 0;
     let requests = [
         ("leader", Request::Leader),
         ("client", Request::Client { id: 1 }),
@@ -118,7 +119,8 @@ fn requests() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn write_follow(folder: &Path) {
-    let (position, time) = (Position::new(7, 2, 9), CommitTime::default());
+    let position = Position::new(7, 2, 9);
+    let time = CommitTime::default();
     let request = Subscription { after: Some(position), pace_ms: 5, databases: vec![b"test".to_vec()] };
     put(folder, "client_request", "follow", &request.encode());
     let mut stream = Vec::new();
@@ -142,8 +144,10 @@ fn write_activity(folder: &Path) {
         [message(1, &[b"extends?"]), message(76, &[&words(&[1])]), message(77, &[&words(&[7])])].concat();
     put(folder, "client_request", "activity", &requests);
     put(folder, "client_session", "activity", &[words(&[PROTOCOL_VERSION]), requests].concat());
-    let (name, sql) = (b"test\0\0\0\0", b"VACUUM\0\0");
-    let (head, connection) = (words(&[1, 0, 0, 1]), words(&[7, 4, 9, 9, 9, u64::MAX]));
+    let name = b"test\0\0\0\0";
+    let sql = b"VACUUM\0\0";
+    let head = words(&[1, 0, 0, 1]);
+    let connection = words(&[7, 4, 9, 9, 9, u64::MAX]);
     let activity =
         message(76, &[&head, &connection, name, sql, sql, &words(&[1]), name, sql, &words(&[3; 12])]);
     assert_eq!(Activity::decode(&activity[8..]).unwrap().encode(), activity);
@@ -226,7 +230,9 @@ fn segment() -> Vec<u8> {
 }
 
 fn peer_messages() -> Vec<(&'static str, Vec<u8>)> {
-    let (term, last_index, last_term) = (Term(3), Index(40), Term(2));
+    let term = Term(3);
+    let last_index = Index(40);
+    let last_term = Term(2);
     let appended = AppendEntries {
         term,
         prev_index: Index(1),

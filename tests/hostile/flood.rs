@@ -55,7 +55,8 @@ fn thousands_of_short_connections_leave_nothing_behind() {
 
 #[test]
 fn a_client_is_accepted_once_there_are_descriptors_again() {
-    let (alone, _no_hosts) = (Alone::new(), exclude_hosts());
+    let alone = Alone::new();
+    let _no_hosts = exclude_hosts();
     let node = TestNode::start();
     let mut first = Client::connect(node.address()).unwrap();
     first.leader().ok();
@@ -77,7 +78,8 @@ fn a_client_is_accepted_once_there_are_descriptors_again() {
 
 #[test]
 fn a_node_without_descriptors_refuses_writes_at_worst_and_takes_them_again() {
-    let (alone, _no_hosts) = (Alone::new(), exclude_hosts());
+    let alone = Alone::new();
+    let _no_hosts = exclude_hosts();
     let mut node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
     client.exec("CREATE TABLE t(b)", &[]).ok();
@@ -115,7 +117,8 @@ fn a_client_that_sends_and_does_not_read_is_read_no_further_and_gets_all_its_ans
     writer.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
     // Whole messages only: the rest is kept for later.
     let chunk = message.repeat(4096);
-    let (mut sent, mut rest) = (0, Vec::new());
+    let mut sent = 0;
+    let mut rest = Vec::new();
     while rest.is_empty() {
         match writer.write(&chunk) {
             Ok(taken) => {

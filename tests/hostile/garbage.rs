@@ -12,7 +12,8 @@ fn requests() -> Vec<Vec<u8>> {
     let params =
         OwnedParams::new(&[Param::Integer(7), Param::Text(b"seven"), Param::Blob(&[1; 20]), Param::Null]);
     let none = OwnedParams::default();
-    let (schema, db) = (Schema::V0, 0);
+    let schema = Schema::V0;
+    let db = 0;
     let exec = |sql: &'static str| Request::ExecSql { schema, db, sql: sql.as_bytes(), params: none.view() };
     let query =
         |sql: &'static str| Request::QuerySql { schema, db, sql: sql.as_bytes(), params: none.view() };

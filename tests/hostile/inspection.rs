@@ -102,7 +102,8 @@ fn an_inspection_keeps_neither_the_log_nor_any_kind_of_snapshot_in_memory() {
     assert_sound(&inspected(&node));
     // A whole page has the link to the next overflow page, wherever it begins.
     let file = std::fs::File::options().read(true).write(true).open(node.directory().join(&raw)).unwrap();
-    let (at, mut sound) = ((DATA_MIB - 1) << 20, [0; 4096]);
+    let at = (DATA_MIB - 1) << 20;
+    let mut sound = [0; 4096];
     file.read_exact_at(&mut sound, at).unwrap();
     file.write_all_at(&[0xff; 4096], at).unwrap();
     assert!(inspected(&node).contains(&raw), "pages that are not in memory are checked too");

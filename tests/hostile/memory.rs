@@ -50,7 +50,8 @@ fn a_message_above_the_limit_closes_its_connection_before_it_is_read() {
 
 /// Reads the rest of a result and counts its rows and messages.
 fn count_rows(client: &mut Client) -> (usize, usize) {
-    let (mut rows, mut messages) = (0, 0);
+    let mut rows = 0;
+    let mut messages = 0;
     loop {
         match client.answer().unwrap().ok() {
             Answer::Rows { rows: part, more, .. } => {

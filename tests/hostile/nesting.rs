@@ -71,7 +71,8 @@ fn a_chain_that_would_compile_for_minutes_is_refused() {
 #[test]
 fn short_statements_run_on_a_schema_that_needs_more_than_a_threads_stack() {
     let mut host = Host::start();
-    let (more, mut writer) = (operators("b"), host.client("views"));
+    let more = operators("b");
+    let mut writer = host.client("views");
     writer.exec("CREATE TABLE v0 AS SELECT 1 AS a, 1 AS b", &[]).ok();
     let view = |at, before| format!("CREATE VIEW v{at}(a, b) AS SELECT a{more}, b FROM v{before};");
     writer.exec(&links(LINKS, view), &[]).ok();
@@ -113,7 +114,8 @@ fn store(client: &mut Client, name: &str, sql: &str) {
 fn stored_statements_that_changed_unnoticed_can_be_parsed_again() {
     let mut host = Host::start();
     let chain = expressions(LINKS, &operators("b"));
-    let (mut writer, mut client) = (host.client("test"), host.client("test"));
+    let mut writer = host.client("test");
+    let mut client = host.client("test");
     client.exec("CREATE TABLE g(a); CREATE TABLE t(a, b); CREATE VIEW v AS SELECT 1", &[]).ok();
     store(&mut writer, "g", &format!("CREATE TABLE g AS {chain}"));
     assert_survived(&client.exec("VACUUM", &[]));
@@ -127,7 +129,8 @@ fn stored_statements_that_changed_unnoticed_can_be_parsed_again() {
 #[test]
 fn views_whose_rows_are_deleted_still_count() {
     let mut host = Host::start();
-    let (mut writer, mut client) = (host.client("test"), host.client("test"));
+    let mut writer = host.client("test");
+    let mut client = host.client("test");
     client.exec("CREATE TABLE v0(a, b); PRAGMA writable_schema = ON", &[]).ok();
     let more = operators("b");
     for at in 1..=LINKS {

@@ -103,13 +103,17 @@ fn bytes_that_are_no_message_close_their_connection_and_harm_nobody() {
 
 /// A message of every kind, of an old term.
 fn stale_messages() -> Vec<Vec<u8>> {
-    let (term, last_index, last_term) = (Term(0), Index(7), Term(0));
+    let term = Term(0);
+    let last_index = Index(7);
+    let last_term = Term(0);
     let payload = Payload::from_bytes(&[7; 64]);
     let entry =
         |index| Entry { index: Index(index), term, kind: EntryKind::Command, payload: payload.clone() };
     let append = |prev: u64, count: u64| {
         let entries = (1..=count).map(|nth| entry(prev + nth)).collect();
-        let (prev_index, prev_term, commit) = (Index(prev), term, Index(u64::MAX));
+        let prev_index = Index(prev);
+        let prev_term = term;
+        let commit = Index(u64::MAX);
         Message::AppendEntries(AppendEntries {
             term,
             prev_index,
@@ -185,7 +189,8 @@ fn servers_of_a_term_that_is_over_and_random_bytes_disturb_no_leader() {
 /// The messages of a recorded stream, without its opening, each with the data that follow it.
 fn recorded_messages(bytes: &[u8]) -> Vec<Vec<u8>> {
     let connect = 8 + 8 + usize::try_from(u32::from_le_bytes(bytes[8..12].try_into().unwrap())).unwrap() * 8;
-    let (mut messages, mut rest) = (Vec::new(), &bytes[connect..]);
+    let mut messages = Vec::new();
+    let mut rest = &bytes[connect..];
     while !rest.is_empty() {
         // One byte at a time: the reader does not report the length of a message.
         let mut reader = PeerReader::new();

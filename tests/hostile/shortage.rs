@@ -51,7 +51,8 @@ fn what_finds_no_memory_fails_and_the_node_serves_others() {
     let _alone = Alone::new();
     let mut host = Host::start();
     host.client("test").exec(&format!("CREATE TABLE t(a); {}", many_rows("large", 2000)), &[]).ok();
-    let (mut done, mut failed) = (0, 0);
+    let mut done = 0;
+    let mut failed = 0;
     for room in [4, 40, 90] {
         for (what, sql) in STATEMENTS {
             let what = format!("{what} with {room} MiB");
@@ -77,7 +78,8 @@ fn a_message_that_finds_no_memory_is_answered_so() {
     let value = vec![7; 20_000_000];
     // Its column has the same name.
     let text = format!("SELECT length('{}')", "x".repeat(20_000_000));
-    let (mut done, mut failed) = (0, 0);
+    let mut done = 0;
+    let mut failed = 0;
     for room in [4, 30, 60, 120] {
         for by_text in [false, true] {
             let what = format!("a message of 20 MB with {room} MiB");

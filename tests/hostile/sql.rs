@@ -49,14 +49,16 @@ fn recursions() -> Vec<(&'static str, String, String)> {
             ),
         )
     };
-    let ((fts4, in_fts4), (fts5, in_fts5)) = (search("fts4"), search("fts5"));
+    let (fts4, in_fts4) = search("fts4");
+    let (fts5, in_fts5) = search("fts5");
     let plain = |sql: String| (String::new(), sql);
     [
         ("LIKE", plain(pattern("LIKE", "%a"))),
         ("GLOB", plain(pattern("GLOB", "*a"))),
         ("a generated column", {
             let table = "CREATE TABLE t(a, b, c AS (a LIKE b)); CREATE INDEX i ON t(c)".to_owned();
-            let (text, wildcards) = (repeated("a", 24_900), repeated("%a", 24_900));
+            let text = repeated("a", 24_900);
+            let wildcards = repeated("%a", 24_900);
             (table, format!("INSERT INTO t VALUES({text}, {wildcards})"))
         }),
         ("parentheses", plain(nested("(1+", "1", ")", 990))),
@@ -94,7 +96,8 @@ fn nothing_that_sqlite_does_recursively_ends_the_process() {
 fn clients_can_neither_give_nor_learn_addresses_in_the_process() {
     let mut host = Host::start();
     let mut client = host.client("test");
-    let (name, address) = (Param::Text(b"mine"), Param::Blob(&[0x41; 8]));
+    let name = Param::Text(b"mine");
+    let address = Param::Blob(&[0x41; 8]);
     for (sql, params) in [
         ("SELECT fts3_tokenizer('simple')", &[][..]),
         ("SELECT hex(fts3_tokenizer(?))", &[Param::Text(b"simple")]),

@@ -45,7 +45,8 @@ impl Edge {
             let range = buffer.as_ptr_range();
             range.start.addr()..range.end.addr()
         };
-        let (mut buffers, mut between) = (Vec::<Arc<[u8]>>::new(), Vec::new());
+        let mut buffers = Vec::<Arc<[u8]>>::new();
+        let mut between = Vec::new();
         for made in 0..4000 {
             if made % 150 == 0 {
                 between.push(vec![0; PAGE + 32]);
@@ -53,7 +54,9 @@ impl Edge {
             buffers.push(Arc::from([0; PAGE].as_slice()));
             // The last one has another one behind it: no other memory begins in between.
             let found = buffers.windows(3).next_back().is_some_and(|last| {
-                let (edge, next, after) = (bytes(&last[0]), bytes(&last[1]), bytes(&last[2]));
+                let edge = bytes(&last[0]);
+                let next = bytes(&last[1]);
+                let after = bytes(&last[2]);
                 edge.end % PAGE == 0
                     && (edge.end..edge.end + 64).contains(&next.start)
                     && (next.end..next.end + 64).contains(&after.start)
@@ -108,7 +111,8 @@ fn open(database: &Arc<Database>) -> Conn {
 
 /// Runs statements, and reads all their rows.
 fn run(conn: &mut Conn, text: &str) -> Result<usize, SqlError> {
-    let (mut rest, mut bytes) = (text.as_bytes(), 0);
+    let mut rest = text.as_bytes();
+    let mut bytes = 0;
     while let prepared = conn.prepare(rest, false)?
         && let Some(id) = prepared.id
     {
@@ -177,7 +181,8 @@ fn sqlite_reads_nothing_behind_the_end_of_a_damaged_page() {
         .filter_map(|(no, page)| Some((no, page?)))
         .filter(|(_, page)| [2, 5, 10, 13].contains(&page.as_slice()[0]))
         .collect();
-    let (mut edge, mut errors) = (Edge::find(), 0);
+    let mut edge = Edge::find();
+    let mut errors = 0;
     for seed in 0..SEEDS {
         SEED.store(seed, Ordering::Relaxed);
         let mut prng = Prng::new(seed);

@@ -266,11 +266,13 @@ fn starting(table: &mut Table) {
 
 /// Sockets and files that a start cannot get.
 fn in_the_way(table: &mut Table) {
-    let (place, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let place = TempDir::new().unwrap();
+    let other = TempDir::new().unwrap();
     // SAFETY: live handles, each destroyed last, and strings.
     unsafe {
         // Two sockets may be bound to one port as long as none listens.
-        let (first, second) = (create(1, place.path()), create(1, other.path()));
+        let first = create(1, place.path());
+        let second = create(1, other.path());
         // Another process may take the port that was just free.
         let both_bound = (0..10).any(|_| {
             let probe = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -317,7 +319,8 @@ fn damaged(table: &mut Table) -> usize {
         // SAFETY: live handles, destroyed last; strings, a server and places for numbers.
         unsafe {
             let Some(node) = handle() else { continue };
-            let (mut index, mut term) = (5, 5);
+            let mut index = 5;
+            let mut term = 5;
             let found = dqlite_node_describe_last_entry(node, &raw mut index, &raw mut term);
             if found != 0 {
                 assert_eq!((index, term), (5, 5), "nothing is stored");
@@ -360,8 +363,10 @@ fn damaged(table: &mut Table) -> usize {
 fn lists(table: &mut Table) {
     let place = TempDir::new().unwrap();
     let node = create(1, place.path());
-    let (a, b) = (|id| member(id, c"a", 0), |id| member(id, c"b", 0));
-    let (twice, no_text) = ("the id or the address is in the list twice; nothing was changed", c([0xff]));
+    let a = |id| member(id, c"a", 0);
+    let b = |id| member(id, c"b", 0);
+    let twice = "the id or the address is in the list twice; nothing was changed";
+    let no_text = c([0xff]);
     let no_address = dqlite_node_info_ext { address: 0, ..a(1) };
     let short = dqlite_node_info_ext { size: 24, ..a(1) };
     let wrong: [(Vec<dqlite_node_info_ext>, &[&str]); 8] = [
@@ -400,7 +405,9 @@ fn lists(table: &mut Table) {
 fn recovering(table: &mut Table) {
     let place = TempDir::new().unwrap();
     let root = place.path();
-    let (call, mut index, mut term) = ("node_describe_last_entry", 0, 0);
+    let call = "node_describe_last_entry";
+    let mut index = 0;
+    let mut term = 0;
     let mut list = [member(1, c"a", 0)];
     // SAFETY: live handles, destroyed last, a list of one, and places for numbers.
     unsafe {
@@ -444,7 +451,8 @@ fn settings(table: &mut Table) {
     unsafe {
         let node = create(1, place.path());
         let mut refused = |call, expected, found, part| table.logs(call, node, (expected, found), part);
-        let (ns, ms) = (dqlite_node_set_network_latency, dqlite_node_set_network_latency_ms);
+        let ns = dqlite_node_set_network_latency;
+        let ms = dqlite_node_set_network_latency_ms;
         refused(
             "node_set_network_latency",
             2,
@@ -488,7 +496,8 @@ fn settings(table: &mut Table) {
 /// Without a node there is no message, but a code.
 fn without_a_node(table: &mut Table) {
     let none: *mut dqlite_node = null_mut();
-    let (mut index, mut term) = (0, 0);
+    let mut index = 0;
+    let mut term = 0;
     // SAFETY: null is allowed everywhere; places for numbers.
     let codes = unsafe {
         [
@@ -554,7 +563,8 @@ fn servers(table: &mut Table) {
             "bind address: a string",
         );
         let one: [*const c_char; 1] = [null()];
-        let (list, nobody) = (one.as_ptr(), null());
+        let list = one.as_ptr();
+        let nobody = null();
         refused(
             "server_set_auto_join",
             dqlite_server_set_auto_join(server, list, 1),
@@ -647,9 +657,13 @@ fn offline(table: &mut Table) {
     let place = TempDir::new().unwrap();
     let file = place.path().join("letter");
     fs::write(&file, "Dear reader").unwrap();
-    let (directory, file, mut said) = (path(place.path()), path(&file), String::new());
-    let (name, none) = ([c"app".as_ptr()], [null()]);
-    let (call, node) = ("node_restore", create(1, place.path()));
+    let directory = path(place.path());
+    let file = path(&file);
+    let mut said = String::new();
+    let name = [c"app".as_ptr()];
+    let none = [null()];
+    let call = "node_restore";
+    let node = create(1, place.path());
     // SAFETY: live handles, destroyed last; arrays of as many strings as is said, and a function with its argument.
     unsafe {
         let found = dqlite_node_restore(node, name.as_ptr(), [file.as_ptr()].as_ptr(), 1);
@@ -670,7 +684,8 @@ fn offline(table: &mut Table) {
         assert_eq!((inspect(null()), inspect(directory.as_ptr())), (2, 1));
         assert!(said.starts_with("error couldn't lock the raft directory: "), "{said}");
         table.note("directory_inspect");
-        let (target, argument) = (path(&place.path().join("exported")), (&raw mut said).cast());
+        let target = path(&place.path().join("exported"));
+        let argument = (&raw mut said).cast();
         let export = |name| {
             dqlite_directory_export(directory.as_ptr(), name, 0, target.as_ptr(), Some(keep), argument)
         };

@@ -20,7 +20,8 @@ use support::node::TestNode;
 
 /// Wake-ups and nanoseconds of a processor of all threads that belong to nodes.
 fn used() -> (u64, u64) {
-    let (mut sum, mut threads) = ((0, 0), 0);
+    let mut sum = (0, 0);
+    let mut threads = 0;
     for task in fs::read_dir("/proc/self/task").unwrap().flatten() {
         let read = |name: &str| fs::read_to_string(task.path().join(name)).unwrap_or_default();
         if !read("comm").starts_with("dqlite-") {
@@ -39,9 +40,11 @@ fn used() -> (u64, u64) {
 /// Measures `nodes` idle nodes: wake-ups per second and node, and the share of a processor, in per cent.
 fn measure(name: &str, nodes: u32) -> f64 {
     let seconds = std::env::var("DQLITE_TEST_IDLE_SECONDS").ok().map_or(2.0, |text| text.parse().unwrap());
-    let (before, begun) = (used(), Instant::now());
+    let before = used();
+    let begun = Instant::now();
     std::thread::sleep(Duration::from_secs_f64(seconds));
-    let (after, took) = (used(), begun.elapsed().as_secs_f64());
+    let after = used();
+    let took = begun.elapsed().as_secs_f64();
     let wakes = (after.0.saturating_sub(before.0)) as f64 / took / f64::from(nodes);
     let busy = (after.1.saturating_sub(before.1)) as f64 / took / 1e7 / f64::from(nodes);
     println!("{name}: {wakes:.1} wake-ups/s and {busy:.3} % of a core per node");

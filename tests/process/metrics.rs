@@ -372,7 +372,8 @@ fn the_leader_shows_a_follower_that_is_down_and_behind() {
     wait_for("one follower that is current and one that is not", || {
         let leader = cluster.leader();
         let up = 6 - leader - down;
-        let (found, of_follower) = (scrape(cluster.node(leader)), scrape(cluster.node(up)));
+        let found = scrape(cluster.node(leader));
+        let of_follower = scrape(cluster.node(up));
         let commit = found.get(&format!("dqlite_commit_index{{node=\"{leader}\"}}"))?;
         let state = |peer| {
             let value = |name| found.get(&format!("dqlite_peer_{name}{{node=\"{leader}\",peer=\"{peer}\"}}"));

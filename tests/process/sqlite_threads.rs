@@ -131,7 +131,8 @@ const CASES: &[(&str, fn())] = &[
 ];
 
 fn counts_memory_after_node(setting: Option<&str>) -> bool {
-    let (folder, mut given) = (tempfile::tempdir().unwrap(), SettingValues::default());
+    let folder = tempfile::tempdir().unwrap();
+    let mut given = SettingValues::default();
     if let Some(value) = setting {
         given.set_text(&dqlite_formats::settings::SQLITE_MEMORY_STATISTICS, value);
     }
@@ -240,7 +241,8 @@ const ENDLESS: &str =
 /// Without a handover the writer would wait for ever.
 fn writers_get_in_while_an_endless_statement_runs() {
     let database = database();
-    let (mut reader, mut writer) = (open(&database, 1), open(&database, 2));
+    let mut reader = open(&database, 1);
+    let mut writer = open(&database, 2);
     run(&mut writer, "CREATE TABLE t(a)");
     run(&mut writer, "INSERT INTO t VALUES(0)");
     let interrupter = reader.interrupter();
@@ -265,7 +267,9 @@ fn others_get_in_while_one_instruction_reads_a_whole_table() {
     run(&mut conn, "CREATE TABLE t(a)");
     let numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000)";
     run(&mut conn, &format!("INSERT INTO t {numbers} SELECT hex(i) FROM n"));
-    let (running, over, inside) = (AtomicBool::new(false), AtomicBool::new(false), AtomicBool::new(false));
+    let running = AtomicBool::new(false);
+    let over = AtomicBool::new(false);
+    let inside = AtomicBool::new(false);
     let asking = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {

@@ -114,7 +114,8 @@ impl Client {
 
     fn exec(&mut self, node: &mut Node, sql: &str, asked: Asked) {
         let params = OwnedParams::new(&[] as &[Param<'_>]);
-        let (sql, params) = (sql.as_bytes(), params.view());
+        let sql = sql.as_bytes();
+        let params = params.view();
         self.send(node, &Request::ExecSql { schema: Schema::V0, db: 0, sql, params }, asked);
     }
 
@@ -135,7 +136,8 @@ impl Client {
     }
 
     fn read_sample(&mut self, node: &mut Node) {
-        let (sql, params) = (b"SELECT id FROM log WHERE id % 8 = 0", OwnedParams::new(&[] as &[Param<'_>]));
+        let sql = b"SELECT id FROM log WHERE id % 8 = 0";
+        let params = OwnedParams::new(&[] as &[Param<'_>]);
         self.found.clear();
         self.send(
             node,

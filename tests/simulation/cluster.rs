@@ -181,7 +181,9 @@ impl Cluster {
 
     /// The threads of a node do some of their work.
     fn work(&mut self, place: usize, all: bool) {
-        let (job, count, steps) = (self.below(8), 1 + self.below(4), self.prng.below(8));
+        let job = self.below(8);
+        let count = 1 + self.below(4);
+        let steps = self.prng.below(8);
         let snapshots = all || self.below(8) == 0;
         let Some(node) = self.places[place].awake() else { return };
         node.run_job(if all { 0 } else { job });
@@ -223,7 +225,8 @@ impl Cluster {
     }
 
     fn move_client(&mut self, which: usize) -> Result<(), String> {
-        let (place, number) = (self.choose(), self.next_connection());
+        let place = self.choose();
+        let number = self.next_connection();
         let next =
             Client::connect(self.places[place].node.as_mut().unwrap(), number).only_reading(which % 2 == 1);
         let (old, gone) = std::mem::replace(&mut self.clients[which], (place, next));
@@ -232,7 +235,8 @@ impl Cluster {
     }
 
     fn move_page_client(&mut self, which: usize) {
-        let (place, number) = (self.choose(), self.next_connection());
+        let place = self.choose();
+        let number = self.next_connection();
         let (old, gone) = self.page_clients.remove(which);
         self.hang_up_client(old, gone.conn);
         let next = gone.move_to(self.places[place].node.as_mut().unwrap(), number);
@@ -257,7 +261,8 @@ impl Cluster {
         self.carry(place, count);
         let time = Duration::from_micros(self.prng.below(pace * 1000));
         self.pass(time);
-        let (which, of_pages) = (self.below(self.clients.len() as u64), self.below(2));
+        let which = self.below(self.clients.len() as u64);
+        let of_pages = self.below(2);
         self.serve_client(which)?;
         let (at, client) = &mut self.page_clients[of_pages];
         if let Some(node) = self.places[*at].awake() {

@@ -376,7 +376,8 @@ fn a_disk_that_lies_about_its_syncs_is_found_out() {
 
 #[test]
 fn clients_of_a_cluster_are_told_the_truth_while_leaders_die() {
-    let (mut leaders_lost, mut commits) = (0, 0);
+    let mut leaders_lost = 0;
+    let mut commits = 0;
     for seed in seeds(CLUSTER_SEEDS) {
         let mut cluster = Cluster::new(seed, None);
         if let Err(text) = cluster.run() {

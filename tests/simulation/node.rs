@@ -141,7 +141,8 @@ impl Node {
         memory: impl FnOnce(&mut Prng) -> MemorySetting,
         change: impl FnOnce(&mut CoreConfig),
     ) -> Result<Self, String> {
-        let (mut directory, address) = (disk.clone(), address(id));
+        let mut directory = disk.clone();
+        let address = address(id);
         loader::prepare(&mut directory).map_err(|error| error.to_string())?;
         let bootstrapped =
             loader::bootstrap(&mut directory, id, &address).map_err(|error| error.to_string())?;

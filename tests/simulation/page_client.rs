@@ -96,7 +96,9 @@ impl PageClient {
 
     /// Goes on with another node, or another connection, and with the pages that it has.
     pub fn move_to(self, node: &mut Node, number: u64) -> Self {
-        let (set, cache, applied) = (self.set, self.cache, self.applied);
+        let set = self.set;
+        let cache = self.cache;
+        let applied = self.applied;
         Self { set, cache, applied, ..Self::connect(node, number) }
     }
 
@@ -196,8 +198,10 @@ impl PageClient {
         let count = counter(&page) + 1;
         page[COUNTER].copy_from_slice(&u32::try_from(count).unwrap().to_be_bytes());
         self.written = Some(page.clone());
-        let (id, n_pages) = (commit_id(number), set.n_pages);
-        let (pages, keeps_lock) = (vec![PageNo(1)], is_flush(number));
+        let id = commit_id(number);
+        let n_pages = set.n_pages;
+        let pages = vec![PageNo(1)];
+        let keeps_lock = is_flush(number);
         let request = PagesRequest::Commit { id, n_pages, pages, images: page, keeps_lock };
         self.send(node, &request, Asked::Commit(number));
     }

@@ -58,7 +58,8 @@ pub struct SmallDisk<'a> {
 
 impl<'a> SmallDisk<'a> {
     pub fn new(seed: u64, counts: &'a mut Counts) -> Self {
-        let (mut prng, disk) = (Prng::new(seed), SimulatedDisk::new(seed));
+        let mut prng = Prng::new(seed);
+        let disk = SimulatedDisk::new(seed);
         let capacity = (100 + prng.below(200)) * PAGE;
         disk.set_capacity(Some(capacity));
         let bytes = usize::try_from((16 + prng.below(48)) * PAGE).unwrap();
@@ -68,7 +69,9 @@ impl<'a> SmallDisk<'a> {
             _ => MemorySetting::Budget(MemoryBudget::new(bytes)),
         };
         let node = Node::start_with(Time(0), &disk, memory, &mut prng).unwrap();
-        let (writers, rows, has_neighbour) = (BTreeMap::new(), BTreeMap::new(), prng.below(3) == 0);
+        let writers = BTreeMap::new();
+        let rows = BTreeMap::new();
+        let has_neighbour = prng.below(3) == 0;
         Self {
             prng,
             disk,
@@ -104,7 +107,8 @@ impl<'a> SmallDisk<'a> {
                     continue;
                 }
                 (..16, Some(rows @ 1..)) => {
-                    let (id, mark) = (1 + self.prng.below(rows), self.prng.below(100));
+                    let id = 1 + self.prng.below(rows);
+                    let mark = self.prng.below(100);
                     (format!("UPDATE t SET pad = substr(?, {mark} + 1) WHERE id = {id}"), Some(rows))
                 }
                 (_, Some(rows)) => ("INSERT INTO t(pad) VALUES(?)".to_owned(), Some(rows + 1)),
@@ -196,7 +200,8 @@ impl<'a> SmallDisk<'a> {
     fn exec(&mut self, conn: ConnectionId, sql: &str, pad: &[u8]) -> Result<(), (u64, String)> {
         let blob = [Param::Blob(pad)];
         let params = OwnedParams::new(if sql.contains('?') { &blob[..] } else { &[] });
-        let (sql, params) = (sql.as_bytes(), params.view());
+        let sql = sql.as_bytes();
+        let params = params.view();
         self.call(conn, &Request::ExecSql { schema: Schema::V0, db: 0, sql, params })
     }
 
@@ -244,7 +249,8 @@ impl<'a> SmallDisk<'a> {
         }
         let files = self.disk.list().unwrap();
         let snapshot = self.node.core.stats().snapshot;
-        let (mut obsolete, mut log) = (0, 0);
+        let mut obsolete = 0;
+        let mut log = 0;
         for (name, bytes) in &files {
             match FileName::parse(name) {
                 FileName::SnapshotData(name) if name.index < snapshot => obsolete += bytes,
@@ -278,8 +284,10 @@ impl<'a> SmallDisk<'a> {
     }
 
     fn describe(&self) -> String {
-        let (mut disk, store) = (self.disk.clone(), self.node.page_file().map(|file| file.store().stats()));
-        let (free, files) = (disk.free_bytes().unwrap(), disk.list().unwrap());
+        let mut disk = self.disk.clone();
+        let store = self.node.page_file().map(|file| file.store().stats());
+        let free = disk.free_bytes().unwrap();
+        let files = disk.list().unwrap();
         let Self { capacity, memory, rows, .. } = self;
         format!("{free} of {capacity} bytes free, {memory:?}, rows {rows:?}, {store:?}, {files:?}")
     }

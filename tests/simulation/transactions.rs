@@ -47,7 +47,9 @@ impl Clients {
     }
 
     fn run(&mut self, who: u64, sql: &str) -> String {
-        let (schema, db, params) = (Schema::V0, 0, Params::default());
+        let schema = Schema::V0;
+        let db = 0;
+        let params = Params::default();
         match sql.lines().any(|line| line.starts_with("SELECT")) {
             true => self.send(who, &Request::QuerySql { schema, db, sql: sql.as_bytes(), params }),
             false => self.send(who, &Request::ExecSql { schema, db, sql: sql.as_bytes(), params }),
@@ -280,7 +282,8 @@ fn interleave(seed: u64) -> Result<(u64, u64), String> {
     let mut below = |bound: usize| usize::try_from(prng.below(bound as u64)).unwrap();
     let mut clients = Clients::new([Reads::Lease, Reads::Quorum][below(2)]);
     clients.commit(1, "INSERT INTO t VALUES(0), (0), (0), (0), (0)");
-    let (mut newest, rows) = (vec![0; 6], 1 + below(6));
+    let mut newest = vec![0; 6];
+    let rows = 1 + below(6);
     let mut states = [(); 4].map(|()| (Sent::End, "ok".to_owned()));
     for step in 1..300 {
         match below(20) {

@@ -184,7 +184,8 @@ fn every_warning_and_error_is_on_the_page() {
     assert!(!covers("the log ...", "the log could not be written: ..."));
 
     let entries = documented();
-    let (mut missing, mut indirect) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut indirect = Vec::new();
     for (path, code) in logging_sources() {
         for message in logged(&code, if path.starts_with("src") { CALLS } else { SERVER_CALLS }) {
             if message == GAP {
@@ -210,7 +211,8 @@ fn every_message_on_the_page_is_in_the_code() {
     assert!(occurs("node ... left", "warn!(\"node {id} left\")"));
     assert!(!occurs("node ... left", "warn!(\"node {id} has gone\")"));
 
-    let (mut stale, files) = (documented(), logging_sources());
+    let mut stale = documented();
+    let files = logging_sources();
     stale.retain(|entry| !files.iter().any(|(_, code)| occurs(entry, code)));
     assert!(stale.is_empty(), "documented, but not in the code:\n{}", stale.join("\n"));
 }

@@ -202,7 +202,8 @@ fn a_group_of_many_transactions_has_an_end() {
         assert_eq!(databases.hold(slot, seq, ConnectionId(1)), Hold::Held);
     }
     let mut proposer = Proposer::default();
-    let (mut sizes, mut index) = (Vec::new(), 2);
+    let mut sizes = Vec::new();
+    let mut index = 2;
     while let Some(proposal) = proposer.next(&mut databases, |_| false, Time(0)) {
         let bytes = proposal.payload.contiguous();
         let Command::Frames(frames) = Command::decode(&bytes).unwrap() else { panic!("pages expected") };

@@ -49,7 +49,8 @@ fn sweep(place: &str, base: &SimulatedDisk, check: impl Fn(&Loaded, &str)) -> u6
 
 #[test]
 fn a_start_cut_short_anywhere_is_done_again_with_the_same_result() {
-    let (mut directories, mut operations) = (0, 0);
+    let mut directories = 0;
+    let mut operations = 0;
     for golden in load_all() {
         let base = SimulatedDisk::new(1);
         for (name, bytes) in &golden.files {
@@ -161,7 +162,8 @@ fn without(base: &SimulatedDisk, class: &str, durable: bool) -> Result<(), Strin
 
 #[test]
 fn every_sync_of_a_start_is_needed() {
-    let (mut needed, mut needless) = (BTreeMap::new(), BTreeSet::new());
+    let mut needed = BTreeMap::new();
+    let mut needless = BTreeSet::new();
     let mut try_all = |base: &SimulatedDisk, durable: bool| {
         let mut disk = base.fork(0);
         if start(&mut disk).is_err() {

@@ -137,7 +137,8 @@ fn a_recovery_appends_what_the_c_library_appends() {
     let (mut node, _) = node(place.path(), 1);
     let members = [member(1, "127.0.0.1:27991", Role::Voter), member(77, "127.0.0.1:27777", Role::Spare)];
     node.recover(members.to_vec()).unwrap();
-    let (expected, mut found) = (golden("c1186-recover").files, files(place.path()));
+    let expected = golden("c1186-recover").files;
+    let mut found = files(place.path());
     // A file of ours alone: the state before the recovery.
     let kept = String::from_utf8(found.remove("cluster-before-recover.yaml").unwrap()).unwrap();
     assert!(kept.contains("# last entry: index 16, term 2\n"), "{kept}");
@@ -148,7 +149,8 @@ fn a_recovery_appends_what_the_c_library_appends() {
     };
     assert_eq!(names(&found), names(&expected));
     for (name, bytes) in &found {
-        let (ours, c) = (segment::decode(bytes), segment::decode(&expected[name]));
+        let ours = segment::decode(bytes);
+        let c = segment::decode(&expected[name]);
         if name != "0000000000000017-0000000000000017" {
             assert!(*bytes == expected[name], "{name}");
             continue;
@@ -209,11 +211,14 @@ fn inspected(place: &Path, id: u64) -> (bool, Vec<(Subject, String)>) {
 
 #[test]
 fn an_inspection_tells_what_a_start_finds_and_changes_nothing() {
-    let (mut sound, mut repaired, mut refused) = (0, 0, 0);
+    let mut sound = 0;
+    let mut repaired = 0;
+    let mut refused = 0;
     for mut golden in load_all() {
         // Zeros cost time here and nothing else.
         golden.files.values_mut().for_each(|bytes| bytes.truncate(48 << 10));
-        let (place, name) = (directory(&golden, &[]), &golden.name);
+        let place = directory(&golden, &[]);
+        let name = &golden.name;
         let before = files(place.path());
         let had_lock = place.path().join(LOCK).exists();
         let (starts, found) = inspected(place.path(), 1);

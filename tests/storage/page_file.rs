@@ -91,7 +91,8 @@ impl Node {
     }
 
     fn commit(&mut self) -> Done {
-        let (index, payload) = (self.writer.next_index(), Payload::from_bytes(&[0; 8]));
+        let index = self.writer.next_index();
+        let payload = Payload::from_bytes(&[0; 8]);
         self.writer.append(&[vec![Entry { index, term: Term(1), kind: EntryKind::Barrier, payload }]])?;
         let changed = (1..).zip(images(index.0)).zip(self.read()?).filter(|((_, new), old)| new != old);
         self.database.apply_pages(changed.map(|((no, new), _)| (PageNo(no), Page::from(new))).collect())?;
@@ -115,7 +116,8 @@ impl Node {
     /// Commits and spills between the pin and the snapshot's writing, and afterwards.
     fn snapshot(&mut self) -> Done<u64> {
         self.commit()?;
-        let (job, index) = (self.pin(), self.index());
+        let job = self.pin();
+        let index = self.index();
         self.commit().and_then(|()| self.spill())?;
         let files = write(self.disk.clone(), self.file.as_deref(), job, true, 1, &AtomicBool::new(false))?;
         self.spill()?;
@@ -125,7 +127,8 @@ impl Node {
 
     /// Installs a leader's snapshot.
     fn install(&mut self) -> Done<u64> {
-        let (file, index) = (self.file.clone().unwrap(), self.index() + 10);
+        let file = self.file.clone().unwrap();
+        let index = self.index() + 10;
         let import = SnapshotPages::for_table(&file);
         let pages = images(index).into_iter().map(|image| import.add(image)).collect::<Result<_, _>>()?;
         self.spill()?;
@@ -184,7 +187,8 @@ fn sweep(fault: Fault, survivals: &[Survival], ignored: Option<&str>) -> Done {
     let whole = SimulatedDisk::new(0);
     life(&whole, &mut 0)?;
     for number in 0..whole.operations() {
-        let (disk, mut durable) = (SimulatedDisk::new(number), 0);
+        let disk = SimulatedDisk::new(number);
+        let mut durable = 0;
         disk.ignore_syncs(ignored);
         disk.fail_at(number, fault);
         let _failed = life(&disk, &mut durable);
@@ -258,8 +262,10 @@ fn contents(disk: &SimulatedDisk) -> Vec<(Option<Vec<u8>>, String)> {
 
 #[test]
 fn a_page_file_that_does_not_belong_is_refused_in_words_and_nothing_changes() {
-    let (running, other) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
-    let (mut node, _other) = (with_tables(&running), with_tables(&other));
+    let running = SimulatedDisk::new(1);
+    let other = SimulatedDisk::new(2);
+    let mut node = with_tables(&running);
+    let _other = with_tables(&other);
     let [earlier, now, later] =
         [(); 3].map(|()| node.snapshot().and_then(|_| node.snapshot()).map(|_| running.fork(1)).unwrap());
     let pages = |disk: &SimulatedDisk| disk.content("pages");
@@ -300,7 +306,8 @@ fn a_start_and_a_look_at_the_log_read_neither_pages_nor_the_data_of_old_entries(
     let mut disk = SimulatedDisk::new(1);
     let mut node = Node::start(&disk, TABLES).unwrap();
     for _ in 0..3 {
-        let (index, payload) = (node.writer.next_index(), Payload::from_bytes(&[1; 1 << 20]));
+        let index = node.writer.next_index();
+        let payload = Payload::from_bytes(&[1; 1 << 20]);
         node.writer
             .append(&[vec![Entry { index, term: Term(1), kind: EntryKind::Command, payload }]])
             .unwrap();

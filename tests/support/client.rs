@@ -274,7 +274,8 @@ impl Client {
     /// Runs all statements of a text.
     #[track_caller]
     pub fn exec(&mut self, sql: &str, params: &[Param<'_>]) -> Answer {
-        let (schema, params) = (schema_for(params), OwnedParams::new(params));
+        let schema = schema_for(params);
+        let params = OwnedParams::new(params);
         self.must(Request::ExecSql { schema, db: 0, sql: sql.as_bytes(), params: params.view() })
     }
 
@@ -297,7 +298,8 @@ impl Client {
     /// Runs the only statement of a text and reads all its rows.
     #[track_caller]
     pub fn query(&mut self, sql: &str, params: &[Param<'_>]) -> Answer {
-        let (schema, params) = (schema_for(params), OwnedParams::new(params));
+        let schema = schema_for(params);
+        let params = OwnedParams::new(params);
         let request = Request::QuerySql { schema, db: 0, sql: sql.as_bytes(), params: params.view() };
         self.call_for_rows(&request).unwrap_or_else(|error| panic!("{}: {error}", shown(&request)))
     }
@@ -313,13 +315,15 @@ impl Client {
 
     #[track_caller]
     pub fn exec_prepared(&mut self, stmt: u32, params: &[Param<'_>]) -> Answer {
-        let (schema, params) = (schema_for(params), OwnedParams::new(params));
+        let schema = schema_for(params);
+        let params = OwnedParams::new(params);
         self.must(Request::Exec { schema, db: 0, stmt, params: params.view() })
     }
 
     #[track_caller]
     pub fn query_prepared(&mut self, stmt: u32, params: &[Param<'_>]) -> Answer {
-        let (schema, params) = (schema_for(params), OwnedParams::new(params));
+        let schema = schema_for(params);
+        let params = OwnedParams::new(params);
         let request = Request::Query { schema, db: 0, stmt, params: params.view() };
         self.call_for_rows(&request).unwrap_or_else(|error| panic!("{}: {error}", shown(&request)))
     }

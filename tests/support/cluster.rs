@@ -62,7 +62,8 @@ impl Cluster {
     }
 
     fn add_node(&mut self, number: usize, change: impl Fn(&mut NodeOptions)) {
-        let (connector, declared) = (self.places.connector(), declared(number));
+        let connector = self.places.connector();
+        let declared = declared(number);
         let node = TestNode::start_with(|options| {
             options.id = NodeId(number as u64);
             options.address.clone_from(&declared);

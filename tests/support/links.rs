@@ -40,7 +40,8 @@ struct State {
 impl Links {
     /// Connects as `inner` does, for the node at `from`.
     pub fn around(&self, from: &str, inner: Connector) -> Connector {
-        let (links, from) = (self.clone(), from.to_owned());
+        let links = self.clone();
+        let from = from.to_owned();
         Connector::new(move |to| {
             let there = TcpStream::from(inner.connect(to).map_err(|_| 16)?);
             let (here, given) = UnixStream::pair().map_err(|_| 16)?;
@@ -72,9 +73,13 @@ impl Links {
         (here, there): (UnixStream, TcpStream),
         forward: bool,
     ) {
-        let (links, from, to) = (self.clone(), from.to_owned(), to.to_owned());
+        let links = self.clone();
+        let from = from.to_owned();
+        let to = to.to_owned();
         thread::spawn(move || {
-            let (mut buffer, mut head, mut spoilt) = (vec![0; 1 << 16], Some(Vec::new()), false);
+            let mut buffer = vec![0; 1 << 16];
+            let mut head = Some(Vec::new());
+            let mut spoilt = false;
             let mut due = Instant::now();
             while let Ok(count @ 1..) = source.read(&mut buffer) {
                 let (cut, speed) = links.state_between(&from, &to);

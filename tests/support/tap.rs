@@ -47,13 +47,17 @@ impl Tap {
             lines.push(Recorded { to, ..Recorded::default() });
             lines.len() - 1
         };
-        let (tap, from, onward) = (self.clone(), here.try_clone()?, there.try_clone()?);
+        let tap = self.clone();
+        let from = here.try_clone()?;
+        let onward = there.try_clone()?;
         let both = (here.try_clone()?, there.try_clone()?);
         thread::spawn(move || {
             tap.pass(number, from, onward, |recorded, at, bytes| recorded.sent.push((at, bytes)));
             tap.end(number, &both);
         });
-        let (tap, from, onward) = (self.clone(), there.try_clone()?, here.try_clone()?);
+        let tap = self.clone();
+        let from = there.try_clone()?;
+        let onward = here.try_clone()?;
         let both = (here.try_clone()?, there.try_clone()?);
         thread::spawn(move || {
             tap.pass(number, from, onward, |recorded, _, bytes| recorded.answered.extend(bytes));

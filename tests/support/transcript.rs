@@ -83,7 +83,8 @@ impl Transcript {
         quiet: Duration,
         mut before: impl FnMut(usize),
     ) -> Vec<String> {
-        let (mut connections, mut differences) = (BTreeMap::new(), Vec::new());
+        let mut connections = BTreeMap::new();
+        let mut differences = Vec::new();
         for (number, step) in self.steps.iter().enumerate().filter(|(_, step)| step.group == group) {
             before(number);
             if step.disconnect {
@@ -213,7 +214,8 @@ impl Connection {
     /// Reads exactly `len` bytes.
     fn read(&mut self, len: usize, patience: Duration) -> Result<Vec<u8>, String> {
         self.client.set_patience(patience).map_err(|error| error.to_string())?;
-        let (mut bytes, mut have) = (vec![0; len], 0);
+        let mut bytes = vec![0; len];
+        let mut have = 0;
         while have < len {
             match self.client.read(&mut bytes[have..]) {
                 Ok(0) => return Err(CLOSED.to_owned()),

@@ -121,13 +121,16 @@ impl Check<'_> {
         if frame.header.kind != CONNECT {
             return; // A client.
         }
-        let (to, identity) = (recorded.id(), dqlite::codec::identity::of_connect(&frame));
-        let (offers, names_receiver) = (has_offer(&frame), receiver_of(&frame).is_some());
+        let to = recorded.id();
+        let identity = dqlite::codec::identity::of_connect(&frame);
+        let offers = has_offer(&frame);
+        let names_receiver = receiver_of(&frame).is_some();
         let Ok(Request::Connect { id, address }) = Request::decode(frame) else {
             return self
                 .fail(1, format!("connection {number}: a good CONNECT expected, found {:02x?}", frame.body));
         };
-        let (from, address) = (id.0, String::from_utf8_lossy(address).into_owned());
+        let from = id.0;
+        let address = String::from_utf8_lossy(address).into_owned();
         let (hello, connect) = encode_connect(NodeId(from), &address);
         let connect =
             identity.map_or(connect, |it| dqlite::codec::identity::encode_connect(&it, id, &address));
@@ -168,7 +171,8 @@ impl Check<'_> {
     /// The length of the message that begins here, as far as it is known; checks W2 and W3.
     fn message_length(&mut self, from: u64, bytes: &[u8]) -> Option<usize> {
         let word = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().unwrap()));
-        let (kind, header) = (word(0)?, word(8)?);
+        let kind = word(0)?;
+        let header = word(8)?;
         bytes.get(16..16 + usize::try_from(header).unwrap())?;
         let is_ours = self.is_ours(from);
         let with_summary = |plain: u64| {
@@ -260,7 +264,8 @@ impl Check<'_> {
                 let content = (entry.kind, content);
                 let first = known.entry(place).or_insert_with(|| content.clone());
                 if *first != content {
-                    let (kind, length) = (content.0, content.1.len());
+                    let kind = content.0;
+                    let length = content.1.len();
                     let text = format!(
                         "the same entry {place:?} as before expected, found {kind:?} of {length} bytes"
                     );
@@ -281,7 +286,8 @@ impl Check<'_> {
     /// W7: only received entries are acknowledged. A node of the C library may acknowledge entries later that
     /// it wrote as a leader and sent to no other node.
     fn acknowledged(&mut self, seen: &[Seen]) {
-        let (mut has, mut led) = (self.rules.known.clone(), BTreeSet::new());
+        let mut has = self.rules.known.clone();
+        let mut led = BTreeSet::new();
         // An answer can be recorded in the same instant as its request, never before it.
         let is_answer = |it: &Seen| matches!(it.message, Message::AppendResult(_));
         let mut by_cause: Vec<&Seen> = seen.iter().collect();

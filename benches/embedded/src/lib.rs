@@ -97,7 +97,8 @@ impl Client {
             Operation::Write | Operation::ProvisionalWrite => 1,
         };
         ensure!(found == expected, "{:?}: {expected} expected, found {found}", self.operation);
-        let (begun, now) = (self.last_answer, Instant::now());
+        let begun = self.last_answer;
+        let now = Instant::now();
         let overlap = now.min(self.interval.1).saturating_duration_since(begun.max(self.interval.0));
         self.measured += overlap.div_duration_f64(now - begun);
         self.finished += 1;
@@ -113,8 +114,10 @@ pub fn serve(contender: &impl Contender) -> Result<()> {
             ["leads"] => println!("{}", contender.leads()?.map_or(-1, i8::from)),
             ["fill", rows] => println!("{}", fill(contender, rows.parse()?)?),
             [operation, clients, seconds, rows] => {
-                let (operation, rows) = (Operation::parse(operation)?, rows.parse()?);
-                let (now, length) = (Instant::now(), Duration::try_from_secs_f64(seconds.parse()?)?);
+                let operation = Operation::parse(operation)?;
+                let rows = rows.parse()?;
+                let now = Instant::now();
+                let length = Duration::try_from_secs_f64(seconds.parse()?)?;
                 let warm = now + length / 3;
                 let client = |index: u64| Client {
                     operation,
@@ -139,7 +142,8 @@ pub fn serve(contender: &impl Contender) -> Result<()> {
 fn fill(contender: &impl Contender, rows: i64) -> Result<usize> {
     contender.execute("CREATE TABLE t(key INTEGER PRIMARY KEY, version INTEGER, value TEXT)".to_owned())?;
     let insert = |batch| {
-        let (first, end) = (batch * ROWS_PER_INSERT, (batch + 1) * ROWS_PER_INSERT);
+        let first = batch * ROWS_PER_INSERT;
+        let end = (batch + 1) * ROWS_PER_INSERT;
         contender.execute(format!(
             "WITH RECURSIVE n(i) AS (SELECT {first} UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {end}) \
              INSERT INTO t SELECT i, 2, printf('%0{VALUE_BYTES}d', i * 2654435761) FROM n"

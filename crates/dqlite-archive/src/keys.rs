@@ -84,7 +84,8 @@ impl Identities {
     fn parse(mut bytes: Vec<u8>) -> anyhow::Result<Self> {
         // Keys are ASCII, so this is all that UTF-16 needs.
         bytes.retain(|byte| *byte != 0);
-        let (text, mut keys) = (String::from_utf8_lossy(&bytes).to_ascii_uppercase(), Vec::new());
+        let text = String::from_utf8_lossy(&bytes).to_ascii_uppercase();
+        let mut keys = Vec::new();
         for (number, line) in (1u32..).zip(text.lines()) {
             // Comments too: a field for one line joins the key to them.
             for (start, _) in line.match_indices(SECRET) {
@@ -137,7 +138,8 @@ mod tests {
     #[test]
     fn a_secret_key_is_read_as_people_save_it() {
         let encrypted = Recipients::parse(key("age1")).unwrap().encrypt(b"x").unwrap();
-        let (secret, marked) = (key(SECRET), format!("\u{feff}{FILE}"));
+        let secret = key(SECRET);
+        let marked = format!("\u{feff}{FILE}");
         let utf16 =
             [u16::to_le_bytes, u16::to_be_bytes].map(|unit| marked.encode_utf16().flat_map(unit).collect());
         let line_ends =

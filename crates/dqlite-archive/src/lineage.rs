@@ -58,7 +58,8 @@ impl Lineage {
     fn parse(bytes: &[u8]) -> Option<Self> {
         let mut lines = std::str::from_utf8(bytes).ok()?.lines();
         let mut id = || u64::from_str_radix(lines.next()?, 16).ok();
-        let (cluster, source) = (id()?, id()?);
+        let cluster = id()?;
+        let source = id()?;
         Some(Self {
             cluster,
             source,

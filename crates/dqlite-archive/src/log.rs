@@ -219,7 +219,8 @@ impl Log {
         if has_all_below(limit)? {
             return Ok(None);
         }
-        let (mut low, mut high) = (0, limit);
+        let mut low = 0;
+        let mut high = limit;
         while high - low > 1 {
             let middle = low.midpoint(high);
             if has_all_below(middle)? { low = middle } else { high = middle }
@@ -246,7 +247,8 @@ impl Log {
 
     /// The records on both sides of each clock step, by their numbers and last moments.
     pub fn clock_steps(&self) -> anyhow::Result<Vec<(u64, Moment)>> {
-        let (steps, mut found) = (self.clock_step_numbers()?, Vec::new());
+        let steps = self.clock_step_numbers()?;
+        let mut found = Vec::new();
         for number in steps.into_iter().rev().take(CLOCK_STEPS_MAX).flat_map(|it| [it.saturating_sub(1), it])
         {
             found.extend(self.intact_header(number)?.map(|header| (number, header.to)));

@@ -44,7 +44,8 @@ pub fn confirm(
     chosen: Option<u64>,
     announce: impl FnMut(Export),
 ) -> anyhow::Result<Option<u64>> {
-    let (place, ownership) = (store.describe(""), survey(store)?);
+    let place = store.describe("");
+    let ownership = survey(store)?;
     ensure!(ownership.timelines().len() > 0, "{place}: an archive expected, found none");
     let mut waiting = ownership.awaiting_confirmation();
     // Whoever runs the command may not know of the copy.

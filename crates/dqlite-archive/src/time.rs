@@ -22,7 +22,8 @@ pub fn show(microseconds: u64) -> String {
 
 /// Whole seconds in words, such as "1 day 12 hours": `6m` could be read as six months.
 pub fn spell(duration: Duration) -> String {
-    let (mut left, mut parts) = (duration.as_secs(), Vec::new());
+    let mut left = duration.as_secs();
+    let mut parts = Vec::new();
     for (unit, seconds) in [("day", 86_400), ("hour", 3600), ("minute", 60), ("second", 1)] {
         let count = left / seconds;
         left %= seconds;

@@ -28,7 +28,8 @@ fn copied(directory: &std::path::Path, journal_bytes: u64) -> Replica {
 /// The events of a random entry, which is applied to `state`.
 fn entry(random: &mut Rng, state: &mut State, index: u64) -> Vec<FollowEvent> {
     let name = NAMES[random.usize(..NAMES.len())];
-    let (pages, mut events) = (state.entry(name).or_default(), Vec::new());
+    let pages = state.entry(name).or_default();
+    let mut events = Vec::new();
     if random.u8(..10) == 0 {
         pages.clear();
         events.push(FollowEvent::Deleted { name: name.to_vec() });
@@ -41,7 +42,8 @@ fn entry(random: &mut Rng, state: &mut State, index: u64) -> Vec<FollowEvent> {
                 pages.resize(pages.len().max(page + 1), vec![0; SIZE]);
                 let start = random.usize(..SIZE);
                 random.fill(&mut pages[page][start..SIZE.min(start + 40)]);
-                let (numbers, images) = (vec![page as u32 + 1], pages[page].clone());
+                let numbers = vec![page as u32 + 1];
+                let images = pages[page].clone();
                 events.push(FollowEvent::Pages(PageImages { numbers, images }));
             }
         }
@@ -57,11 +59,13 @@ fn pages(snapshot: Snapshot<'_>) -> Vec<Vec<u8>> {
 /// Checks the replica's state, and both sides of its step.
 fn check(replica: &Replica, states: &BTreeMap<u64, State>) {
     let mut known = states.range(..=replica.position().unwrap().index).rev().map(|(_, state)| state);
-    let (now, before) = (known.next().unwrap(), known.next());
+    let now = known.next().unwrap();
+    let before = known.next();
     let of = |state: &State, name: &[u8]| state.get(name).cloned().unwrap_or_default();
     NAMES.iter().for_each(|name| assert_eq!(pages(replica.state(name)), of(now, name)));
     if let Some(step) = replica.step() {
-        let (old, new) = (of(before.unwrap(), step.database()), of(now, step.database()));
+        let old = of(before.unwrap(), step.database());
+        let new = of(now, step.database());
         assert_eq!((&pages(step.before()), &pages(step.after())), (&old, &new));
         let written: Vec<u32> = step.written().collect();
         let is_changed = |page: &usize| new[*page] != *old.get(*page).unwrap_or(&vec![0; SIZE]);
@@ -73,10 +77,11 @@ fn check(replica: &Replica, states: &BTreeMap<u64, State>) {
 fn every_state_is_that_of_the_model() {
     for seed in 0..20 {
         println!("seed {seed}");
-        let (directory, mut random) = (tempfile::tempdir().unwrap(), Rng::with_seed(seed));
+        let directory = tempfile::tempdir().unwrap();
+        let mut random = Rng::with_seed(seed);
         let limit = [0, 3000, 1 << 20][seed as usize % 3];
-        let (mut replica, mut states) =
-            (copied(directory.path(), limit), BTreeMap::from([(10, State::new())]));
+        let mut replica = copied(directory.path(), limit);
+        let mut states = BTreeMap::from([(10, State::new())]);
         for _ in 0..150 {
             let index = replica.position().unwrap().index;
             let mut state = states.range(..=index).next_back().unwrap().1.clone();
@@ -171,8 +176,10 @@ fn a_flipped_bit_in_the_pages_or_the_journal_never_gives_a_wrong_page() {
     let mut refused = 0;
     for seed in 0..200 {
         println!("seed {seed}");
-        let (directory, mut random) = (tempfile::tempdir().unwrap(), Rng::with_seed(seed));
-        let (mut replica, mut state) = (copied(directory.path(), 1 << 20), State::new());
+        let directory = tempfile::tempdir().unwrap();
+        let mut random = Rng::with_seed(seed);
+        let mut replica = copied(directory.path(), 1 << 20);
+        let mut state = State::new();
         let mut states = BTreeMap::from([(10, State::new())]);
         for index in 11..15 {
             entry(&mut random, &mut state, index).iter().for_each(|event| replica.apply(event).unwrap());

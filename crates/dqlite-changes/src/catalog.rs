@@ -75,7 +75,8 @@ impl Catalog {
         before: &Self,
         is_followed: impl Fn(&str) -> bool,
     ) -> Result<Self> {
-        let (mut catalog, mut cursor) = (Self::default(), Cursor::new(Some((state, schema)), owners));
+        let mut catalog = Self::default();
+        let mut cursor = Cursor::new(Some((state, schema)), owners);
         loop {
             let entry = match cursor.next()? {
                 Item::Row(entry) => entry,

@@ -96,7 +96,8 @@ impl<'a> Cursor<'a> {
                 {
                     return Err(damaged(node.number(), "rowids in order", rowid));
                 }
-                let (node, cell) = (Rc::clone(node), *next - 1);
+                let node = Rc::clone(node);
+                let cell = *next - 1;
                 return Ok(Item::Row(Entry { state, node, cell, rowid, key: OnceCell::new() }));
             }
         }

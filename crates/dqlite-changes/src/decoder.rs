@@ -86,7 +86,8 @@ impl Tracker {
         written: &mut dyn Iterator<Item = u32>,
         sink: Option<&mut Sink<'_>>,
     ) -> Result<()> {
-        let (old, new) = (State::open(before)?, State::open(after)?);
+        let old = State::open(before)?;
+        let new = State::open(after)?;
         let states = [old.as_ref(), new.as_ref()];
         let alike = old.as_ref().zip(new.as_ref()).filter(|(old, new)| old.has_format_of(new));
         let touched = self.owners.begin(written.filter(|page| *page != 1), after.page_count());

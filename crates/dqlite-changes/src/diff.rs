@@ -122,7 +122,8 @@ impl<'a> Merge<'a> {
     fn new(old: Option<Side<'a>>, new: Option<Side<'a>>, owners: &'a Owners) -> Result<Self> {
         let mut merge = Self { old, new, owners, new_keys: None };
         if let Some((_, Side { table, .. })) = old.zip(new).filter(|(_, new)| !new.table.has_known_order()) {
-            let (mut cursor, mut keys) = (merge.cursor(new), HashSet::new());
+            let mut cursor = merge.cursor(new);
+            let mut keys = HashSet::new();
             loop {
                 match cursor.next()? {
                     Item::Row(entry) => {
@@ -142,8 +143,10 @@ impl<'a> Merge<'a> {
     }
 
     fn run(&self, visit: &mut Visit<'_>) -> Result<()> {
-        let (mut old_cursor, mut new_cursor) = (self.cursor(self.old), self.cursor(self.new));
-        let (mut old, mut new) = (old_cursor.next()?, new_cursor.next()?);
+        let mut old_cursor = self.cursor(self.old);
+        let mut new_cursor = self.cursor(self.new);
+        let mut old = old_cursor.next()?;
+        let mut new = new_cursor.next()?;
         loop {
             let order = match (&old, &new) {
                 (Item::End, Item::End) => return Ok(()),
@@ -185,7 +188,8 @@ impl<'a> Merge<'a> {
             return Ok(old.rowid().cmp(&new.rowid()));
         };
         let count = table.sortings().len();
-        let (old, new) = (old.key(count)?, new.key(count)?);
+        let old = old.key(count)?;
+        let new = new.key(count)?;
         Ok(match &self.new_keys {
             None => order::compare(table.sortings(), old, new, state.encoding()),
             Some(_) if old == new => Ordering::Equal,

@@ -14,7 +14,8 @@ pub fn escape(bytes: &[u8]) -> String {
 
 pub fn unescape(value: Value) -> Value {
     let Value::Text(text) = &value else { return value };
-    let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_slice());
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.as_slice();
     while let Some((byte, after)) =
         stray_byte(rest).or(rest.split_first().map(|(byte, after)| (*byte, after)))
     {

@@ -33,7 +33,8 @@ impl Eq for Value {}
 
 /// The first `count` fields of a record, or all if it has fewer. Text stays in the database's encoding.
 pub fn fields(record: &[u8], count: usize) -> Checked<Vec<Value>> {
-    let (mut kinds, mut read) = (record.iter().copied(), 0);
+    let mut kinds = record.iter().copied();
+    let mut read = 0;
     let header = usize::try_from(next_varint(&mut kinds, &mut read)?).unwrap_or(usize::MAX);
     let wrong = || format!("a record of {} bytes expected, found a header for another length", record.len());
     let mut body = record.get(header..).filter(|_| header <= HEADER_BYTES_MAX).ok_or_else(wrong)?;

@@ -149,7 +149,8 @@ impl Probe {
             definition.load(if key_count == 0 { ROWID_ROOT } else { WITHOUT_ROWID_ROOT }, &plain)?;
         let zeros = vec!["0"; key_count.max(1)].join(",");
         database.execute(&format!("INSERT INTO {} VALUES({zeros})", quote(&short)), [])?;
-        let (whole, rowid) = (quote(&whole), if key_count == 0 { "rowid," } else { "" });
+        let whole = quote(&whole);
+        let rowid = if key_count == 0 { "rowid," } else { "" };
         let marks = vec!["?"; field_count + usize::from(key_count == 0)].join(",");
         let insert = format!("INSERT INTO {whole}({rowid}{}) VALUES({marks})", names(field_count));
         Ok(Self { database, table: quote(&definition.name), whole, insert })

@@ -130,7 +130,8 @@ impl Table {
                 None if table.has_known_order() && can_select(&column.name) => Storage::Computed,
                 None => continue,
             };
-            let (name, declared_type) = (column.name.clone(), column.declared_type.clone());
+            let name = column.name.clone();
+            let declared_type = column.declared_type.clone();
             if key.is_empty() && column.is_in_key {
                 table.indexed_key.push(table.columns.len());
             }

@@ -96,7 +96,8 @@ unsafe fn add_functions(api: &Api, db: *mut sqlite3) -> c_int {
     AT_EXIT.call_once(|| _ = unsafe { libc::atexit(handle_exit) });
     let flags = ffi::SQLITE_UTF8 | ffi::SQLITE_DIRECTONLY;
     let mut codes = FUNCTIONS.iter().enumerate().map(|(index, (name, _))| {
-        let (name, data) = (format!("dqlite_{name}\0"), ptr::without_provenance_mut(index));
+        let name = format!("dqlite_{name}\0");
+        let data = ptr::without_provenance_mut(index);
         // SAFETY: by the contract above; SQLite copies the name.
         unsafe {
             (api.create_function)(
@@ -159,7 +160,8 @@ unsafe fn argument(api: &Api, value: *mut sqlite3_value) -> Result<Argument, Fai
         if (api.value_type)(value) == ffi::SQLITE_NULL {
             return Ok(Argument::Null);
         }
-        let (text, bytes) = ((api.value_text)(value), usize::try_from((api.value_bytes)(value)).unwrap_or(0));
+        let text = (api.value_text)(value);
+        let bytes = usize::try_from((api.value_bytes)(value)).unwrap_or(0);
         if bytes > ARGUMENT_BYTES_MAX {
             return Err(Failure::Misuse(format!(
                 "an argument of at most {ARGUMENT_BYTES_MAX} bytes expected, found {bytes}"

@@ -34,7 +34,8 @@ pub const FUNCTIONS: [(&str, &str); 14] = [
 pub fn call(name: &str, arguments: &[Argument]) -> Result<Answer, Failure> {
     match (name, arguments) {
         ("database", [node, name] | [node, name, _]) => {
-            let (name, query) = (name.text("name")?, options::query(arguments.get(2))?);
+            let name = name.text("name")?;
+            let query = options::query(arguments.get(2))?;
             let path = nodes::get(node.id("node")?)?.database_with(name, &query)?;
             Ok(Answer::Text(path.into_os_string().into_vec()))
         }
@@ -70,7 +71,8 @@ fn blocking(name: &str, arguments: &[Argument]) -> Result<Option<Work>, Failure>
             Box::new(move |_| nodes::stop(node).map(Answer::from))
         }
         ("ready", [node, seconds]) => {
-            let (node, limit) = (node.id("node")?, seconds.seconds()?);
+            let node = node.id("node")?;
+            let limit = seconds.seconds()?;
             Box::new(move |cancellation| wait_until_ready(node, limit, cancellation))
         }
         ("health", [node]) => question(node, |node| {
@@ -79,7 +81,8 @@ fn blocking(name: &str, arguments: &[Argument]) -> Result<Option<Work>, Failure>
         })?,
         ("databases", [node]) => question(node, |node| Ok(node.databases()?.into()))?,
         ("delete_database", [node, name]) => {
-            let (node, name) = (node.id("node")?, name.text("name")?.to_owned());
+            let node = node.id("node")?;
+            let name = name.text("name")?.to_owned();
             Box::new(move |_| Ok(nodes::get(node)?.delete_database(&name).map(|()| true.into())?))
         }
         ("members", [node]) => question(node, |node| Ok(node.members()?.iter().map(member).collect()))?,

@@ -78,7 +78,8 @@ pub fn queue_messages() {
     QUEUED.call_once(|| {
         // A thread that blocks in the default hook would never report its failure to the node.
         std::panic::set_hook(Box::new(|panic| {
-            let (thread, trace) = (std::thread::current(), Backtrace::capture());
+            let thread = std::thread::current();
+            let trace = Backtrace::capture();
             let trace =
                 if trace.status() == BacktraceStatus::Captured { trace.to_string() } else { String::new() };
             log_output::write(

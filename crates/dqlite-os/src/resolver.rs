@@ -91,7 +91,9 @@ impl Resolver {
         }
         let (lookup, last_good, is_new) = self.current(place)?;
         if is_new {
-            let (shared, name, look_up) = (Arc::clone(&lookup), place.to_owned(), self.look_up);
+            let shared = Arc::clone(&lookup);
+            let name = place.to_owned();
+            let look_up = self.look_up;
             let builder = thread::Builder::new().name("dqlite-resolve".to_owned());
             if builder.spawn(move || shared.finish(look_up(&name))).is_err() {
                 // A sandbox may allow no threads.
@@ -201,7 +203,8 @@ mod tests {
             drop(SILENCE.lock());
             Ok(at(CALLS.fetch_add(1, Ordering::Relaxed)))
         };
-        let (resolver, silence) = (Resolver::new(look_up, Duration::MAX), SILENCE.lock());
+        let resolver = Resolver::new(look_up, Duration::MAX);
+        let silence = SILENCE.lock();
         for _ in 0..3 {
             assert!(is_pending(&resolver.resolve("a:1", Duration::ZERO).unwrap_err()));
         }

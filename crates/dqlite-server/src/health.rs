@@ -101,7 +101,8 @@ impl Status {
     }
 
     fn ask_once(cluster: &Cluster, options: &Options) -> Self {
-        let (begun, patience) = (Instant::now(), options.patience);
+        let begun = Instant::now();
+        let patience = options.patience;
         match cluster.find_leader(patience).and_then(|mut leader| Ok((leader.connection.servers()?, leader)))
         {
             Ok((servers, leader)) => {
@@ -138,7 +139,9 @@ impl Status {
 
     /// `outage` says why the cluster is down, if it is.
     fn of(survey: Survey, outage: Option<String>) -> Self {
-        let (lasting, passing, archives) = (survey.problems(), survey.passing_problems(), survey.archives());
+        let lasting = survey.problems();
+        let passing = survey.passing_problems();
+        let archives = survey.archives();
         let state = match (&outage, lasting.is_empty() && passing.is_empty()) {
             (Some(_), _) => State::Down,
             (None, false) => State::Degraded,

@@ -214,7 +214,8 @@ impl Settings {
 /// The message with its line; the library's own text has several lines.
 fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    let (line, message) = (text_file::line_after(before), error.message().replace('\n', ", "));
+    let line = text_file::line_after(before);
+    let message = error.message().replace('\n', ", ");
     // Typographic quotes and spaces look like plain ones.
     match text.lines().nth(line - 1).and_then(|line| line.chars().find(|c| !c.is_ascii())) {
         Some(other) => {
@@ -231,7 +232,8 @@ mod tests {
     #[test]
     fn the_command_line_goes_before_the_file_and_the_file_before_the_directory() {
         let parse = |text| Settings::parse(text).unwrap();
-        let (line, file) = (parse("address = 'a:1'"), parse("address = 'b:1'\nbind = 'c:1'\njoin = ['d:1']"));
+        let line = parse("address = 'a:1'");
+        let file = parse("address = 'b:1'\nbind = 'c:1'\njoin = ['d:1']");
         let kept = parse("cert = 'x'\nkey = 'y'\nbind = 'z:1'\ninsecure = true");
         let merged = line.or(file).or(kept);
         let expected =

@@ -150,8 +150,11 @@ impl MainFile {
     }
 
     fn read_pages(&mut self, offset: u64, out: &mut [u8]) -> Result<bool, VfsError> {
-        let (size, n_pages) = (self.page_size as usize, self.n_pages());
-        let (mut at, mut rest, mut complete) = (offset, out, true);
+        let size = self.page_size as usize;
+        let n_pages = self.n_pages();
+        let mut at = offset;
+        let mut rest = out;
+        let mut complete = true;
         while !rest.is_empty() {
             let (page, within) = self.locate(at);
             let count = rest.len().min(size - within);
@@ -255,7 +258,8 @@ fn not_writing() -> VfsError {
 
 /// Zeros in place of missing bytes would be written back with the next change of the page.
 fn part_of(image: &[u8], page: u32, range: std::ops::Range<usize>) -> Result<&[u8], VfsError> {
-    let (expected, found) = (range.end, image.len());
+    let expected = range.end;
+    let found = image.len();
     let text = || format!("at least {expected} bytes of page {page} expected, found {found}");
     image.get(range).ok_or_else(|| VfsError::new(code::IOERR, text()))
 }

@@ -267,7 +267,9 @@ impl LeaderSession {
         if self.begin_early(access, may_follow) {
             return Ok(());
         }
-        let (asked, before, limit) = (Instant::now(), self.current.id(), self.target.connect);
+        let asked = Instant::now();
+        let before = self.current.id();
+        let limit = self.target.connect;
         let begun = self.begin_by(access, wait, || Instant::now() + limit);
         match &begun {
             Ok(()) => self.forecast.handle_begin(may_follow, asked, before == self.current.id()),
@@ -288,7 +290,8 @@ impl LeaderSession {
         deadline: impl FnOnce() -> Instant,
     ) -> Result<(), VfsError> {
         self.check_own()?;
-        let (deadline, base) = (LazyCell::new(deadline), self.current.get());
+        let deadline = LazyCell::new(deadline);
+        let base = self.current.get();
         if access == Access::Upgrade && base.is_none() {
             // The leader would take the newest version for the one of which SQLite has pages.
             return Err(self.lost());
@@ -305,7 +308,8 @@ impl LeaderSession {
                 }
                 self.connect(*deadline)?;
             }
-            let (known, releases) = (self.current.id(), self.releases());
+            let known = self.current.id();
+            let releases = self.releases();
             let asked = Asked::now();
             self.counts.begins += 1;
             (self.leader.is_pinned, self.leader.position) = (true, None);
@@ -407,7 +411,8 @@ impl LeaderSession {
 
     /// Gives the write lock back. Fails if the version cannot be confirmed.
     pub fn end(&mut self) -> Result<(), VfsError> {
-        let (is_unconfirmed, base) = (self.is_unconfirmed(), self.current.get());
+        let is_unconfirmed = self.is_unconfirmed();
+        let base = self.current.get();
         self.access = Access::Read;
         // A lost connection was reported by the call that lost it.
         let Some(Err(error)) = self.connection.ask(Connection::end_pages) else { return Ok(()) };

@@ -126,7 +126,8 @@ impl Cluster {
 
     /// As [`Self::leader`], for callers that report servers of another cluster and go on.
     pub fn find_leader(&self, limit: Duration) -> Result<FoundLeader, Error> {
-        let (begun, mut search) = (Instant::now(), Search::new(self, limit, FIRST_TRY));
+        let begun = Instant::now();
+        let mut search = Search::new(self, limit, FIRST_TRY);
         loop {
             if let Some(mut connection) = search.round() {
                 match self.foreign_to(&mut connection) {
@@ -178,7 +179,8 @@ struct Candidate {
 
 impl Search {
     fn new(cluster: &Cluster, limit: Duration, first_try: Duration) -> Self {
-        let (connector, deadline) = (Arc::clone(&cluster.connector), Instant::now() + limit.min(LIMIT_MAX));
+        let connector = Arc::clone(&cluster.connector);
+        let deadline = Instant::now() + limit.min(LIMIT_MAX);
         let mut search = Self { connector, candidates: Vec::new(), deadline, first_try };
         cluster.servers.iter().for_each(|server| search.add(server, false));
         search
@@ -191,7 +193,8 @@ impl Search {
             let unasked =
                 || Error::Io { address: address.to_owned(), error: io::Error::other("a spare, not asked") };
             let said = if is_spare { Err(unasked()) } else { Ok(None) };
-            let (address, added) = (address.to_owned(), Instant::now());
+            let address = address.to_owned();
+            let added = Instant::now();
             let candidate = Candidate {
                 address,
                 added,
@@ -226,10 +229,12 @@ impl Search {
     /// Asks each server once, those that become known on the way included. Spares may be many, and matter only if the
     /// list is old: none is asked while a leader is named, or after a silent one.
     fn round(&mut self) -> Option<Connection> {
-        let (mut at, mut silent_spare) = (0, None);
+        let mut at = 0;
+        let mut silent_spare = None;
         while let Some(&Candidate { is_spare, time, .. }) = self.candidates.get(at) {
             let asks_spares = silent_spare.is_none() && self.named_leaders().next().is_none();
-            let (begun, mut next) = (Instant::now(), (!is_spare || asks_spares).then_some(at));
+            let begun = Instant::now();
+            let mut next = (!is_spare || asks_spares).then_some(at);
             for _ in 0..HOPS_MAX {
                 let Some(asked) = next.filter(|next| self.is_due(*next)) else { break };
                 if let Some(leader) = self.ask(asked) {

@@ -152,7 +152,8 @@ impl Connection {
 
     /// As [`Self::execute`], for a text that need not be UTF-8.
     pub fn execute_bytes(&mut self, sql: &[u8]) -> Result<Changes, Error> {
-        let (schema, params) = (Schema::V0, Params::default());
+        let schema = Schema::V0;
+        let params = Params::default();
         self.send(Request::ExecSql { schema, db: 0, sql: checked(sql)?, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
@@ -188,7 +189,8 @@ impl Connection {
 
     /// Runs a prepared statement that gives no rows.
     pub fn execute_prepared(&mut self, statement: Statement) -> Result<Changes, Error> {
-        let (schema, params) = (Schema::V0, Params::default());
+        let schema = Schema::V0;
+        let params = Params::default();
         self.send(Request::Exec { schema, db: 0, stmt: statement.id, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
@@ -196,7 +198,8 @@ impl Connection {
 
     /// Runs a prepared statement.
     pub fn query_prepared(&mut self, statement: Statement) -> Result<Rows<'_>, Error> {
-        let (schema, params) = (Schema::V0, Params::default());
+        let schema = Schema::V0;
+        let params = Params::default();
         self.send(Request::Query { schema, db: 0, stmt: statement.id, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::ROWS)?;
         Rows::new(self, answer)
@@ -284,7 +287,8 @@ impl Connection {
 
     /// For requests that a server answers at once.
     pub(crate) fn ask_shortly(&mut self, request: Request<'_>, expected: u8) -> Result<Message, Error> {
-        let (before, soon) = (self.stream.patience, Instant::now() + SHORT);
+        let before = self.stream.patience;
+        let soon = Instant::now() + SHORT;
         self.stream.patience = match before {
             Patience::Until(deadline) => Patience::Until(deadline.min(soon)),
             Patience::WhileAlive => Patience::Until(soon),
@@ -370,7 +374,8 @@ impl Connection {
         if length > ANSWER_BYTES_MAX {
             return Err(self.malformed(format!("at most {ANSWER_BYTES_MAX} bytes, found {length}")));
         }
-        let (mut body, length) = (Vec::new(), usize::try_from(length).unwrap_or(usize::MAX));
+        let mut body = Vec::new();
+        let length = usize::try_from(length).unwrap_or(usize::MAX);
         while body.len() < length {
             // Grows with what arrives, whatever length was announced.
             let begun = body.len();

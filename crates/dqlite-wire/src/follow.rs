@@ -145,7 +145,8 @@ pub struct Follower {
 impl Follower {
     /// Connects with the first call of [`Self::next_event`].
     pub fn new(cluster: Cluster, options: FollowOptions) -> Self {
-        let (servers, order) = (Servers::new(cluster), Order::new(options.after));
+        let servers = Servers::new(cluster);
+        let order = Order::new(options.after);
         Self { servers, options, order, stream: None, next_search: Instant::now() }
     }
 

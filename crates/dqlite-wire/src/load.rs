@@ -50,7 +50,8 @@ impl Connection {
         self.send_bytes(
             &head.ok_or_else(|| Error::Invalid("whole pages below 32 GiB expected".to_owned()))?,
         )?;
-        let (mut chunk, mut left) = (vec![0; CHUNK_BYTES], load.bytes);
+        let mut chunk = vec![0; CHUNK_BYTES];
+        let mut left = load.bytes;
         while left > 0 {
             chunk.truncate(usize::try_from(left).unwrap_or(CHUNK_BYTES));
             let unreadable = |error: io::Error| Error::Invalid(format!("cannot read the file: {error}"));

@@ -69,7 +69,8 @@ impl PageSet {
     fn decode(body: Vec<u8>) -> Result<Self, DecodeError> {
         let (set, bytes) = pages::PageSet::decode(&body)?;
         let pages::PageSet { entry, applied, n_pages, page_size, images, digest, leader, deltas, .. } = set;
-        let (version, at) = ((set.instance, set.version), bytes.as_ptr().addr() - body.as_ptr().addr());
+        let version = (set.instance, set.version);
+        let at = bytes.as_ptr().addr() - body.as_ptr().addr();
         let has_identity = at + bytes.len() < body.len();
         let identity = has_identity.then_some(Identity { digest, term: leader.term, run: leader.run });
         let changed = set.changed.map(|pages| pages.into_iter().map(|page| page.0).collect());
@@ -251,7 +252,8 @@ mod tests {
     fn a_delta_replaces_its_blocks_and_is_never_read_from_fewer_bytes() {
         let words: [u64; 15] = [1, 2, 3, 5, 9 | 512 << 32, 1, 9, 6, 7, 8, 1, 9, 1 | 1 << 63, u64::MAX, 0];
         let body: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
-        let (set, mut image) = (PageSet::decode(body.clone()).unwrap(), [5; 512]);
+        let set = PageSet::decode(body.clone()).unwrap();
+        let mut image = [5; 512];
         assert!(!set.update(8, &mut image) && !set.update(9, &mut [5; 1024]));
         assert!(set.update(9, &mut image));
         assert_eq!(image[..], [&[255; 8][..], &[5; 496], &[0; 8]].concat());

@@ -17,7 +17,8 @@ pub fn pause(time: Duration) {
 /// The results of `ask` for all items, in their order. Where no thread can be started, the caller's does the work.
 pub fn together<T: Send, R: Send>(items: impl IntoIterator<Item = T>, ask: impl Fn(T) -> R + Sync) -> Vec<R> {
     let items = Vec::from_iter(items);
-    let (threads, queue) = (items.len().min(THREADS_MAX), Mutex::new(items.into_iter().enumerate()));
+    let threads = items.len().min(THREADS_MAX);
+    let queue = Mutex::new(items.into_iter().enumerate());
     let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
     let work = || std::iter::from_fn(next).map(|(at, item)| (at, ask(item))).collect::<Vec<_>>();
     let mut results = thread::scope(|scope| {

@@ -18,7 +18,8 @@ impl Connection {
             return Ok(Report::default());
         }
         let answer = self.ask_shortly(Request::CheckedReport { checks }, response::REPORT)?;
-        let (items, text) = (self.decoded(extension::decode_report(&answer.body))?, String::from_utf8_lossy);
+        let items = self.decoded(extension::decode_report(&answer.body))?;
+        let text = String::from_utf8_lossy;
         Ok(items.into_iter().map(|(name, value)| (text(name), text(value))).collect())
     }
 }

@@ -61,7 +61,9 @@ impl<'a> Rows<'a> {
     pub fn next_row(&mut self) -> Result<Option<Vec<Value>>, Error> {
         while !self.done {
             let mut reader = Reader::new(self.body.part(self.at..));
-            let (guesses, mut column, mut cut_column) = (!self.connection.has_exact_nulls(), 0, None);
+            let guesses = !self.connection.has_exact_nulls();
+            let mut column = 0;
+            let mut cut_column = None;
             let value = |code: u8, cell: Cell<'_>| {
                 cut_column = cut_column.or((code == CUT_TEXT).then_some(column));
                 column += 1;

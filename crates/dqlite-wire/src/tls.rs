@@ -38,7 +38,8 @@ pub struct Secured(pub Arc<Identity>);
 
 impl Connector for Secured {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-        let (configs, deadline) = (self.0.current(), Instant::now() + timeout);
+        let configs = self.0.current();
+        let deadline = Instant::now() + timeout;
         let tls = ClientConnection::new(Arc::clone(&configs.client), configs.name.clone());
         shake_hands(
             tls.map_err(io::Error::other)?,

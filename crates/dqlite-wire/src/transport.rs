@@ -237,7 +237,8 @@ mod tests {
         // With a full backlog the system answers no more.
         SockRef::from(&silent).listen(0).unwrap();
         let _waiting = TcpStream::connect(addresses[0]).unwrap();
-        let (began, timeout) = (Instant::now(), Duration::from_secs(4));
+        let began = Instant::now();
+        let timeout = Duration::from_secs(4);
         assert_eq!(connect_any(&addresses, timeout).unwrap().peer_addr().unwrap(), addresses[1]);
         assert!(began.elapsed() < timeout, "no time is left for a request");
     }
@@ -247,7 +248,8 @@ mod tests {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
         for (forked, ends) in [(0, true), (1, false)] {
-            let (mut socket, (mut client, _)) = (connect(), server.accept().unwrap());
+            let mut socket = connect();
+            let (mut client, _) = server.accept().unwrap();
             let copy = socket.tcp().unwrap().try_clone().unwrap();
             socket.process += forked;
             drop(socket);
@@ -262,8 +264,10 @@ mod tests {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
         for (is_replaced, closes) in [(false, true), (true, false)] {
-            let (mut socket, _first) = (connect(), server.accept().unwrap());
-            let (mut other, (mut client, _)) = (connect(), server.accept().unwrap());
+            let mut socket = connect();
+            let _first = server.accept().unwrap();
+            let mut other = connect();
+            let (mut client, _) = server.accept().unwrap();
             if is_replaced {
                 std::mem::swap(&mut socket.tcp, &mut other.tcp);
                 other = socket;

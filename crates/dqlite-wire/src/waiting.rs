@@ -49,7 +49,8 @@ impl WaitingStream {
     pub fn connect(connector: &Arc<dyn Connector>, address: &str, deadline: Instant) -> io::Result<Self> {
         let left = left(deadline)?.min(SHORT + connector.queue_time());
         let stream = BufReader::new(connector.connect(address, left)?);
-        let (connector, address) = (Arc::clone(connector), address.to_owned());
+        let connector = Arc::clone(connector);
+        let address = address.to_owned();
         Ok(Self { stream, connector, address, patience: Patience::Until(deadline), timeout: None })
     }
 
@@ -73,7 +74,8 @@ impl WaitingStream {
         mut step: impl FnMut(&mut BufReader<Box<dyn Stream>>) -> io::Result<usize>,
     ) -> io::Result<usize> {
         let pause = if self.connector.local_member().is_some() { SILENCE / LEADER_CHECKS } else { SILENCE };
-        let (mut interrupted_at, mut silence) = (None, Duration::ZERO);
+        let mut interrupted_at = None;
+        let mut silence = Duration::ZERO;
         loop {
             let timeout = match self.patience {
                 Patience::Until(deadline) => left(deadline)?,

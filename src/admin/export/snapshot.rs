@@ -121,7 +121,8 @@ fn copy_table(disk: &mut RealDisk, table: PageTable, output: &mut Output) -> Res
     for (image, no) in database.images.iter().zip(&mut numbers) {
         output.write(no, image)?;
     }
-    let (file, mut image) = (disk.open(PAGES).ok(), [0; SLOT_BYTES]);
+    let file = disk.open(PAGES).ok();
+    let mut image = [0; SLOT_BYTES];
     for (address, no) in database.addresses.into_iter().zip(numbers) {
         let Some(address) = address else { continue };
         let read =

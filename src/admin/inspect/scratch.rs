@@ -69,7 +69,8 @@ impl Scratch {
     }
 
     fn read(&self, address: PageAddress) -> io::Result<Arc<[u8]>> {
-        let (file, mut image) = (self.file.as_ref().ok_or(io::ErrorKind::NotFound)?, [0; SLOT_BYTES]);
+        let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        let mut image = [0; SLOT_BYTES];
         file.read_exact_at(&mut image, slot_offset(address.slot()))?;
         Ok(image.into())
     }

@@ -29,7 +29,8 @@ impl Place {
     }
 
     fn options(&self) -> NodeOptions {
-        let (address, directory) = ("127.0.0.1:9".to_owned(), self.data.path().to_owned());
+        let address = "127.0.0.1:9".to_owned();
+        let directory = self.data.path().to_owned();
         NodeOptions { id: NodeId(7), address, directory, ..NodeOptions::default() }
     }
 
@@ -113,7 +114,8 @@ fn what_no_node_can_have_is_refused_and_leaves_nothing() {
 /// done, or has its metadata, has to be there afterwards.
 fn sweep(ignored: Option<&str>) -> Result<(), String> {
     let place = Place::new();
-    let (options, file) = (place.options(), place.file("a", &sqlite_file(3)));
+    let options = place.options();
+    let file = place.file("a", &sqlite_file(3));
     for number in 0.. {
         let mut done = false;
         for seed in 0..16 {
@@ -145,7 +147,8 @@ fn sweep(ignored: Option<&str>) -> Result<(), String> {
 #[test]
 fn what_was_restored_survives_a_power_failure_and_every_sync_is_needed() {
     sweep(None).unwrap();
-    let (place, mut disk) = (Place::new(), SimulatedDisk::new(1));
+    let place = Place::new();
+    let mut disk = SimulatedDisk::new(1);
     let file = place.file("a", &sqlite_file(3));
     begin(&mut disk, &place.options(), &[SourceFile::open(&file).unwrap()]).unwrap();
     let classes = disk.sync_classes();
@@ -156,7 +159,8 @@ fn what_was_restored_survives_a_power_failure_and_every_sync_is_needed() {
 #[test]
 fn an_interrupted_restore_has_left_the_whole_node_or_can_be_repeated() {
     let place = Place::new();
-    let (options, file) = (place.options(), place.file("a", &sqlite_file(3)));
+    let options = place.options();
+    let file = place.file("a", &sqlite_file(3));
     let run = |disk: &mut SimulatedDisk| {
         assert!(loader::make_new(disk).unwrap());
         let sources = [SourceFile::open(&file).unwrap()];

@@ -154,8 +154,10 @@ impl Cluster {
     /// The leader counts only if it lists this server at its address. A renumbered copy of a cluster has the identity of
     /// the original, and may still name its servers.
     fn find_through_fallback(&self) -> Option<Client> {
-        let ((servers, own), budget) = (self.fallback.as_ref()?, self.describe.budget(FALLBACK_BUDGET));
-        let (own, describe) = (own.clone(), self.describe.clone());
+        let (servers, own) = self.fallback.as_ref()?;
+        let budget = self.describe.budget(FALLBACK_BUDGET);
+        let own = own.clone();
+        let describe = self.describe.clone();
         let is_wanted = move |leader: &mut Client, budget: &Budget| {
             let is_own = |it: &Member| it.id == own.id && it.address == own.address.as_bytes();
             Ok(leader.cluster(budget)?.iter().any(is_own) && describe.is_wanted(leader, budget)?)
@@ -196,7 +198,8 @@ impl Cluster {
 
     /// Requests the list of servers, and writes it to its file if that has another one.
     pub fn refresh(&mut self) -> Result<(), String> {
-        let (budget, soon) = (self.describe.budget(BUDGET), self.describe.budget(KEPT_TIMEOUT));
+        let budget = self.describe.budget(BUDGET);
+        let soon = self.describe.budget(KEPT_TIMEOUT);
         // The node of the last connection may have lost leadership, or be cut off; only the leader's list
         // counts.
         let kept = self.client.take().and_then(|mut client| {
@@ -276,10 +279,12 @@ impl Refresh {
         targets: Option<RoleTargets>,
     ) -> std::io::Result<Self> {
         let (wake, woken): (Sender<()>, Receiver<()>) = channel();
-        let (describe, removed) = (cluster.describe.clone(), Arc::<AtomicBool>::default());
+        let describe = cluster.describe.clone();
+        let removed = Arc::<AtomicBool>::default();
         let report = Arc::clone(&removed);
         let thread = threads::start("dqlite-refresh", move || {
-            let (mut missed, mut wanted) = (0, targets);
+            let mut missed = 0;
+            let mut wanted = targets;
             loop {
                 let is_managed = cluster.publish(own);
                 match wanted.map(|targets| cluster.claim_role(own, targets, is_managed)) {

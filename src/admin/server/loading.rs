@@ -24,7 +24,8 @@ pub struct LoadingNotices {
 impl LoadingNotices {
     /// Looks for the leader at `others`. The end cancels `describe`, whose dials may go on.
     pub fn start(describe: DescribeClient, own: NodeId, others: Vec<Vec<u8>>) -> Self {
-        let ((wake, woken), client) = (channel(), describe.clone());
+        let (wake, woken) = channel();
+        let client = describe.clone();
         let started = threads::start("dqlite-loading", move || {
             while woken.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 let budget = client.budget(BUDGET);

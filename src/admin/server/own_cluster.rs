@@ -41,7 +41,8 @@ impl OwnCluster {
 
     /// Whether this leader is that of the server's cluster. If so, the node learns its identity.
     pub fn is_led_by(&self, leader: &mut Client, budget: &Budget) -> Result<bool, AskError> {
-        let (identity, members) = (leader.identity(budget)?, leader.cluster(budget)?);
+        let identity = leader.identity(budget)?;
+        let members = leader.cluster(budget)?;
         let listed = members.iter().find(|member| member.address == leader.address().as_bytes());
         let theirs = ClusterView { id: listed.map_or(NodeId(0), |member| member.id), identity, members };
         let stored = std::fs::read_to_string(self.directory.join(NODE_STORE));

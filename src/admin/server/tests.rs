@@ -45,7 +45,8 @@ fn addresses(names: &[&str]) -> Vec<Vec<u8>> {
 
 /// The list of servers after the first connection to the leader.
 fn find(connector: Connector, names: &[&str]) -> Result<Vec<Member>, String> {
-    let (describe, budget) = (DescribeClient::new(connector), Budget::new(BUDGET));
+    let describe = DescribeClient::new(connector);
+    let budget = Budget::new(BUDGET);
     let mut client = describe.find_leader(Known::Some(&addresses(names)), &budget)?;
     client.cluster(&budget).map_err(|error| error.to_string())
 }

@@ -226,7 +226,8 @@ mod tests {
         for cut in 0..=40 {
             let mut reader = FrameReader::new(1024);
             reader.lost = Some(Lost { header, due: 24 });
-            let (first, second) = (&[[9; 24].as_slice(), &LEADER].concat(), LEADER.len());
+            let first = &[[9; 24].as_slice(), &LEADER].concat();
+            let second = LEADER.len();
             let (first, rest) = first.split_at(cut);
             reader.feed(first);
             assert_eq!(reader.peek(), None, "it is not its turn");

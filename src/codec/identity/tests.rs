@@ -5,8 +5,8 @@ use crate::codec::peer;
 #[test]
 fn a_connect_request_has_the_identity_behind_what_others_read() {
     let identity = ClusterIdentity::new(ClusterId(5), Origin::Founded);
-    let (with, without) =
-        (encode_connect(&identity, NodeId(2), "a:1"), peer::encode_connect(NodeId(2), "a:1").1);
+    let with = encode_connect(&identity, NodeId(2), "a:1");
+    let without = peer::encode_connect(NodeId(2), "a:1").1;
     for (bytes, expected) in [(with, Some(identity)), (without, None)] {
         let mut frames = FrameReader::new(1 << 20);
         frames.feed(&bytes);

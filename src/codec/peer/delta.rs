@@ -106,7 +106,8 @@ impl DeltaEncoder {
         // The head has checked that an entry's length fits.
         let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         if let Some(frames) = encodable_frames(payload) {
-            let (head, database) = (parts.next().unwrap_or_default(), crc::page_checksum(frames.filename));
+            let head = parts.next().unwrap_or_default();
+            let database = crc::page_checksum(frames.filename);
             out.u32(narrow(head.len())).u32(narrow(frames.pages.len())).bytes(head);
             for ((number, image), _) in frames.pages.into_iter().zip(&mut parts) {
                 self.encode_page((database, number), image, out);
@@ -176,7 +177,8 @@ fn encode_runs(old: Option<&[u8]>, image: &[u8], out: &mut Writer) {
     let mut runs = RunWriter { image, out, run: Run::Unchanged, start: 0 };
     let mut old_blocks = old.unwrap_or_default().as_chunks::<BLOCK_BYTES>().0.iter();
     for (number, block) in image.as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {
-        let (at, old_block) = (number * BLOCK_BYTES, old_blocks.next());
+        let at = number * BLOCK_BYTES;
+        let old_block = old_blocks.next();
         if old_block == Some(block) {
             runs.begin(Run::Unchanged, at);
         } else if *block == [0; BLOCK_BYTES] {
@@ -265,7 +267,8 @@ impl DeltaDecoder {
         let old = self.slots.get(number).map_or(&[][..], |old| old);
         let image = page_pool::filled_by(|page| decode_runs(old, body, page))?;
         if crc::page_checksum(&image) != checksum {
-            let (field, expected) = ("checksum of a page", "that of the decoded page");
+            let field = "checksum of a page";
+            let expected = "that of the decoded page";
             return Err(DecodeError::Value { field, expected, found: checksum.into() });
         }
         match self.slots.get_mut(number) {

@@ -136,7 +136,8 @@ fn append_head(message: &AppendEntries, kind: Kind) -> Result<(Writer, usize), E
         .u64(message.prev_term.0)
         .u64(message.commit.0)
         .u64(count);
-    let (mut expected, mut payload) = (message.prev_index.0, 0_u64);
+    let mut expected = message.prev_index.0;
+    let mut payload = 0_u64;
     for entry in entries {
         expected = expected.saturating_add(1);
         if entry.index.0 != expected {

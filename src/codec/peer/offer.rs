@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn an_offer_changes_neither_the_request_nor_the_identity_and_no_address_is_taken_for_one() {
-        let (id, identity) = (NodeId(2), ClusterIdentity::new(ClusterId(7), Origin::Founded));
+        let id = NodeId(2);
+        let identity = ClusterIdentity::new(ClusterId(7), Origin::Founded);
         for (bytes, offers, expected) in [
             (with_offer(identity::encode_connect(&identity, id, "peer-v3")), true, Some(&identity)),
             (identity::encode_connect(&identity, id, "peer-v3"), false, Some(&identity)),

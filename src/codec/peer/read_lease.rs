@@ -58,7 +58,8 @@ impl ReadLeaseGrant {
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Option<Self> {
-        let (id, stamp) = (reader.u32("lease ID").ok()?, reader.u32("stamp").ok()?);
+        let id = reader.u32("lease ID").ok()?;
+        let stamp = reader.u32("stamp").ok()?;
         let index = Index(reader.u64("index").ok()?);
         let millis = reader.u32("length").ok()?;
         reader.u32("padding").ok()?;

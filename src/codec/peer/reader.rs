@@ -123,7 +123,8 @@ impl PeerReader {
                 State::Frame => {
                     let Some(frame) = self.backlog.take(FRAME_BYTES) else { return Ok(None) };
                     let mut frame = Reader::new(frame);
-                    let (word, length) = (frame.u64("message type")?, frame.u64("bytes of a header")?);
+                    let word = frame.u64("message type")?;
+                    let length = frame.u64("bytes of a header")?;
                     let (kind, length) = check_frame(word, length, self.deltas.is_some())?;
                     self.state = State::Header(kind, length);
                 }
@@ -188,7 +189,8 @@ impl PeerReader {
             self.state = State::Deltas(message, announced, length);
             return Ok(None);
         };
-        let (mut body, mut index) = (Reader::new(body), message.prev_index);
+        let mut body = Reader::new(body);
+        let mut index = message.prev_index;
         for Announced { term, kind, length } in announced {
             if !memory::has_room(length) {
                 return Err(PeerError::NoMemory);
@@ -261,10 +263,12 @@ fn append_entries(reader: &mut Reader<'_>) -> Result<(AppendEntries, Vec<Announc
     let count = reader.count("number of entries", max, entry_bytes())?;
     let last_before = u64::MAX - count as u64;
     if message.prev_index.0 > last_before {
-        let (field, found) = ("index before the entries", message.prev_index.0);
+        let field = "index before the entries";
+        let found = message.prev_index.0;
         return Err(DecodeError::Range { field, max: last_before, found }.into());
     }
-    let (mut announced, mut payload) = (Vec::with_capacity(count), 0_u64);
+    let mut announced = Vec::with_capacity(count);
+    let mut payload = 0_u64;
     for _ in 0..count {
         let entry = entry(reader)?;
         payload = payload.saturating_add(entry.length as u64);
@@ -280,11 +284,13 @@ fn append_entries(reader: &mut Reader<'_>) -> Result<(AppendEntries, Vec<Announc
 
 /// The length of the body of an append with deltas.
 fn delta_bytes(announced: &[Announced], reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
-    let (max, found) = (delta::ENTRIES_BYTES_MAX, announced.iter().map(|entry| entry.length as u64).sum());
+    let max = delta::ENTRIES_BYTES_MAX;
+    let found = announced.iter().map(|entry| entry.length as u64).sum();
     if found > max {
         return Err(DecodeError::Range { field: "bytes of entries with deltas", max, found });
     }
-    let (field, max) = ("bytes of deltas", delta::BODY_BYTES_MAX);
+    let field = "bytes of deltas";
+    let max = delta::BODY_BYTES_MAX;
     let found = reader.u64(field)?;
     usize::try_from(found).ok().filter(|_| found <= max).ok_or(DecodeError::Range { field, max, found })
 }
@@ -305,7 +311,8 @@ fn entry(reader: &mut Reader<'_>) -> Result<Announced, PeerError> {
     let found = u64::from(reader.u32("bytes of an entry")?);
     let length = usize::try_from(found).ok().filter(|length| length.is_multiple_of(8));
     let Some(length) = length else {
-        let (field, expected) = ("bytes of an entry", "a multiple of 8");
+        let field = "bytes of an entry";
+        let expected = "a multiple of 8";
         return Err(DecodeError::Value { field, expected, found }.into());
     };
     Ok(Announced { term, kind, length })
@@ -326,7 +333,8 @@ fn request_vote(reader: &mut Reader<'_>) -> Result<RequestVote, PeerError> {
     let last_index = Index(reader.u64("last index")?);
     let last_term = Term(reader.u64("last term")?);
     let flags = if reader.is_empty() { 0 } else { reader.u64("flags")? };
-    let (disrupt_leader, pre_vote) = (flags & DISRUPT_LEADER != 0, flags & PRE_VOTE != 0);
+    let disrupt_leader = flags & DISRUPT_LEADER != 0;
+    let pre_vote = flags & PRE_VOTE != 0;
     Ok(RequestVote { term, candidate, last_index, last_term, disrupt_leader, pre_vote })
 }
 

@@ -43,8 +43,8 @@ mod tests {
     fn the_receiver_changes_nothing_that_earlier_releases_read_and_no_address_is_taken_for_it() {
         let (id, to, address) = (NodeId(2), NodeId(u64::MAX), "to node 3");
         let identity = ClusterIdentity::new(ClusterId(7), Origin::Founded);
-        let (plain, known) =
-            (encode_connect(id, address).1, identity::encode_connect(&identity, id, address));
+        let plain = encode_connect(id, address).1;
+        let known = identity::encode_connect(&identity, id, address);
         for (bytes, expected) in [
             (plain.clone(), (None, None, false)),
             (with_receiver(plain, to), (Some(to), None, false)),

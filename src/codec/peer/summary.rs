@@ -84,8 +84,10 @@ impl LogSummary {
         let flags = reader.u8("flags").ok()?;
         let last_index = Index(reader.u64("last index").ok()?);
         let configuration_index = Index(reader.u64("configuration index").ok()?);
-        let (digests, write_digests) = (decode_digests(&mut reader)?, decode_digests(&mut reader));
-        let (has_majority, is_only_voter) = (flags & HAS_MAJORITY != 0, flags & IS_ONLY_VOTER != 0);
+        let digests = decode_digests(&mut reader)?;
+        let write_digests = decode_digests(&mut reader);
+        let has_majority = flags & HAS_MAJORITY != 0;
+        let is_only_voter = flags & IS_ONLY_VOTER != 0;
         let has_grant = write_digests.is_some() && flags & HAS_GRANT != 0;
         let grant = if has_grant { ReadLeaseGrant::decode(&mut reader) } else { None };
         let history = if write_digests.is_none() || flags & NAMES_HISTORY == 0 {
@@ -111,7 +113,9 @@ impl LogSummary {
 
 fn decode_history(reader: &mut Reader<'_>) -> Option<History> {
     let mut word = || reader.u64("history").ok();
-    let (id, parent, base) = (word()?, word()?, (Term(word()?), Index(word()?)));
+    let id = word()?;
+    let parent = word()?;
+    let base = (Term(word()?), Index(word()?));
     Some(History { id, parent, base, base_fingerprint: u32::try_from(word()?).ok()? })
 }
 
@@ -170,7 +174,9 @@ mod tests {
 
     #[test]
     fn a_summary_arrives_with_and_without_page_deltas() {
-        let (term, index, payload) = (Term(2), Index(5), Payload::from_bytes(&[1; 4096]));
+        let term = Term(2);
+        let index = Index(5);
+        let payload = Payload::from_bytes(&[1; 4096]);
         let entries = vec![Entry { index: index.next(), term, kind: EntryKind::Command, payload }];
         let grant = Some(ReadLeaseGrant { id: 1, stamp: 2, index, millis: 800 });
         let summary = Some(LogSummary { offers_lease: true, grant, history: Some(RECOVERED), ..SUMMARY });

@@ -11,7 +11,8 @@ fn entry(index: u64, kind: EntryKind, bytes: &[u8]) -> Entry {
 }
 
 fn append(prev: u64, entries: Vec<Entry>) -> AppendEntries {
-    let (term, prev_term) = (Term(3), Term(2));
+    let term = Term(3);
+    let prev_term = Term(2);
     AppendEntries {
         term,
         prev_index: Index(prev),
@@ -24,7 +25,10 @@ fn append(prev: u64, entries: Vec<Entry>) -> AppendEntries {
 }
 
 fn vote(disrupt_leader: bool, pre_vote: bool) -> Message {
-    let (term, candidate, last_index, last_term) = (Term(9), NodeId(7), Index(12), Term(8));
+    let term = Term(9);
+    let candidate = NodeId(7);
+    let last_index = Index(12);
+    let last_term = Term(8);
     Message::RequestVote(RequestVote { term, candidate, last_index, last_term, disrupt_leader, pre_vote })
 }
 
@@ -41,7 +45,9 @@ fn snapshot(data_bytes: u64) -> InstallSnapshot {
 
 /// One of each kind and width that we write.
 fn messages() -> Vec<Message> {
-    let (term, rejected, last_index) = (Term(3), 0, Index(12));
+    let term = Term(3);
+    let rejected = 0;
+    let last_index = Index(12);
     let result = |features| Message::AppendResult(AppendResult { term, rejected, last_index, features });
     let answer = |granted, pre_vote| Message::VoteResult(VoteResult { term, granted, pre_vote });
     let entries = vec![
@@ -72,7 +78,8 @@ fn encoded(message: &Message) -> Vec<u8> {
 
 /// All messages in `bytes`, which is pushed at once.
 fn decoded(bytes: &[u8]) -> Result<Vec<Incoming>, PeerError> {
-    let (mut reader, mut all) = (PeerReader::new(), Vec::new());
+    let mut reader = PeerReader::new();
+    let mut all = Vec::new();
     reader.push(bytes);
     while let Some(incoming) = reader.next_incoming()? {
         all.push(incoming);
@@ -101,7 +108,9 @@ fn cutting_the_stream_anywhere_changes_nothing() {
     bytes.extend((0..5000_u32).map(|i| i.to_le_bytes()[0]));
     bytes.extend(encoded(&vote(true, false)));
     for _ in 0..200 {
-        let (mut reader, mut found, mut data) = (PeerReader::new(), Vec::new(), Vec::new());
+        let mut reader = PeerReader::new();
+        let mut found = Vec::new();
+        let mut data = Vec::new();
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
             let len = usize::try_from(1 + prng.below(300)).unwrap().min(rest.len());

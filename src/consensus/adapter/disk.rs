@@ -52,7 +52,8 @@ impl Consensus {
 
     /// Adds to a message what holds only at the moment when it leaves.
     fn handle_leaving(&mut self, to: NodeId, message: &mut Message) {
-        let (replica, now) = (&self.replica, self.clock.now());
+        let replica = &self.replica;
+        let now = self.clock.now();
         match (message, self.leader.current_mut()) {
             (Message::AppendEntries(append), Some(leadership)) => {
                 leadership.add_tag(replica, to, append, now);
@@ -89,7 +90,8 @@ impl Consensus {
 
     /// Turns one Ready into effects: a leader's messages, the work for the disk, committed entries.
     fn handle_ready(&mut self, Taken { messages, writes, committed }: Taken) {
-        let (installing, now) = (self.is_installing(), self.clock.now());
+        let installing = self.is_installing();
+        let now = self.clock.now();
         let messages = translate(&mut self.replica, self.leader.current_mut(), messages, installing, now);
         if writes
             .truncated_from()
@@ -120,7 +122,8 @@ impl Consensus {
     /// Requests the entries from disk, or the snapshot, that lagging peers need.
     fn read_wanted(&mut self) {
         let Some(log) = self.replica.log_mut() else { return };
-        let (wanted, applied) = (log.take_wanted(), self.application.applied().min(Index(log.last())));
+        let wanted = log.take_wanted();
+        let applied = self.application.applied().min(Index(log.last()));
         // A snapshot of the applied entries helps if the entries after the snapshot can be sent.
         let helps = |index: &Index| *index <= applied && log.is_sendable_from(applied.next());
         if let Some(covering) = log.take_uncovered().filter(helps) {
@@ -133,7 +136,8 @@ impl Consensus {
 
     /// The entries that [`Effect::ReadEntries`] asked for, or why there are none.
     pub fn handle_entries_read(&mut self, first: Index, result: Result<Vec<Entry>, Unread>) {
-        let (installing, now) = (self.is_installing(), self.clock.now());
+        let installing = self.is_installing();
+        let now = self.clock.now();
         if self.application.awaits(first) {
             let next = self.application.handle_read(&mut self.replica, result, installing, now);
             self.emit(next);

@@ -87,8 +87,9 @@ impl Consensus {
             Decision::Accept => return true,
             Decision::Ignore => {}
             Decision::AskAfter(last_index) => {
-                let (term, rejected, features) =
-                    (append.term, append.prev_index.0, Some(AppendResult::EXACT));
+                let term = append.term;
+                let rejected = append.prev_index.0;
+                let features = Some(AppendResult::EXACT);
                 let message = Message::AppendResult(AppendResult { term, rejected, last_index, features });
                 self.send([OutboundMessage { to: from, message }]);
             }
@@ -192,7 +193,8 @@ impl Consensus {
         self.addresses.note_caller(from, from_address);
         self.elections.handle_leader_heard();
         self.replica.follow(from, term);
-        let (receipt, durable) = (AppendResult::RECEIPT, self.persistence.durable_term());
+        let receipt = AppendResult::RECEIPT;
+        let durable = self.persistence.durable_term();
         let answer =
             self.follower.answer_read_probe(&mut self.replica, from, receipt, AppendResult::EXACT, durable);
         self.send(answer);
@@ -274,14 +276,16 @@ impl Consensus {
     /// The [`Effect::ProbeLeader`] with this number has ended.
     pub fn handle_probed(&mut self, probe: u64, found: Probed, now: Time) {
         let now = self.clock.advance(now);
-        let (leader, installing) = (self.leader(), self.is_installing());
+        let leader = self.leader();
+        let installing = self.is_installing();
         self.elections.handle_probed(&mut self.replica, (probe, found), leader, installing, now);
         self.observe_replica();
     }
 
     /// This node, and, if it leads, the members that have answered within an election timeout.
     pub fn in_contact(&self) -> impl Iterator<Item = NodeId> {
-        let (leadership, now) = (self.leader.current(), self.clock.now());
+        let leadership = self.leader.current();
+        let now = self.clock.now();
         let ids = self.configuration().servers.iter().map(|server| server.id);
         ids.filter(move |&id| {
             id == self.replica.id() || leadership.is_some_and(|it| it.is_in_contact(&self.replica, id, now))

@@ -142,7 +142,8 @@ impl Consensus {
     /// Releases the reads of a round that is over.
     pub(super) fn check_round(&mut self) {
         let Some(leadership) = self.leader.current_mut() else { return };
-        let (applied, now) = (self.application.applied(), self.clock.now());
+        let applied = self.application.applied();
+        let now = self.clock.now();
         self.effects.extend(leadership.rounds_mut().poll_ready(&self.replica, applied, now));
     }
 
@@ -308,7 +309,9 @@ impl Consensus {
         let now = self.clock.advance(now);
         self.set_readers_until(Time(0), now);
         self.release_lease();
-        let (leader, term, random) = (self.leader(), self.term(), self.leader.random());
+        let leader = self.leader();
+        let term = self.term();
+        let random = self.leader.random();
         let tag = self.elections.promise_mut().withdraw(leader.map(|id| (id, term)), random, now);
         let (Some(leader), Some(tag)) = (leader, tag) else { return };
         let durable = self.persistence.durable_term();

@@ -18,7 +18,8 @@ impl Consensus {
         let latest = self.clock.advance(now);
         self.advance_read_leases();
         if self.elections.poll_timeout().is_some_and(|at| at <= latest) {
-            let (leader, settled) = (self.leader(), self.is_settled());
+            let leader = self.leader();
+            let settled = self.is_settled();
             let effects =
                 self.elections.handle_timeout(&mut self.replica, &self.addresses, leader, settled, latest);
             self.emit(effects);
@@ -115,7 +116,8 @@ impl Consensus {
     }
 
     fn check_stalls(&mut self) {
-        let (oldest, transferring) = (self.persistence.oldest_ticket(), self.changes.is_transferring());
+        let oldest = self.persistence.oldest_ticket();
+        let transferring = self.changes.is_transferring();
         match self.stalls.check_stalls(&self.replica, oldest, transferring) {
             Some(Remedy::GiveUp(why)) => self.give_up(&why),
             Some(Remedy::HandOver(text)) => match self.transfer(NodeId(0)) {

@@ -109,8 +109,10 @@ impl Follower {
         disk_full: bool,
     ) -> bool {
         let (Some(raw), Some(intake)) = (replica.raw(), &self.intake) else { return false };
-        let (from, meta) = (intake.from, (intake.meta.index, intake.meta.term));
-        let (state, term) = (raw.raft.state, intake.term);
+        let from = intake.from;
+        let meta = (intake.meta.index, intake.meta.term);
+        let state = raw.raft.state;
+        let term = intake.term;
         let follows =
             matches!(state, StateRole::Follower | StateRole::PreCandidate) && replica.term() == term;
         if !follows || self.declines(replica, from, meta, disk_full) {

@@ -99,7 +99,8 @@ impl Leadership {
         let Some(sent_to) = peer.sent_to else { return };
         peer.heard = Some(now);
         let mut message = raft_message(MessageType::MsgAppendResponse, from, replica.id(), result.term);
-        let (matched, last) = (progress.matched, replica.last_index());
+        let matched = progress.matched;
+        let last = replica.last_index();
         let installs = progress.state == ProgressState::Snapshot;
         let stepped = if result.rejected == 0 && unverified {
             if installs && result.last_index.0 >= progress.pending_snapshot {

@@ -84,7 +84,8 @@ impl Leadership {
         message: &RaftMessage,
         now: Time,
     ) -> Result<Option<Message>, Lost> {
-        let (to, prev_index) = (NodeId(message.to), Index(message.index));
+        let to = NodeId(message.to);
+        let prev_index = Index(message.index);
         // raft-rs sends an entry as soon as it is appended, also the entry that ends replication to the receiver.
         let (Some(log), Some(progress)) = (replica.log(), replica.progress(to)) else { return Ok(None) };
         let mut entries: Vec<Entry> = Vec::with_capacity(message.entries.len());
@@ -106,7 +107,8 @@ impl Leadership {
         if !entries.is_empty() {
             peer.copies.handle_sent(progress.matched, prev_index, now);
         }
-        let (term, prev_term) = (self.term, Term(message.log_term));
+        let term = self.term;
+        let prev_term = Term(message.log_term);
         Ok(Some(Message::AppendEntries(AppendEntries {
             term,
             prev_index,
@@ -127,8 +129,11 @@ impl Leadership {
     ///    more time than a handshake has.
     /// 3. The last entry of the log.
     fn heartbeat(&mut self, replica: &RaftReplica, to: NodeId) -> Option<AppendEntries> {
-        let (log, progress) = (replica.log()?, replica.progress(to)?);
-        let (first, matched, last) = (self.first, Index(progress.matched), Index(log.last()));
+        let log = replica.log()?;
+        let progress = replica.progress(to)?;
+        let first = self.first;
+        let matched = Index(progress.matched);
+        let last = Index(log.last());
         let installs = progress.state == ProgressState::Snapshot && progress.pending_snapshot == last.0;
         let partial =
             progress.state != ProgressState::Snapshot && matched > Index(0) && self.known.takes_partial(to);

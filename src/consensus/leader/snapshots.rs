@@ -204,7 +204,8 @@ impl Leadership {
         now: Time,
     ) {
         let Some(progress) = replica.progress(from) else { return };
-        let (peer, last) = (self.peer(from), answer.last_index);
+        let peer = self.peer(from);
+        let last = answer.last_index;
         if progress.state == ProgressState::Snapshot {
             // The peer may be sent nothing but read-index probes, whose answers do not count elsewhere.
             peer.heard = Some(now);

@@ -43,7 +43,8 @@ impl LogView {
     pub(in crate::consensus) fn piece_on_disk(&self, first: Index, last: Index) -> Option<Index> {
         let end = last.0.min(self.first_cached().saturating_sub(1));
         let skipped = usize::try_from(first.0.checked_sub(self.first())?).ok()?;
-        let (mut bytes, mut piece) = (0, None);
+        let mut bytes = 0;
+        let mut piece = None;
         for (index, shape) in (first.0..=end).zip(self.shapes.iter().skip(skipped)) {
             bytes += shape.len();
             if piece.is_some() && bytes > self.append_bytes() {

@@ -105,7 +105,8 @@ impl RaftReplica {
     /// Whether the uncommitted entries and `more` bytes fit one message.
     pub(in crate::consensus) fn fits_backlog(&self, more: usize) -> bool {
         let Some(raw) = self.raw() else { return false };
-        let (committed, last) = (raw.raft.raft_log.committed, raw.raft.raft_log.last_index());
+        let committed = raw.raft.raft_log.committed;
+        let last = raw.raft.raft_log.last_index();
         last - committed < limits::BACKLOG_ENTRIES_MAX
             && raw.store().has_space_after(committed, more as u64, limits::BACKLOG_BYTES_MAX)
     }

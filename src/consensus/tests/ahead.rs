@@ -64,7 +64,8 @@ fn entries_beyond_either_bound_wait_for_the_leaders_disk() {
 
 #[test]
 fn a_leader_waits_for_its_disk_while_members_change_or_when_told_to() {
-    let (mut changing, mut told) = (serving(), serving());
+    let mut changing = serving();
+    let mut told = serving();
     changing.consensus.request_change(&Change::Add { id: NodeId(4), address: "node-4".to_owned() }).unwrap();
     told.consensus.allow_running_ahead(false);
     for mut node in [changing, told] {

@@ -133,7 +133,8 @@ fn a_committed_membership_survives_a_truncation_before_it_is_applied() {
     node.persist_all();
     assert_eq!(node.applied_numbers(), []);
     assert_eq!(node.consensus.configuration(), &with_spare(4));
-    let (first, last) = (Index(2), Index(3));
+    let first = Index(2);
+    let last = Index(3);
     assert!(node.take_news().contains(&Effect::ReadEntries { first, last }));
     return_entries(&mut node, first, last);
     assert_eq!([read(&mut node), read(&mut node)], [(4, 5), (6, 7)]);

@@ -106,7 +106,9 @@ impl ArbitraryPeers {
     fn trace(&self, way: &str, peer: u64, message: &Message) {
         if self.traced {
             let raft = &self.server.consensus.replica().raw().unwrap().raft;
-            let (term, role, log) = (raft.term, raft.state, &raft.raft_log);
+            let term = raft.term;
+            let role = raft.state;
+            let log = &raft.raft_log;
             let text = format!("term {term} {role:?} commit {} last {}", log.committed, log.last_index());
             writeln!(std::io::stdout(), "{text}: {way} {peer}: {:.400}", format!("{message:?}")).unwrap();
         }
@@ -131,7 +133,8 @@ impl ArbitraryPeers {
         match self.prng.below(100) {
             0..=44 if self.prng.below(100) < self.wild => {
                 let from = sender(&mut self.prng);
-                let (near, own) = (self.near(), &self.own);
+                let near = self.near();
+                let own = &self.own;
                 let message =
                     near.message(&mut self.prng, from, &|term, index| own.get(&(term, index)).cloned());
                 self.tell(from, message);
@@ -166,7 +169,8 @@ impl ArbitraryPeers {
             }
             92..=93 => self.snapshot(),
             94 => {
-                let (threshold, trailing) = (self.prng.below(30), self.prng.below(20));
+                let threshold = self.prng.below(30);
+                let trailing = self.prng.below(20);
                 self.server.consider_snapshot(threshold.max(1), trailing);
             }
             95 => self.read_entries(),
@@ -246,7 +250,8 @@ impl ArbitraryPeers {
         if self.server.consensus.unavailable().is_none() {
             let now = self.server.consensus.commit_index();
             must!(now >= commit.min(kept), "{commit} was committed and {kept} kept, now {now} is committed");
-            let (applied, last) = (self.server.consensus.applied_index(), self.server.consensus.last_index());
+            let applied = self.server.consensus.applied_index();
+            let last = self.server.consensus.last_index();
             must!(
                 applied <= now.max(self.known.led_to) && last >= kept,
                 "{applied} applied, {now} committed, {kept} to be kept of {last}"
@@ -298,7 +303,8 @@ impl ArbitraryPeers {
 
     /// Events of connections.
     fn notice(&mut self) {
-        let (peer, text) = (NodeId(self.prng.below(7)), "no connection");
+        let peer = NodeId(self.prng.below(7));
+        let text = "no connection";
         let consensus = &mut self.server.consensus;
         match self.prng.below(6) {
             0 => consensus.handle_send_failed(peer),
@@ -423,7 +429,8 @@ impl ArbitraryPeers {
         }
         (2..=5).for_each(|peer| self.server.break_off(peer, 0));
         let consensus = &self.server.consensus;
-        let (term, commit) = (consensus.term().0 + 1, consensus.commit_index());
+        let term = consensus.term().0 + 1;
+        let commit = consensus.commit_index();
         let before = (commit.0, consensus.term_at(commit).unwrap_or_default().0);
         // Among them are those that the node applied as leader, and then lost on a full disk.
         let last = commit.max(consensus.applied_index()).next();
@@ -478,9 +485,11 @@ fn run(seed: u64, steps: u64, seeded_bugs: Option<SeededBug>) -> Result<Done, St
 fn whatever_peers_say_a_server_keeps_what_is_committed_and_goes_on() {
     let number =
         |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let (from, steps): (u64, u64) =
-        (number("DQLITE_TEST_PEERS_FROM", 0), number("DQLITE_TEST_PEERS_STEPS", 1_000_000));
-    let (mut all, mut wrong, mut seed) = (Done::default(), Vec::new(), from);
+    let from: u64 = number("DQLITE_TEST_PEERS_FROM", 0);
+    let steps: u64 = number("DQLITE_TEST_PEERS_STEPS", 1_000_000);
+    let mut all = Done::default();
+    let mut wrong = Vec::new();
+    let mut seed = from;
     let one = std::env::var_os("DQLITE_TEST_PEERS_TRACE").is_some();
     while all.steps < steps && wrong.len() < 20 && !(one && seed > from) {
         match run(seed, STEPS, None) {

@@ -227,8 +227,8 @@ fn leadership_is_transferred_and_nothing_is_proposed_meanwhile() {
     assert_eq!(cluster.node(leader).consensus.transfer(NodeId(0)), Ok(NodeId(target)));
     let third = target % 3 + 1;
     assert_eq!(cluster.node(leader).consensus.transfer(NodeId(third)), Err(ChangeError::InProgress));
-    let (last_index, term) =
-        (cluster.node(leader).consensus.last_index(), cluster.node(leader).consensus.term());
+    let last_index = cluster.node(leader).consensus.last_index();
+    let term = cluster.node(leader).consensus.term();
     let asked = Message::TimeoutNow(TimeoutNow { term, last_index, last_term: term });
     assert_eq!(cluster.node(leader).sent, [(NodeId(target), asked)]);
     cluster.wait(HEARTBEAT);
@@ -252,14 +252,15 @@ fn leadership_is_transferred_and_nothing_is_proposed_meanwhile() {
 fn a_transfer_has_not_failed_where_a_third_server_leads_in_the_end() {
     let mut cluster = Cluster::new(&voters(&[1, 2, 3]), 3);
     let leader = cluster.elect();
-    let (target, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let target = leader % 3 + 1;
+    let third = (leader + 1) % 3 + 1;
     cluster.node(leader).take_news();
     // The target gets no message, and another node is faster.
     cluster.cut = vec![target];
     cluster.node(leader).consensus.transfer(NodeId(target)).unwrap();
     cluster.collect();
-    let (last_index, term) =
-        (cluster.node(leader).consensus.last_index(), cluster.node(leader).consensus.term());
+    let last_index = cluster.node(leader).consensus.last_index();
+    let term = cluster.node(leader).consensus.term();
     let now = Message::TimeoutNow(TimeoutNow { term, last_index, last_term: term });
     cluster.node(third).receive(leader, now);
     cluster.wait(HEARTBEAT);

@@ -30,7 +30,8 @@ fn log(ids: &[u64], entries: &[(u64, u64)]) -> Stored {
 fn from_log(stored: &Stored, prev: usize) -> AppendEntries {
     let mut restored = stored.restored();
     let view = LogView::restore(&mut restored, 0).unwrap();
-    let (before, last_index) = (&stored.entries[prev - 1], Index(stored.last()));
+    let before = &stored.entries[prev - 1];
+    let last_index = Index(stored.last());
     let summary = LogSummary {
         offers_lease: false,
         grant: None,
@@ -104,7 +105,8 @@ fn a_member_with_another_history_takes_nothing_and_gives_up() {
         (&[(5, 9)], 4),
         (&[(2, 7), (2, 0), (2, 8), (2, 9)], 4),
     ] {
-        let (stored, append) = (log(&[1, 2, 3], own), from_log(&cluster, prev));
+        let stored = log(&[1, 2, 3], own);
+        let append = from_log(&cluster, prev);
         let mut node = started(stored.clone());
         node.hear_for(3 * ELECTION, &[(2, &append)]);
         assert!(node.consensus.unavailable().is_none() && node.consensus.other_leader(node.now).is_some());
@@ -133,7 +135,8 @@ fn a_leader_without_a_majority_of_several_voters_makes_no_node_give_up() {
 #[test]
 fn a_follower_stays_with_its_working_leader_whatever_term_a_stray_has() {
     let own = log(&[1, 2, 3], &[(2, 7), (2, 8)]);
-    let (rolled_back, alone) = (log(&[1, 2, 3], &[(9, 0), (9, 5), (9, 6)]), log(&[3], &[(9, 5); 9]));
+    let rolled_back = log(&[1, 2, 3], &[(9, 0), (9, 5), (9, 6)]);
+    let alone = log(&[3], &[(9, 5); 9]);
     for stray in [from_log(&rolled_back, 1), from_log(&log(&[1, 2, 3], &[(9, 0)]), 2), from_log(&alone, 10)] {
         let mut node = started(own.clone());
         node.hear_for(10 * ELECTION, &[(2, &from_log(&own, 3)), (3, &stray)]);
@@ -240,7 +243,9 @@ fn far_ahead(ids: &[u64]) -> AppendEntries {
 #[test]
 fn strays_that_are_far_ahead_capture_no_follower_at_its_start_or_when_its_leader_fails() {
     let own = log(&[1, 2, 3], &[(2, 7)]);
-    let (real, alone, pair) = (from_log(&own, 2), far_ahead(&[4]), far_ahead(&[1, 4, 5]));
+    let real = from_log(&own, 2);
+    let alone = far_ahead(&[4]);
+    let pair = far_ahead(&[1, 4, 5]);
     for leaders in [[(4, &alone), (2, &real)], [(2, &real), (4, &pair)]] {
         let mut node = started(own.clone());
         node.hear_for(5 * ELECTION, &leaders);
@@ -285,7 +290,8 @@ fn a_node_that_has_given_up_writes_nothing_at_its_next_start() {
 
 #[test]
 fn a_restarted_leader_that_looks_alone_does_not_make_a_lagging_follower_fresh() {
-    let (mut node, cluster) = (started(log(&[2], &[(2, 7)])), log(&[2], &[(2, 7), (2, 8), (3, 0)]));
+    let mut node = started(log(&[2], &[(2, 7)]));
+    let cluster = log(&[2], &[(2, 7), (2, 8), (3, 0)]);
     let restarted = AppendEntries { commit: Index(1), ..from_log(&cluster, 4) };
     node.hear_for(ELECTION, &[(2, &restarted)]);
     assert_eq!(node.consensus.up_to_date_at(), None);

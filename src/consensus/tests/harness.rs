@@ -269,7 +269,8 @@ impl Node {
 
 /// The answer of a node of this library.
 pub(super) fn exact(term: u64, rejected: u64, last_index: u64) -> Message {
-    let (last_index, features) = (Index(last_index), Some(AppendResult::EXACT));
+    let last_index = Index(last_index);
+    let features = Some(AppendResult::EXACT);
     Message::AppendResult(AppendResult { term: Term(term), rejected, last_index, features })
 }
 

@@ -107,7 +107,8 @@ impl Node {
 
     /// This peer has the whole log, and has done what the tag asks.
     fn echo(&mut self, from: u64, tag: LeaseTag) {
-        let (term, last_index) = (self.consensus.term(), self.consensus.last_index());
+        let term = self.consensus.term();
+        let last_index = self.consensus.last_index();
         let features = Some(tag.echo(true));
         self.receive(from, Message::AppendResult(AppendResult { term, rejected: 0, last_index, features }));
     }
@@ -285,7 +286,8 @@ fn the_lease_needs_a_majority_of_promises_and_then_no_message() {
 #[test]
 fn the_lease_ends_before_the_promise_on_a_clock_that_is_a_tenth_faster() {
     let mut node = leader_of(with_leases(1), &[1, 2, 3]);
-    let (sent, tag) = (node.now, node.last_tag(2));
+    let sent = node.now;
+    let tag = node.last_tag(2);
     node.wait(300 * MS);
     node.echo(2, tag);
     assert!(node.consensus.has_lease(sent.after(809 * MS)));

@@ -151,10 +151,12 @@ fn a_heartbeat_behind_a_long_append_can_be_accepted() {
 fn a_label_gets_no_handshake() {
     let mut node = leader_of_old();
     node.wait(HEARTBEAT);
-    let (now, peer) = (node.now, crate::base::NodeId(2));
+    let now = node.now;
+    let peer = crate::base::NodeId(2);
     let (leadership, replica) = node.consensus.leading();
     leadership.handle_append_lost(peer);
-    let (label, mut outgoing) = (leadership.rounds().probe(replica, 1), Vec::new());
+    let label = leadership.rounds().probe(replica, 1);
+    let mut outgoing = Vec::new();
     leadership.with_handshake(replica, peer, label, now, &mut outgoing);
     assert_eq!(outgoing.len(), 1);
 }

@@ -105,7 +105,8 @@ fn while_a_snapshot_is_installed_nothing_is_committed_that_contradicts_it() {
         }
         node.poll();
         assert_eq!(node.consensus.unavailable(), None);
-        let (applied, last) = (node.consensus.applied_index(), node.consensus.last_index());
+        let applied = node.consensus.applied_index();
+        let last = node.consensus.last_index();
         assert_eq!((applied, last), if fits { (Index(4), Index(4)) } else { (Index(3), Index(3)) });
     }
 }

@@ -70,7 +70,8 @@ fn who_campaigns_with_a_long_log_that_is_not_applied_needs_no_memory_for_it() {
         let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
         let message = append(1, (1, 1), commit, &large_entries(LAST));
         node.consensus.handle_peer(NodeId(2), "node-2", message, node.now);
-        let (mut handed_out, mut asked) = (0, 0);
+        let mut handed_out = 0;
+        let mut asked = 0;
         for _ in 0..200 {
             while let Some(effect) = node.consensus.poll_effect() {
                 match effect {

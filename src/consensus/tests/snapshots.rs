@@ -208,7 +208,8 @@ fn a_peer_that_cannot_install_its_snapshot_gets_the_next_ones_at_growing_distanc
     let mut last = Duration::ZERO;
     for failures in 1..=9 {
         node.receive(3, result(2, 20, 0));
-        let (waited, pause) = (wait_for_another(&mut node), snapshot_pause(failures));
+        let waited = wait_for_another(&mut node);
+        let pause = snapshot_pause(failures);
         assert!(pause <= waited && waited <= pause + 2 * HEARTBEAT, "{failures}: {waited:?} for {pause:?}");
         assert!(pause >= last && pause <= SNAPSHOT_RETRY_MAX);
         last = pause;

@@ -59,7 +59,8 @@ impl Disks {
     /// Clients write for so many election timeouts. `ticks` returns how long a disk takes, give or take a
     /// half, by its node and whether that leads. Returns the number of leader changes.
     fn write(&mut self, cluster: &mut Cluster, timeouts: u64, ticks: impl Fn(u64, bool) -> u64) -> usize {
-        let (mut changes, mut last) = (0, cluster.leader());
+        let mut changes = 0;
+        let mut last = cluster.leader();
         for _ in 0..30 * timeouts {
             self.step += 1;
             for node in &mut cluster.nodes {
@@ -102,7 +103,8 @@ impl Disks {
 fn a_leader_whose_disk_is_much_slower_than_the_others_hands_over_once() {
     for count in [3, 5] {
         let (mut cluster, slow) = led(count);
-        let (mut disks, ticks) = (Disks::new(count), |id, _| if id == slow { 20 } else { 0 });
+        let mut disks = Disks::new(count);
+        let ticks = |id, _| if id == slow { 20 } else { 0 };
         assert_eq!(disks.write(&mut cluster, 1, ticks), 0, "it may pass");
         assert_eq!(disks.write(&mut cluster, 4, ticks), 1);
         assert_eq!(disks.write(&mut cluster, 100, ticks), 0);
@@ -126,7 +128,8 @@ fn a_leader_whose_disk_is_as_slow_as_a_majoritys_leads_on() {
 #[test]
 fn where_leading_itself_makes_a_disk_slow_leadership_does_not_go_round() {
     let (mut cluster, _) = led(3);
-    let (mut disks, ticks) = (Disks::new(3), |_, leads| if leads { 20 } else { 0 });
+    let mut disks = Disks::new(3);
+    let ticks = |_, leads| if leads { 20 } else { 0 };
     assert!(disks.write(&mut cluster, 100, ticks) >= 2);
     disks.write(&mut cluster, 200, ticks);
     let changes = disks.write(&mut cluster, 100, ticks);
@@ -205,7 +208,8 @@ fn a_leader_that_runs_no_sql_hands_over_and_does_not_lead_again_before_it_does()
 fn a_leader_whose_heir_does_not_answer_gives_up_all_the_same() {
     let (mut cluster, old) = led(3);
     let mut others = (1..=3).filter(|id| *id != old);
-    let (heir, third) = (others.next().unwrap(), others.next().unwrap());
+    let heir = others.next().unwrap();
+    let third = others.next().unwrap();
     cluster.cut.push(heir);
     wait_still(&mut cluster, old, 5 * TICKS);
     assert_eq!(cluster.leader(), Some(third));

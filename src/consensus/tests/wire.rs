@@ -283,7 +283,8 @@ fn of_two_servers_the_one_with_the_longer_log_is_elected_though_the_other_has_th
 
 #[test]
 fn a_server_without_leader_tells_its_term_to_one_that_is_two_terms_behind() {
-    let (mut shorter, mut behind) = (pre_candidate(4), pre_candidate(1));
+    let mut shorter = pre_candidate(4);
+    let mut behind = pre_candidate(1);
     shorter.sent.clear();
     shorter.receive(2, Message::RequestVote(asks(2, 2, (2, 1), true)));
     behind.receive(2, shorter.sent_to(2).remove(0));

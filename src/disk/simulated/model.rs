@@ -306,7 +306,8 @@ fn survives(prng: &mut Prng, survival: Survival) -> bool {
 /// The write cut at the borders of sectors.
 fn sectors(offset: u64, bytes: &[u8]) -> Vec<Change> {
     let mut pieces = Vec::new();
-    let (mut at, mut rest) = (offset, bytes);
+    let mut at = offset;
+    let mut rest = bytes;
     while !rest.is_empty() {
         let len = usize::try_from(SECTOR_BYTES - at % SECTOR_BYTES).unwrap_or(rest.len()).min(rest.len());
         let (piece, tail) = rest.split_at(len);

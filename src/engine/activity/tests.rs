@@ -58,7 +58,8 @@ fn a_double_quoted_word_stays_only_where_it_cannot_be_a_string() {
 #[test]
 fn any_bytes_give_one_short_line() {
     assert_eq!(form(format!("SELECT '{}'", "secret ".repeat(9000))), "SELECT ? ...");
-    let (mut random, bytes) = (Prng::for_commit(1), b"'\"[](),,?1.ex-;/* \n\x1b\xc3\xa9\xff");
+    let mut random = Prng::for_commit(1);
+    let bytes = b"'\"[](),,?1.ex-;/* \n\x1b\xc3\xa9\xff";
     for length in (0..2000).map(|round| if round % 100 == 0 { 20_000 } else { round % 40 }) {
         let sql: Vec<u8> = (0..length)
             .map(|_| bytes[usize::from(random.next_u64().to_le_bytes()[0]) % bytes.len()])
@@ -69,7 +70,8 @@ fn any_bytes_give_one_short_line() {
 }
 
 fn call(table: &mut StatementTable, db: u8, sql: &str, total_ns: u64, now: u64) {
-    let (name, sql) = ([db; limits::DATABASE_NAME_BYTES_MAX], sql.as_bytes());
+    let name = [db; limits::DATABASE_NAME_BYTES_MAX];
+    let sql = sql.as_bytes();
     let text = table.text_of(
         (DatabaseId(db.into()), || &name[..]),
         (sql, StatementClass::of_text(sql).fingerprint),
@@ -88,7 +90,8 @@ fn each_database_has_its_own_statistics() {
 #[test]
 fn a_flood_of_texts_stays_within_4_mib_and_spares_costly_and_frequent_statements() {
     let texts = std::env::var("DQLITE_TEST_TEXTS").map_or(10_000, |count| count.parse().unwrap());
-    let (mut table, long) = (StatementTable::new(true), "a".repeat(TEXT_BYTES_MAX));
+    let mut table = StatementTable::new(true);
+    let long = "a".repeat(TEXT_BYTES_MAX);
     call(&mut table, 1, "costly", u64::MAX, 0);
     for number in 0..texts {
         // The last ones fill the table with the longest texts.

@@ -25,7 +25,8 @@ pub struct DatabaseState {
 
 impl DatabaseState {
     pub(super) fn new(database: Arc<Database>, timeouts: Timeouts) -> Self {
-        let (queue, forecasts) = (WriteQueue::new(timeouts), Forecasts::default());
+        let queue = WriteQueue::new(timeouts);
+        let forecasts = Forecasts::default();
         Self { database, queue, forecasts, held: VecDeque::new(), counted_bytes: 0 }
     }
 

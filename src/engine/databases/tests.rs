@@ -32,7 +32,8 @@ fn shape(version: &Version) -> (u32, u8) {
 #[test]
 fn a_snapshot_replaces_what_it_names_empties_what_it_does_not_and_disturbs_no_reader() {
     let mut databases = databases();
-    let (kept, gone) = (with_pages(b"kept", 9), with_pages(b"gone", 7));
+    let kept = with_pages(b"kept", 9);
+    let gone = with_pages(b"gone", 7);
     let dbs = [databases.insert(Arc::clone(&kept)), databases.insert(Arc::clone(&gone))];
     let reading = kept.pin(View::Committed);
     let old = databases.restore(vec![with_pages(b"new", 4), with_pages(b"kept", 3)]);
@@ -65,7 +66,9 @@ fn a_database_that_is_forgotten_leaves_nothing_behind_and_its_place_to_nobody() 
 
 #[test]
 fn a_commit_in_a_database_that_was_deleted_since_is_not_called_lost() {
-    let (mut databases, id, who) = (databases(), [7; 16], WriterId(1));
+    let mut databases = databases();
+    let id = [7; 16];
+    let who = WriterId(1);
     databases.set_writable(Ok(()));
     let db = databases.open(b"test");
     let database = Arc::clone(&databases.get(db).unwrap().database);
@@ -104,7 +107,9 @@ fn a_database_that_was_forgotten_leaves_nothing_to_look_at() {
 
 #[test]
 fn the_next_timeout_is_the_earliest_of_all_queues() {
-    let (mut databases, mut prng, mut timeouts) = (databases(), Prng::for_commit(1), 0);
+    let mut databases = databases();
+    let mut prng = Prng::for_commit(1);
+    let mut timeouts = 0;
     let dbs = [b"a", b"b", b"c"].map(|name| databases.open(name));
     for step in 0..3000 {
         let now = Time(0).after(Duration::from_millis(100) * step);
@@ -139,7 +144,8 @@ fn a_database_with_pages_of_another_size_takes_the_place_of_the_old_one() {
 fn the_total_size_follows_commits_snapshots_and_deletions() {
     let mut databases = databases();
     let pages = |databases: &Databases| (databases.size().bytes / 4096, databases.size().databases);
-    let (large, empty) = (databases.insert(with_pages(b"large", 9)), databases.open(b"empty"));
+    let large = databases.insert(with_pages(b"large", 9));
+    let empty = databases.open(b"empty");
     assert_eq!(pages(&databases), (10, 2));
     databases.set_writable(Ok(()));
     let database = Arc::clone(&databases.get(large).unwrap().database);

@@ -28,7 +28,8 @@ impl Load {
 
     /// Returns whether the transaction gets a reservation.
     fn begin(&mut self, conn: u64, first: Fingerprint) -> bool {
-        let (conn, committed) = (ConnectionId(conn), self.head.saturating_sub(self.overlaps.into()));
+        let conn = ConnectionId(conn);
+        let committed = self.head.saturating_sub(self.overlaps.into());
         self.forecasts.handle_first_read(conn, first, committed, self.now())
             && self.forecasts.handle_turn(conn, self.now())
     }
@@ -72,7 +73,8 @@ fn a_retry_is_recognised_by_its_statement_and_on_its_connection_by_the_shape() {
 #[test]
 fn reservations_go_on_only_while_they_prevent_conflicts() {
     for (overlaps, changes, expected) in [(true, true, 1000), (true, false, 2), (false, true, 2)] {
-        let (mut load, same) = (Load { overlaps, ..Load::default() }, statement(QUERY, 0));
+        let mut load = Load { overlaps, ..Load::default() };
+        let same = statement(QUERY, 0);
         load.run(1, same, Ending::Refused);
         let reserved = (0..1000).filter(|at| load.write(at % 16, same, if changes { *at } else { 0 }));
         assert_eq!(reserved.count(), expected, "overlaps: {overlaps}, changes: {changes}");
@@ -81,7 +83,8 @@ fn reservations_go_on_only_while_they_prevent_conflicts() {
 
 #[test]
 fn each_refusal_gives_its_retry_a_reservation() {
-    let (mut load, same) = (Load::default(), statement(QUERY, 0));
+    let mut load = Load::default();
+    let same = statement(QUERY, 0);
     for conn in 0..5 {
         load.begin(conn, same);
     }
@@ -99,7 +102,8 @@ fn evidence_expires() {
 
 #[test]
 fn a_transaction_that_changes_nothing_ends_the_reservations_also_of_those_that_wait() {
-    let (mut load, same) = (Load::default(), statement(QUERY, 0));
+    let mut load = Load::default();
+    let same = statement(QUERY, 0);
     load.run(1, same, Ending::Refused);
     assert!(load.forecasts.handle_first_read(ConnectionId(3), same, 0, load.now()));
     assert!(load.run(2, same, Ending::Unchanged));
@@ -111,7 +115,9 @@ fn a_transaction_that_changes_nothing_ends_the_reservations_also_of_those_that_w
 #[test]
 fn wrong_reservations_become_rare_although_refusals_go_on() {
     for lapses in [false, true] {
-        let (mut load, same, mut reserved) = (Load::default(), statement(QUERY, 0), Vec::new());
+        let mut load = Load::default();
+        let same = statement(QUERY, 0);
+        let mut reserved = Vec::new();
         for ms in (0..30_000).step_by(250) {
             load.ms = ms;
             load.forecasts.handle_first_read(ConnectionId(1), same, 0, load.now());
@@ -131,7 +137,8 @@ fn wrong_reservations_become_rare_although_refusals_go_on() {
 #[test]
 fn a_wrong_reservation_costs_at_most_a_twentieth_of_the_time() {
     for (ms, expected) in [(10_499, false), (10_500, true)] {
-        let (mut load, same) = (Load::default(), statement(QUERY, 0));
+        let mut load = Load::default();
+        let same = statement(QUERY, 0);
         load.run(1, same, Ending::Refused);
         assert!(load.begin(2, same));
         load.ms = 500;

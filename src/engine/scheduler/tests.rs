@@ -352,7 +352,8 @@ fn writers_that_wait_go_before_the_next_reservation_but_later_ones_do_not() {
 
 #[test]
 fn a_reader_that_gets_no_reservation_in_time_reads_without_one_and_has_nobody_rolled_back() {
-    let (idles, works) = (limits::RESERVATION_IDLE_MAX, limits::RESERVATION_WAIT_MAX);
+    let idles = limits::RESERVATION_IDLE_MAX;
+    let works = limits::RESERVATION_WAIT_MAX;
     for (wait, holder_works, waits) in [(10_000, false, idles), (10_000, true, works), (100, true, 100 * MS)]
     {
         let mut queue = WriteQueue::new(Timeouts { wait: MS * wait, is_wait_set: false, idle: Some(MS) });
@@ -377,7 +378,8 @@ fn without_a_busy_timeout_nothing_is_reserved() {
 
 #[test]
 fn a_paused_writer_is_refused_once_no_write_has_ended_for_a_long_time() {
-    let (mut queue, later) = (queue(100), Time(0).after(Duration::from_secs(20)));
+    let mut queue = queue(100);
+    let later = Time(0).after(Duration::from_secs(20));
     [A, B, C].into_iter().for_each(|conn| queue.handle_request(conn, Time(0)));
     queue.set_paused(true);
     assert_eq!((drain(&mut queue), queue.poll_timeout()), (vec![QueueEffect::Grant(A)], None));
@@ -427,7 +429,8 @@ fn the_default_busy_timeout_does_not_apply_behind_a_long_statement() {
 #[test]
 fn a_queue_of_short_statements_gets_no_refusals_however_long_it_takes() {
     for wait in [0, 1, 1000] {
-        let (mut queue, mut now) = (running(wait, true), at(0));
+        let mut queue = running(wait, true);
+        let mut now = at(0);
         (2..50).for_each(|id| queue.handle_request(ConnectionId(id), now));
         for id in 2..50 {
             now = now.after(limits::LONG_STATEMENT - MS);
@@ -450,7 +453,8 @@ fn a_statement_without_a_grant_is_timed_from_when_it_is_first_found_with_the_wri
 
 #[test]
 fn a_program_keeps_its_place_over_the_sleeps_of_its_busy_handler_and_a_slow_round_trip() {
-    let (mut queue, ms) = (queue(u64::MAX / 4), Duration::from_millis);
+    let mut queue = queue(u64::MAX / 4);
+    let ms = Duration::from_millis;
     queue.handle_request(A, Time(0));
     queue.handle_request_within(B, Some(ms(50)), Time(0));
     queue.handle_request(C, Time(1));

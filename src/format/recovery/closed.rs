@@ -13,7 +13,8 @@ impl ClosedSegment {
 
     /// The number of them in whole batches, and where those end.
     fn usable(&self) -> (u64, u64) {
-        let (mut count, mut end) = (0u64, self.file.used.min(SEGMENT_HEADER.len() as u64));
+        let mut count = 0u64;
+        let mut end = self.file.used.min(SEGMENT_HEADER.len() as u64);
         for batch in &self.file.batches {
             let sum = count.saturating_add(batch.count);
             if sum > self.promised() {
@@ -34,7 +35,9 @@ impl ClosedSegment {
     }
 
     fn defect(&self) -> FormatError {
-        let (name, promised, (usable, end)) = (&self.file.name, self.promised(), self.usable());
+        let name = &self.file.name;
+        let promised = self.promised();
+        let (usable, end) = self.usable();
         let class = self.file.end.as_ref().err().map_or(Class::Corrupt, |error| error.class);
         let found = self.file.entries.len();
         let text = match &self.file.end {
@@ -268,7 +271,8 @@ impl<'a> Planner<'a> {
     }
 
     fn unexpected(&self, segment: &ClosedSegment) -> FormatError {
-        let (name, next) = (&segment.file.name, self.next());
+        let name = &segment.file.name;
+        let next = self.next();
         let text = format!("unexpected closed segment {name}: first index should have been {next}");
         let found = format!("found {} to {}", segment.first, segment.last);
         FormatError::new(Class::Corrupt, format!("{text}; {found}"))

@@ -124,7 +124,8 @@ impl SegmentFile {
         let mut before: Option<(Mark, u64)> = None;
         let own = self.behind.iter().filter_map(|batch| {
             let mark = batch.mark?;
-            let (first, distance) = (mark.first(least), batch.offset.saturating_sub(defect));
+            let first = mark.first(least);
+            let distance = batch.offset.saturating_sub(defect);
             let fits = first <= after(most, distance / ENTRY_BYTES_MIN);
             // Two in a row confirm each other, also where an earlier segment is missing.
             let follows =
@@ -156,7 +157,8 @@ impl Planner<'_> {
 
     /// Where the next open segment can begin.
     fn open_firsts(&self) -> RangeInclusive<Index> {
-        let (next, covered) = (self.next(), self.snapshot_index().next());
+        let next = self.next();
+        let covered = self.snapshot_index().next();
         // A snapshot may have been taken in the middle of it.
         let behind_closed = self.log.closed.iter().map(|segment| segment.last.next()).max();
         let least = behind_closed.filter(|_| self.plan.entries.is_empty()).map_or(next, |it| it.min(next));
@@ -220,7 +222,8 @@ impl Planner<'_> {
     /// Finds the place of an open segment. False if it is not at the end of the log so far: the entries
     /// between are lost.
     pub(super) fn place(&mut self, file: &SegmentFile) -> bool {
-        let (next, covered) = (self.next(), self.snapshot_index().next());
+        let next = self.next();
+        let covered = self.snapshot_index().next();
         let Some(first) = file.first(next).filter(|first| self.believes(file, *first)) else { return true };
         if first != next
             && first <= covered

@@ -31,7 +31,8 @@ fn file(name: &str, bytes: &[u8]) -> SegmentFile {
 }
 
 fn closed_of(first: u64, last: u64, bytes: &[u8]) -> ClosedSegment {
-    let (first, last) = (Index(first), Index(last));
+    let first = Index(first);
+    let last = Index(last);
     ClosedSegment { first, last, file: file(&closed_name(first, last), bytes) }
 }
 

@@ -132,7 +132,8 @@ impl Search<'_> {
         let mut has_entries = false;
         while let Some(head) = head_at(self.bytes, at) {
             let (batch, is_applicable) = self.look(at, &head);
-            let (good, end) = (batch.good, end_of(at, &head));
+            let good = batch.good;
+            let end = end_of(at, &head);
             has_entries |= is_applicable;
             run.is_log |= is_applicable && batch.spans_a_page();
             run.batches.push(batch);
@@ -156,7 +157,8 @@ impl Search<'_> {
             self.unchecked > 0 && checksum(0, data) == head.data_crc
         });
         let mut reader = Reader::new(data.unwrap_or_default());
-        let (mut change, mut is_applicable) = (LastChange::None, data.is_some());
+        let mut change = LastChange::None;
+        let mut is_applicable = data.is_some();
         for (_, kind, len) in &head.entries {
             let payload = reader.take("", *len).unwrap_or_default();
             is_applicable &= match kind {

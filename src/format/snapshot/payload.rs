@@ -69,7 +69,8 @@ fn decode_database<R: Read, P>(
     name: &[u8],
     keep: &mut impl FnMut(Arc<[u8]>) -> Result<P, String>,
 ) -> Result<SnapshotDatabase<P>, String> {
-    let (mut main_size, wal_size) = (source.u64_of("main size")?, source.u64_of("WAL size")?);
+    let mut main_size = source.u64_of("main size")?;
+    let wal_size = source.u64_of("WAL size")?;
     source.check("main part and WAL", main_size.saturating_add(wal_size))?;
     let wrapped = main_size == 0 && source.left >= WRAP && source.peek(16)? == header::MAGIC;
     let mut header = None;
@@ -137,11 +138,13 @@ fn overlay<R: Read, P>(
             "WAL size: a header and whole frames of {frame} bytes expected, found {wal_size}"
         ));
     }
-    let (mut newest, mut n_pages) = (BTreeMap::new(), 0);
+    let mut newest = BTreeMap::new();
+    let mut n_pages = 0;
     for _ in 0..frames {
         let header = source.bytes("frame header", FRAME_HEADER_BYTES)?;
         n_pages = header::field(&header, 4);
-        let (number, image) = (header::field(&header, 0), source.page(size)?);
+        let number = header::field(&header, 0);
+        let image = source.page(size)?;
         if number == 1 {
             stated = header::page_count(&image);
         }
@@ -190,8 +193,8 @@ impl Header {
                 bytes.len()
             ));
         }
-        let (page_size, count) =
-            (valid_page_size(header::stated_page_size(bytes))?, header::page_count(bytes));
+        let page_size = valid_page_size(header::stated_page_size(bytes))?;
+        let count = header::page_count(bytes);
         Ok(Self { page_size, n_pages: count.unwrap_or(0), trusted: count.is_some() })
     }
 

@@ -62,7 +62,8 @@ impl<R: Read> SnapshotReader<R> {
     pub fn open(mut file: R, len: u64, expected: Option<u32>) -> Result<Self, FormatError> {
         let mut head = Vec::new();
         file.by_ref().take(DataForm::HEAD_BYTES as u64).read_to_end(&mut head).map_err(failed)?;
-        let (form, whole) = (DataForm::of(&head), Cursor::new(head).chain(file));
+        let form = DataForm::of(&head);
+        let whole = Cursor::new(head).chain(file);
         let (payload_bytes, content) = match form {
             DataForm::Uncompressed => (len, Content::Uncompressed(whole, 0)),
             DataForm::Compressed => {

@@ -29,7 +29,8 @@ fn decode_padded<P>(
     inner: impl Read,
     keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
 ) -> Decoded<P> {
-    let (mut padded, mut databases) = (Padded { inner, unreadable: None }, Vec::new());
+    let mut padded = Padded { inner, unreadable: None };
+    let mut databases = Vec::new();
     let is_whole = payload::decode_into(&mut padded, len, keep, &mut databases).is_ok();
     Decoded { databases, is_whole: is_whole && padded.unreadable.is_none(), unreadable: padded.unreadable }
 }

@@ -196,7 +196,8 @@ impl Dump {
     /// Appends the next pages to `parts`, and after the last page the bytes that follow. Returns the databases that
     /// are whole now.
     fn take(&mut self, parts: &mut Vec<Arc<[u8]>>) -> Vec<DatabaseId> {
-        let (mut whole, mut left) = (Vec::new(), PAGES_AT_ONCE);
+        let mut whole = Vec::new();
+        let mut left = PAGES_AT_ONCE;
         while let Some(image) = self.images.front_mut().filter(|_| left > 0) {
             left -= image.take(left, parts);
             if image.done < image.version.n_pages() {

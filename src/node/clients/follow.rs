@@ -160,7 +160,8 @@ impl Streams {
     }
 
     fn note_times(&mut self, wall_us: u64, node: &Context<'_>) {
-        let (timeout, leads) = (node.config.consensus.election_timeout, node.replica.is_ready());
+        let timeout = node.config.consensus.election_timeout;
+        let leads = node.replica.is_ready();
         let is_recent = |at: Time| node.now.since(at) <= timeout + CURRENT_CHECK;
         // A follower that was cut off or frozen applies entries long after their commit.
         if !leads && !is_recent(self.current_at) {
@@ -211,7 +212,8 @@ fn check_history(position: Position, node: &Context<'_>) -> Result<(), Failure> 
 /// Checks that the log has the entry of this position, and that it is applied.
 fn check_position(position: Position, node: &Context<'_>) -> Result<(), Failure> {
     check_history(position, node)?;
-    let (index, last) = (Index(position.index), node.consensus.last_index());
+    let index = Index(position.index);
+    let last = node.consensus.last_index();
     if index > last && node.replica.is_ready() {
         return Err(other_history(position, &format!("the log ends at entry {last}")));
     }

@@ -46,7 +46,8 @@ pub(in crate::node) struct NodeReport<'a> {
 impl NodeReport<'_> {
     /// The items that this client may see.
     pub fn reply_for(&self, session: &Session) -> Reply {
-        let (mut report, mut health) = (self.items(), self.health.clone());
+        let mut report = self.items();
+        let mut health = self.health.clone();
         report.add(item::DATABASES, self.database_names(session));
         self.add_verdict(&mut report, session.access());
         health.own.extend(self.space.free.and_then(|free| Problem::of_disk_space(free, self.snapshot_bytes)));

@@ -122,7 +122,8 @@ impl Clients {
     }
 
     fn run_sql(&mut self, conn: ConnectionId, sql: Sql, node: &mut Context<'_>) {
-        let (access, is_draining) = (node.config.settings.pages, self.drain.is_waiting());
+        let access = node.config.settings.pages;
+        let is_draining = self.drain.is_waiting();
         let started = match self.connected.get(&conn).and_then(|client| client.wait_pragma(&sql)) {
             Some(pragma) => Some(self.start_wait(conn, (&sql, pragma), node)),
             None => self.with(conn, node, |client| client.run_sql(sql, access, is_draining)),

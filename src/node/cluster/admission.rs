@@ -75,7 +75,8 @@ pub(super) struct ClusterAdmission {
 impl ClusterAdmission {
     /// Begins with what the directory has. `founds`: an only member makes an identity at once.
     pub fn new(files: &ClusterFiles, founds: bool, node: NodeStatus<'_>) -> Self {
-        let (id, members) = (node.config.id(), node.consensus.configuration());
+        let id = node.config.id();
+        let members = node.consensus.configuration();
         let moved = files.moves.apply(members);
         if let Some(text) =
             identity_warning(id, &node.config.consensus.address, moved.as_ref().unwrap_or(members))
@@ -195,7 +196,8 @@ impl ClusterAdmission {
         outbox: &mut Outbox,
     ) -> Result<Option<ClusterIdentity>, String> {
         let Some(own) = self.identity() else { return Ok(None) };
-        let (cluster, members) = (own.id, node.consensus.configuration());
+        let cluster = own.id;
+        let members = node.consensus.configuration();
         let is_stranger =
             !members.servers.is_empty() && members.get(id).is_none() && !self.confirmed.contains(&id);
         match PeerAdmission::of((own, node.config.id()), (theirs, id), node.consensus.is_only_voter()) {
@@ -222,7 +224,8 @@ impl ClusterAdmission {
     /// Notes the call of a recovered copy. Returns whether this node has been without a leader for longer than a restart or
     /// an election explains.
     fn has_copy_waited(&mut self, node: NodeStatus<'_>) -> bool {
-        let (now, wait) = (node.now, COPY_WAIT_TIMEOUTS * node.config.consensus.election_timeout);
+        let now = node.now;
+        let wait = COPY_WAIT_TIMEOUTS * node.config.consensus.election_timeout;
         let recent = self.copy_calls.filter(|(_, last)| now.since(*last) < CALL_MEMORY);
         let first = recent.map_or(now, |(first, _)| first);
         self.copy_calls = node.consensus.active_leader().is_none().then_some((first, now));

@@ -242,7 +242,8 @@ mod tests {
 
     #[test]
     fn a_leader_is_told_once_per_change() {
-        let (mut leader_monitor, servers) = (LeaderMonitor::default(), configuration(&[Role::Voter; 3]));
+        let mut leader_monitor = LeaderMonitor::default();
+        let servers = configuration(&[Role::Voter; 3]);
         let line = poll_line(&mut leader_monitor, &servers, 2, 1).unwrap().unwrap();
         assert_eq!(line, "term 4: node 2 at host2:9000 leads 3 voters, this one is a voter");
         assert_eq!(poll_line(&mut leader_monitor, &servers, 2, 100), None);
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn a_missing_leader_is_told_after_a_while_and_every_half_minute_with_what_is_known_of_each_voter() {
-        let (mut leader_monitor, servers) = (LeaderMonitor::default(), configuration(&[Role::Voter; 3]));
+        let mut leader_monitor = LeaderMonitor::default();
+        let servers = configuration(&[Role::Voter; 3]);
         leader_monitor.handle_received(NodeId(2), at(5));
         leader_monitor.handle_unreachable(NodeId(2), "connection refused", at(8));
         assert_eq!(poll_line(&mut leader_monitor, &servers, 0, 10), None);
@@ -288,7 +290,8 @@ mod tests {
 
     #[test]
     fn a_short_election_is_not_told() {
-        let (mut leader_monitor, servers) = (LeaderMonitor::default(), configuration(&[Role::Voter; 3]));
+        let mut leader_monitor = LeaderMonitor::default();
+        let servers = configuration(&[Role::Voter; 3]);
         assert!(poll_line(&mut leader_monitor, &servers, 2, 1).is_some());
         assert_eq!(poll_line(&mut leader_monitor, &servers, 0, 2), None);
         assert!(poll_line(&mut leader_monitor, &servers, 3, 5).is_some());

@@ -42,7 +42,8 @@ mod tests {
                 |&(id, role): &(u64, Role)| Server { id: NodeId(id), address: format!("h{id}"), role };
             log.poll_lines(&Configuration { servers: members.iter().map(server).collect() })
         };
-        let (voter, spare) = (Role::Voter, Role::Spare);
+        let voter = Role::Voter;
+        let spare = Role::Spare;
         assert_eq!(lines(&[(1, voter)]), ["node 1 at h1 is a voter"]);
         assert_eq!(lines(&[(1, voter)]), [""; 0]);
         assert_eq!(lines(&[(1, voter), (2, spare)]), ["node 2 at h2 has joined"]);

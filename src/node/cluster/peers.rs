@@ -257,7 +257,9 @@ impl Peers {
                 }
             };
             inbound.last_reported = node.now;
-            let (id, address, superseded) = (inbound.id, Arc::clone(&inbound.address), inbound.superseded);
+            let id = inbound.id;
+            let address = Arc::clone(&inbound.address);
+            let superseded = inbound.superseded;
             // The real member may have connected after the server that uses its id.
             match (&received, self.check_claim(id, &address, node)) {
                 (Received::PartOfAppend(_), Err(_)) => return None,

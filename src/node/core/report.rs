@@ -51,7 +51,8 @@ impl Core {
 
     /// The addresses in the configuration: this node's, and those of the others.
     pub fn member_addresses(&self) -> (Option<String>, Vec<(String, Role)>) {
-        let (members, id) = (self.consensus.configuration(), self.config.id());
+        let members = self.consensus.configuration();
+        let id = self.config.id();
         let address = |server| self.consensus.address_of(server).to_owned();
         let others = members.servers.iter().filter(|it| it.id != id);
         (members.get(id).map(address), others.map(|it| (address(it), it.role)).collect())
@@ -172,7 +173,8 @@ impl Core {
 
     /// The voters with which this one would elect a successor to its leader.
     pub fn fellow_voters(&self) -> Vec<Server> {
-        let (id, leader) = (self.config.id(), self.consensus.leader());
+        let id = self.config.id();
+        let leader = self.consensus.leader();
         let followers = || self.consensus.configuration().voters().filter(|it| Some(it.id) != leader);
         let takes_part = leader.is_some() && followers().any(|it| it.id == id);
         let moved = |it: &Server| Server { address: self.consensus.address_of(it).to_owned(), ..it.clone() };
@@ -208,7 +210,8 @@ impl Core {
 
     /// The current statistics.
     pub fn stats(&self) -> NodeStats {
-        let (consensus, counters) = (&self.consensus, self.clients.counters());
+        let consensus = &self.consensus;
+        let counters = self.clients.counters();
         let configuration = consensus.configuration();
         let (commits, commit_latency) = self.replica.committed();
         let (entries, entry_bytes) = self.replica.applied_totals();
@@ -296,7 +299,8 @@ impl Core {
 
     /// Sets the entry at which a client wants the digests of all databases, if any.
     pub fn pin_at(&mut self, conn: ConnectionId, index: Option<Index>) {
-        let (applied, verification) = (self.replica.applied(), self.replica.verification_mut());
+        let applied = self.replica.applied();
+        let verification = self.replica.verification_mut();
         verification.want(conn, index);
         verification.pin_if_wanted(applied, &self.databases, &mut self.outbox);
     }

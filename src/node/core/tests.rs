@@ -233,7 +233,8 @@ impl World {
                 Effect::PeerConnected { id } => self.peers.push(id),
                 Effect::ReadPages { conn, db, version, pages } => {
                     let read = |no: &PageNo| Some((*no, Page::clone(&*version.scan(*no).unwrap()?)));
-                    let (of, read) = ((db, version.seq()), pages.iter().filter_map(read).collect());
+                    let of = (db, version.seq());
+                    let read = pages.iter().filter_map(read).collect();
                     self.core.handle_pages_read(conn, of, Ok(read), self.now);
                 }
                 Effect::ReadLog { .. }
@@ -427,7 +428,9 @@ impl World {
 
 /// The databases in an answer to DUMP_PARTS, and the type of the message behind them. Each byte comes once.
 fn databases(answer: &[u8]) -> (BTreeMap<Vec<u8>, Vec<u8>>, u8) {
-    let (mut reader, mut found, mut sent) = (FrameReader::new(1 << 30), BTreeMap::new(), 0);
+    let mut reader = FrameReader::new(1 << 30);
+    let mut found = BTreeMap::new();
+    let mut sent = 0;
     reader.feed(answer);
     while let Some(frame) = reader.next_frame().unwrap() {
         if frame.header.kind != extension::DUMP_PARTS {
@@ -435,7 +438,8 @@ fn databases(answer: &[u8]) -> (BTreeMap<Vec<u8>, Vec<u8>>, u8) {
             return (found, frame.header.kind);
         }
         let mut body = Reader::new(frame.body);
-        let (name, offset) = (body.text("name").unwrap(), body.u64("offset").unwrap());
+        let name = body.text("name").unwrap();
+        let offset = body.u64("offset").unwrap();
         let file: &mut Vec<u8> = found.entry(name.to_vec()).or_default();
         let offset = usize::try_from(offset).unwrap();
         let end = offset + body.rest().len();
@@ -516,7 +520,8 @@ fn a_database_that_was_deleted_is_forgotten_by_every_server_when_nobody_has_it_o
     world.sync();
     assert_eq!(world.answers(A), ["result 1"]);
     world.exec(A, "COMMIT");
-    let (database, who) = (Arc::clone(&world.databases[&A]), WriterId(A.0));
+    let database = Arc::clone(&world.databases[&A]);
+    let who = WriterId(A.0);
     let pinned = database.pin(View::Head);
     database.reserve(who, &pinned).unwrap();
     let published = Some(database.publish_delete(who, pinned).seq());
@@ -711,7 +716,8 @@ fn a_lack_of_descriptors_is_named_to_refused_writers_and_leaves_other_failures_a
     world.open(A);
     world.exec(A, "UPDATE t SET a = 1");
     world.run_write(false);
-    let (ticket, lacks) = (world.disk.pop_front().unwrap(), crate::base::Resource::FileDescriptors);
+    let ticket = world.disk.pop_front().unwrap();
+    let lacks = crate::base::Resource::FileDescriptors;
     world.core.handle_persist_failed(ticket, Some(lacks), "too many open files", world.now);
     world.collect();
     assert_eq!(world.answers(A), ["failure 13 the node's process has no free file descriptors"]);

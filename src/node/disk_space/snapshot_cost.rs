@@ -31,7 +31,8 @@ impl Holdings {
     /// The form of the C library where that fits, and leaves space for a page table afterwards. Else a page table, where
     /// that fits or takes less.
     pub(super) fn form(&self) -> SnapshotForm {
-        let (pages, table) = (self.cost(SnapshotForm::Pages), self.cost(SnapshotForm::Table));
+        let pages = self.cost(SnapshotForm::Pages);
+        let table = self.cost(SnapshotForm::Table);
         let freed = self.files.snapshot.saturating_add(self.uncovered);
         let left = self.usable().checked_sub(pages).map(|left| left.saturating_add(freed));
         let is_too_large = if self.fits(SnapshotForm::Table) {
@@ -119,7 +120,8 @@ impl Holdings {
 
     /// Whether noticeably more is left beside a snapshot than beside one of this cost in so much space.
     pub(super) fn fits_better(&self, form: SnapshotForm, usable: u64, cost: u64) -> bool {
-        let (now, then) = (self.usable().saturating_add(cost), usable.saturating_add(self.cost(form)));
+        let now = self.usable().saturating_add(cost);
+        let then = usable.saturating_add(self.cost(form));
         now.saturating_sub(then) >= self.gain_min()
     }
 

@@ -25,7 +25,8 @@ impl Fixed {
             space.set_budget(MemoryBudget::new(16 << 20));
         }
         let files = FileUsage { free: free * MIB, segment: 8 * MIB, ..FileUsage::default() };
-        let (pages, data) = (PageUsage::default(), DataSize { bytes: data * MIB, databases: 1 });
+        let pages = PageUsage::default();
+        let data = DataSize { bytes: data * MIB, databases: 1 };
         let mut fixed =
             Self { space, files, pages, data, has_news: true, is_resting: false, requests: Vec::new() };
         assert_eq!(fixed.run(), None, "there is no log yet");

@@ -115,7 +115,8 @@ impl Snapshotter {
     pub fn handle_file_usage(&mut self, files: FileUsage, replica: &DataReplica, data: DataSize, now: Time) {
         let (index, term) = replica.applied();
         let may_snapshot = self.may_begin(replica) && self.schedule.is_useful(index, term, true);
-        let (has_news, is_resting) = (index > self.schedule.covered(), self.schedule.is_resting(now));
+        let has_news = index > self.schedule.covered();
+        let is_resting = self.schedule.is_resting(now);
         self.space.handle_files(files, Situation { data, may_snapshot, has_news, is_resting });
     }
 
@@ -146,7 +147,8 @@ impl Snapshotter {
             return;
         }
         let Some(meta) = consensus.snapshot().cloned() else { return };
-        let (end, before) = (meta.index.next().0, consensus.first_index());
+        let end = meta.index.next().0;
+        let before = consensus.first_index();
         let retained = Index(end.saturating_sub(self.retained(meta.index, consensus, data)));
         consensus.compact(meta, followed.filter(|_| self.space.is_ample(data)).fold(retained, Index::min));
         if consensus.first_index() > before {
@@ -176,7 +178,8 @@ impl Snapshotter {
         consensus: &Consensus,
         outbox: &mut Outbox,
     ) {
-        let ((index, term), data) = (replica.applied(), databases.size());
+        let (index, term) = replica.applied();
+        let data = databases.size();
         let needs_table = databases.page_store().is_some_and(|store| store.budget().wants_table(data.bytes));
         if form == SnapshotForm::Table && !needs_table {
             log::warn!(
@@ -198,7 +201,8 @@ impl Snapshotter {
 
     /// The number of entries that the retention keeps before a snapshot at `index`.
     fn retained(&self, index: Index, consensus: &Consensus, data: DataSize) -> u64 {
-        let (is_table, spare_bytes) = (self.schedule.has_table(data.bytes), self.space.spare(data));
+        let is_table = self.schedule.has_table(data.bytes);
+        let spare_bytes = self.space.spare(data);
         let at = Compaction { index, data_bytes: data.bytes, is_table, spare_bytes };
         self.retention.trailing(at, |index| consensus.entry_shape(index).map(|(_, bytes)| bytes as u64))
     }
@@ -252,7 +256,8 @@ impl Snapshotter {
         now: Time,
     ) {
         let Some((meta, trailing)) = self.in_flight.take() else { return };
-        let (index, term) = (meta.index, meta.term);
+        let index = meta.index;
+        let term = meta.term;
         outbox.note(now, Event::SnapshotEnded, [index.0, u64::from(result.is_ok())]);
         self.space.handle_snapshot_ended(result.is_ok());
         match result {

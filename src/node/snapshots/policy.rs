@@ -131,8 +131,8 @@ impl SnapshotSchedule {
     /// Whether a snapshot that is due may wait until this node has caught up. A node that joins would otherwise write one
     /// each time its data has doubled. The limit on the log is for a node that never catches up.
     pub fn may_wait(&self, data: DataSize) -> bool {
-        let (bytes, is_exact) =
-            (self.snapshot_bytes(data), matches!(self.policy, SnapshotPolicy::Given { .. }));
+        let bytes = self.snapshot_bytes(data);
+        let is_exact = matches!(self.policy, SnapshotPolicy::Given { .. });
         !is_exact && bytes > SMALL_SNAPSHOT_BYTES && self.bytes_since / 2 < bytes
     }
 

@@ -108,7 +108,8 @@ mod tests {
 
     /// Changes one byte in each of the pages.
     fn write(database: &Database, n_pages: u32, places: &[(u32, usize)]) -> Arc<Version> {
-        let (who, head) = (WriterId(1), database.pin(View::Head));
+        let who = WriterId(1);
+        let head = database.pin(View::Head);
         let changed = places.iter().map(|&(no, at)| {
             let mut image = image(&head, PageNo(no));
             image[at] = image[at].wrapping_add(1);
@@ -123,8 +124,10 @@ mod tests {
 
     #[test]
     fn the_changed_blocks_turn_an_old_image_into_the_new_one() {
-        let (database, mut prng) = (Database::new(b"test", 512, 3_040_001), Prng::for_commit(5));
-        let (mut versions, mut checked) = (vec![database.pin(View::Head)], 0);
+        let database = Database::new(b"test", 512, 3_040_001);
+        let mut prng = Prng::for_commit(5);
+        let mut versions = vec![database.pin(View::Head)];
+        let mut checked = 0;
         let mut below = |end: usize| usize::try_from(prng.below(end as u64)).unwrap();
         for _ in 0..3000 {
             let before = database.pin(View::Head).n_pages();
@@ -144,7 +147,8 @@ mod tests {
             let old = &versions[versions.len() - 1 - below(versions.len().min(12))];
             let new = database.pin(if below(2) == 0 { View::Head } else { View::Committed });
             for (no, mask) in database.changed_blocks(old.seq(), new.seq()) {
-                let (mut patched, expected) = (image(old, no), image(&new, no));
+                let mut patched = image(old, no);
+                let expected = image(&new, no);
                 for at in (0..SIZE).filter(|at| mask >> (at * BLOCKS / SIZE) & 1 == 1) {
                     patched[at] = expected[at];
                 }

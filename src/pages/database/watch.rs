@@ -31,7 +31,8 @@ impl Database {
 
     /// Keeps replaced versions for as long as the result lives.
     pub fn watch(&self) -> Arc<ReplacedVersions> {
-        let (replaced, mut watches) = (Arc::default(), lock(&self.watches));
+        let replaced = Arc::default();
+        let mut watches = lock(&self.watches);
         watches.retain(|watch| watch.strong_count() > 0);
         watches.push(Arc::downgrade(&replaced));
         replaced

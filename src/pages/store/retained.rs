@@ -51,7 +51,8 @@ pub struct Import {
 impl PageStore {
     /// Reserves these slots. Unless nothing was written yet, they must be reserved already.
     pub fn reserve(self: &Arc<Self>, slots: impl IntoIterator<Item = u32>) -> RetainedSlots {
-        let (claim, slots) = (Claim::new(&self.file), slots.into_iter().collect());
+        let claim = Claim::new(&self.file);
+        let slots = slots.into_iter().collect();
         lock(&self.space).reserve(&claim, &slots);
         RetainedSlots { store: Arc::clone(self), claim }
     }
@@ -71,7 +72,8 @@ impl PageStore {
         versions: impl IntoIterator<Item = &'a mut Version>,
     ) -> io::Result<RetainedSlots> {
         // Until they are reserved, the store accesses keep the old slots, and this keeps the new ones.
-        let (written, mut named) = (self.reserve([]), SlotSet::default());
+        let written = self.reserve([]);
+        let mut named = SlotSet::default();
         for version in versions {
             written.evict_all(version)?;
             version.tree.addresses(None, &mut |address| named.insert(address.slot()));
@@ -87,7 +89,8 @@ impl PageStore {
 impl RetainedSlots {
     fn evict_all(&self, version: &mut Version) -> io::Result<()> {
         let Some(access) = &version.access else { return Ok(()) };
-        let (store, database) = (&self.store, access.database.upgrade());
+        let store = &self.store;
+        let database = access.database.upgrade();
         let mut space = lock(&store.space);
         loop {
             let mut pages = version.tree.pages_in_memory(PageNo(1), PAGES_PER_WRITE);

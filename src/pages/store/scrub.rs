@@ -73,15 +73,17 @@ mod tests {
 
     #[test]
     fn neither_the_cache_nor_the_file_hides_damage_to_the_other() {
-        let (store, database) = (Arc::new(MemoryFile::default().store(32)), Database::new(b"a", 4096, 1));
+        let store = Arc::new(MemoryFile::default().store(32));
+        let database = Database::new(b"a", 4096, 1);
         store.attach(&database);
         database
             .apply_pages((2..200).map(|no| (PageNo(no), Page::from_slice(&[7; 4096]))).collect())
             .unwrap();
         store.spill().unwrap();
-        let (version, no) = (database.pin(View::Committed), PageNo(9));
-        let (slot, check) =
-            (version.address(no).unwrap().slot(), || PageScrub::default().check_page(&version, no));
+        let version = database.pin(View::Committed);
+        let no = PageNo(9);
+        let slot = version.address(no).unwrap().slot();
+        let check = || PageScrub::default().check_page(&version, no);
         assert_eq!(check(), Ok(()));
         store.cache.remove(slot);
         store.cache.put(slot, Page::zeroed(4096));

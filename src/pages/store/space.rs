@@ -215,7 +215,8 @@ mod tests {
 
     /// Returns the claim of the versions before.
     fn sweep(space: &mut FreeSpace, named: impl IntoIterator<Item = u32>) -> Arc<Claim> {
-        let (mut all, before) = (space.begin_sweep(), claim());
+        let mut all = space.begin_sweep();
+        let before = claim();
         all.insert_all(&named.into_iter().collect());
         space.end_sweep(all, Arc::downgrade(&before));
         before
@@ -248,7 +249,8 @@ mod tests {
 
     #[test]
     fn the_databases_are_looked_through_when_much_was_written_or_a_retained_set_has_ended() {
-        let (mut space, retained) = (FreeSpace::default(), claim());
+        let mut space = FreeSpace::default();
+        let retained = claim();
         space.reserve(&retained, &(1..=800).collect());
         take(&mut space, 50);
         assert!(!space.is_sweep_due());

@@ -163,7 +163,8 @@ impl PageStore {
         // Before the list of databases, to which an import adds its own before it ends.
         let early = self.has_bug(SeededBug::EarlyDatabases).then(|| self.databases());
         self.interlude();
-        let (reserved, mut named) = (space.begin_sweep(), SlotSet::from_iter([0]));
+        let reserved = space.begin_sweep();
+        let mut named = SlotSet::from_iter([0]);
         let before = std::mem::replace(&mut *lock(&self.claim), Claim::new(&self.file));
         self.interlude();
         for database in &early.unwrap_or_else(|| self.databases()) {
@@ -194,7 +195,8 @@ impl PageStore {
         if sizes.sum::<usize>() + self.cache.len() <= cache_pages(self.budget) {
             return Ok(0);
         }
-        let (mut count, are_many) = (0, databases.len() > self.spill_at());
+        let mut count = 0;
+        let are_many = databases.len() > self.spill_at();
         for database in &databases {
             // Page 1 stays as a rule: each transaction reads it.
             let after = PageNo(if are_many && database.is_idle() { 0 } else { 1 });

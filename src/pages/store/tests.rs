@@ -120,7 +120,8 @@ impl World {
     /// A leader's snapshot has arrived.
     fn begin_intake(&mut self, store: &Arc<PageStore>) {
         self.value += 1;
-        let (import, content): (_, Content) = (store.import(), (2..=60).map(|no| (no, self.value)).collect());
+        let import = store.import();
+        let content: Content = (2..=60).map(|no| (no, self.value)).collect();
         let pages = content.iter().map(|(no, value)| import.add(image(*no, *value)).unwrap());
         let pages = std::iter::once(first(&self.db.pin(View::Committed), 60).into()).chain(pages);
         let fresh = Database::from_snapshot(b"test", 4096, (1..).map(PageNo).zip(pages), 60).unwrap();
@@ -243,7 +244,8 @@ fn write_snapshot(world: &RefCell<World>, store: &Arc<PageStore>) {
 fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
     let mut store = MemoryFile::default().store(64);
     store.seeded_bug = bug;
-    let (store, db) = (Arc::new(store), database());
+    let store = Arc::new(store);
+    let db = database();
     store.attach(&db);
     let world = Rc::new(RefCell::new(World {
         db,
@@ -258,7 +260,8 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
     }));
     let found = Rc::new(Cell::new(None));
     let meanwhile = {
-        let (world, found) = (Rc::clone(&world), Rc::clone(&found));
+        let world = Rc::clone(&world);
+        let found = Rc::clone(&found);
         move || {
             let mut world = world.borrow_mut();
             if let Err(text) = world.check() {
@@ -295,7 +298,8 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
 
 #[test]
 fn every_version_reads_its_own_pages_though_slots_are_written_again() {
-    let (mut written, mut slots) = (0, 0);
+    let mut written = 0;
+    let mut slots = 0;
     for seed in 0..4 {
         let (more, end) = run(seed, None).unwrap();
         (written, slots) = (written + more, slots + end);

@@ -35,7 +35,8 @@ impl CacheShare {
         if bytes == self.bytes {
             return true;
         }
-        let (used, limit) = (&self.store.writer_caches, self.store.budget.writer_cache_bytes());
+        let used = &self.store.writer_caches;
+        let limit = self.store.budget.writer_cache_bytes();
         used.fetch_sub(self.bytes, Ordering::Relaxed);
         let add = |others: usize| others.checked_add(bytes).filter(|sum| *sum <= limit);
         let fits = used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();

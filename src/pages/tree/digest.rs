@@ -181,8 +181,10 @@ mod tests {
     fn the_digest_stands_for_the_content_however_the_tree_came_to_have_it() {
         let mut prng = Prng::for_commit(7);
         let mut below = |bound: u32| u32::try_from(prng.below(bound.into())).unwrap();
-        let (mut tree, mut model) = (Tree::new(), BTreeMap::new());
-        let (mut frozen, mut seen) = (Vec::new(), BTreeMap::new());
+        let mut tree = Tree::new();
+        let mut model = BTreeMap::new();
+        let mut frozen = Vec::new();
+        let mut seen = BTreeMap::new();
         for step in 0..1000 {
             let reach = [60, 200, 5000, 300_000][below(4) as usize];
             let no = 1 + below(reach);

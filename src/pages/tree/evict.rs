@@ -73,7 +73,8 @@ fn evict(node: &mut Arc<Node>, level: u32, written: &[Written]) {
         }
         Node::Leaf(leaf) => {
             for one in written {
-                let (at, (_, page, address)) = (slot(key(one), 0), one);
+                let at = slot(key(one), 0);
+                let (_, page, address) = one;
                 if let Some(found) = leaf.slots.get_mut(at)
                     && found.held().is_some_and(|held| held.is_same(page))
                 {
@@ -134,7 +135,8 @@ mod tests {
     fn evicted_pages_have_their_address_and_all_others_stay() {
         let mut prng = Prng::for_commit(5);
         let mut below = |bound: u32| u32::try_from(prng.below(bound.into())).unwrap();
-        let (mut tree, mut model) = (Tree::new(), BTreeMap::new());
+        let mut tree = Tree::new();
+        let mut model = BTreeMap::new();
         let mut frozen = Vec::new();
         for step in 0..3000 {
             let reach = [60, 5000, 300_000][below(3) as usize];
@@ -146,7 +148,8 @@ mod tests {
                 }
                 1 => frozen.push((tree.clone(), model.clone())),
                 2 => {
-                    let (limit, after) = (below(300) as usize, 1 + below(100));
+                    let limit = below(300) as usize;
+                    let after = 1 + below(100);
                     let found = tree.pages_in_memory(PageNo(after), limit);
                     let held = model.iter().filter(|(no, (_, held))| **no > after && *held);
                     let expected = held.take(limit).map(|(no, (value, _))| (PageNo(*no), page(*value)));
@@ -173,7 +176,8 @@ mod tests {
         frozen.push((tree, model));
         for (tree, model) in &frozen {
             assert_eq!(tree.count(), model.len());
-            let (mut addresses, mut evicted) = (Vec::new(), Vec::new());
+            let mut addresses = Vec::new();
+            let mut evicted = Vec::new();
             tree.addresses(None, &mut |address| addresses.push(address));
             for (no, (value, held)) in model {
                 match tree.get(PageNo(*no)).unwrap() {

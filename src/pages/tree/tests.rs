@@ -49,7 +49,8 @@ fn lent(tree: &Tree, no: u32) -> Option<&Page> {
 
 #[test]
 fn each_image_is_looked_at_before_it_is_lent() {
-    let (whole, damaged) = (Page::from_slice(&[1; 16]), Page::from_slice(&[13; 16]));
+    let whole = Page::from_slice(&[1; 16]);
+    let damaged = Page::from_slice(&[13; 16]);
     let mut tree = Tree::new();
     tree.set(PageNo(2), whole.clone());
     assert_eq!(lent(&tree, 2), Some(&whole));
@@ -65,7 +66,8 @@ fn each_image_is_looked_at_before_it_is_lent() {
 #[test]
 fn random_changes_equal_a_map_and_clones_stay_frozen() {
     let mut prng = Prng::for_commit(7);
-    let (mut tree, mut model) = (Tree::new(), BTreeMap::new());
+    let mut tree = Tree::new();
+    let mut model = BTreeMap::new();
     let mut frozen = Vec::new();
     for step in 0..4000u64 {
         let reach = [60, 70, 5000, 300_000][usize::try_from(prng.below(4)).unwrap()];
@@ -90,12 +92,14 @@ fn random_changes_equal_a_map_and_clones_stay_frozen() {
 #[test]
 fn leaves_that_are_dropped_one_after_another_leave_all_others_and_every_clone() {
     for size in [1, 63, 64, 65, 128, 700, 9000] {
-        let (mut tree, mut model) = (Tree::new(), BTreeMap::new());
+        let mut tree = Tree::new();
+        let mut model = BTreeMap::new();
         for no in 1..=size {
             tree.set(PageNo(no), page(no.into()));
             model.insert(no, page(no.into()));
         }
-        let (frozen, whole) = (tree.clone(), model.clone());
+        let frozen = tree.clone();
+        let whole = model.clone();
         for no in 0..=size + 70 {
             tree.drop_leaf_ending_at(PageNo(no));
             // A tree of one leaf stays.

@@ -54,7 +54,8 @@ pub fn preallocate(file: &File, len: u64) -> Result<()> {
 }
 
 pub fn punch_hole(file: &File, bytes: &Range<u64>) -> Result<()> {
-    let (fp_offset, fp_length) = (signed(bytes.start)?, signed(bytes.end - bytes.start)?);
+    let fp_offset = signed(bytes.start)?;
+    let fp_length = signed(bytes.end - bytes.start)?;
     let hole = libc::fpunchhole_t { fp_flags: 0, reserved: 0, fp_offset, fp_length };
     // SAFETY: the command takes a pointer to this structure, which is a local.
     checked(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PUNCHHOLE, &raw const hole) })

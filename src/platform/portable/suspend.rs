@@ -44,9 +44,11 @@ impl Steps {
     /// sees no step.
     fn now(&self, read: impl Fn() -> [i64; 3], wait: impl FnOnce(Duration)) -> i64 {
         // Before the clocks: an old reading must not meet the state after a later step.
-        let (origin, forward) = (self.origin.load(SeqCst), self.forward.load(SeqCst));
+        let origin = self.origin.load(SeqCst);
+        let forward = self.forward.load(SeqCst);
         let [before, wall, mut after] = read();
-        let (forward_min, origin_max) = ((wall - after).saturating_sub(origin), wall - before - forward);
+        let forward_min = (wall - after).saturating_sub(origin);
+        let origin_max = wall - before - forward;
         if forward_min > forward + STEP_NS_MIN {
             wait(PROMISE_MAX);
             self.forward.fetch_max(forward_min, SeqCst);
@@ -88,7 +90,9 @@ mod tests {
     fn a_forward_step_ends_no_promise_early() {
         let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap();
         for step in [SECOND / 50, SECOND / 2, 3600 * SECOND] {
-            let (steps, real, ahead) = (Steps::new(), Cell::new(0), Cell::new(5000 * SECOND));
+            let steps = Steps::new();
+            let real = Cell::new(0);
+            let ahead = Cell::new(5000 * SECOND);
             let clocks = || [real.get(), real.get() + ahead.get(), real.get()];
             let now = || steps.now(clocks, |time| real.set(real.get() + nanos(time)));
             assert_eq!((now(), real.get()), (0, 0), "no wait without a step");

@@ -134,7 +134,8 @@ fn an_absent_voter_is_replaced_after_the_grace_period_which_begins_anew_when_it_
 
 #[test]
 fn a_leader_that_must_not_vote_pauses_between_attempts_to_hand_over() {
-    let (mut manager, mut servers) = (manager(), cluster(2));
+    let mut manager = manager();
+    let mut servers = cluster(2);
     servers[0].online = Some(NodeMetadata { failure_domain: 0, weight: NodeMetadata::NEVER_VOTES });
     servers[1].role = Role::Voter;
     manager.handle_leading(true, at(0));

@@ -68,7 +68,8 @@ impl AccessDialer {
         // The last descriptors are reserved for the log and other nodes.
         let begun = self.begin(address).filter(|_| Overflow::of(&caller, 0).is_none());
         let Some((call, address)) = begun else { return AccessAnswer::Busy.send(caller.fd()) };
-        let (dialer, caller) = (self.clone(), Arc::new(caller));
+        let dialer = self.clone();
+        let caller = Arc::new(caller);
         let waiting = Arc::clone(&caller);
         let started =
             threads::start("dqlite-access", move || match dialer.dial(call, &caller, &address, members) {

@@ -65,7 +65,8 @@ impl AccessListener {
         listener.listen().map_err(io::Error::other)?;
         let mut acceptor = Acceptor::from(listener);
         registry.register(acceptor.source(), poll_token, Interest::READABLE)?;
-        let (token, user) = (file.token.clone(), rustix::process::geteuid().as_raw());
+        let token = file.token.clone();
+        let user = rustix::process::geteuid().as_raw();
         let waiting = VecDeque::with_capacity(WAITING_MAX);
         Ok(Self { acceptor, file_socket: None, poll_token, token, user, dialer, waiting, accept_again: None })
     }

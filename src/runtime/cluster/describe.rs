@@ -94,7 +94,8 @@ type Queue = Arc<Mutex<VecDeque<(Server, RunningRequest)>>>;
 impl DescribeClient {
     /// A client that connects with this connector.
     pub fn new(connector: Connector) -> Self {
-        let (cancelled, under_way) = (Arc::default(), Arc::default());
+        let cancelled = Arc::default();
+        let under_way = Arc::default();
         Self {
             connector,
             purpose: DialPurpose::Request,
@@ -203,7 +204,8 @@ impl DescribeClient {
 
     /// Starts a thread. A stop of the node waits until the thread drops its `Call`.
     fn spawn(&self, body: impl FnOnce(Self, Call) + Send + 'static) -> io::Result<()> {
-        let (call, describe) = (self.calls.begin(usize::MAX)?, self.clone());
+        let call = self.calls.begin(usize::MAX)?;
+        let describe = self.clone();
         threads::start("dqlite-ask", move || body(describe, call)).map(drop)
     }
 
@@ -237,7 +239,9 @@ impl DescribeClient {
         report: &Sender<(NodeId, Option<NodeMetadata>)>,
         budget: &Budget,
     ) -> io::Result<()> {
-        let (queue, report, budget) = (Arc::clone(queue), report.clone(), budget.clone());
+        let queue = Arc::clone(queue);
+        let report = report.clone();
+        let budget = budget.clone();
         self.spawn(move |describe, _call| {
             let next = || budget.left().and_then(|_| lock(&queue).pop_front());
             while let Some((Server { id, .. }, request)) = next() {

@@ -335,7 +335,8 @@ mod tests {
     #[test]
     fn that_no_client_is_accepted_is_logged_now_and_then() {
         let lines = lines_of(|| {
-            let (mut sockets, mut now) = (Sockets::default(), Time(0));
+            let mut sockets = Sockets::default();
+            let mut now = Time(0);
             for _ in 0..600 {
                 sockets.handle_accept_failed(&io::ErrorKind::OutOfMemory.into(), now);
                 assert_eq!(sockets.accept_again, Some(now.after(ACCEPT_RETRY)));
@@ -353,7 +354,8 @@ mod tests {
             }
         }
         assert!(older_with_token(25, 10).eq([15, 5].map(ConnectionId)), "these may still be open");
-        let (mut sockets, peers) = (Sockets { next: TOKENS - 3, ..Sockets::default() }, Peers::default());
+        let mut sockets = Sockets { next: TOKENS - 3, ..Sockets::default() };
+        let peers = Peers::default();
         for _ in 0..5 {
             let (conn, token) = sockets.next_place(&peers);
             assert_eq!(sockets.conn_at(token.0, &peers), conn);

@@ -29,7 +29,8 @@ impl EventLoop {
 
     /// Reads pages for a dump. The thread starts with the first request, and stays.
     pub(super) fn read_pages(&mut self, wanted: PagesWanted, now: Time) {
-        let (conn, of) = (wanted.conn, (wanted.db, wanted.version.seq()));
+        let conn = wanted.conn;
+        let of = (wanted.db, wanted.version.seq());
         let reader = match self.sockets.page_reader.take() {
             Some(reader) => Ok(reader),
             None => start(self.handle.clone()),

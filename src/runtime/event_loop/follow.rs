@@ -38,7 +38,8 @@ impl EventLoop {
 
     fn start_log_reader(&self) -> Result<Sender<(ConnectionId, LogRead)>, String> {
         let (sender, requests) = unbounded::<(ConnectionId, LogRead)>();
-        let (mut directory, handle) = (self.directory.clone(), self.handle.clone());
+        let mut directory = self.directory.clone();
+        let handle = self.handle.clone();
         let serve = move || {
             let mut parts = PartReader::default();
             for (conn, read) in requests {

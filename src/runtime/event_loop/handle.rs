@@ -26,7 +26,8 @@ impl LoopHandle {
     /// Makes the node fail if a panic ends a thread that is started while the result lives.
     pub fn fail_on_panics(&self) -> panics::Scope {
         // Threads that serve all nodes of the process outlive this one.
-        let (parked, wake) = (Arc::downgrade(&self.parked), self.mailbox.weak_waker());
+        let parked = Arc::downgrade(&self.parked);
+        let wake = self.mailbox.weak_waker();
         panics::report_to(Arc::new(move || {
             if let Some(parked) = parked.upgrade().filter(|parked| !parked.is_closed()) {
                 log::error!("a thread of the node panicked: the node is unavailable");

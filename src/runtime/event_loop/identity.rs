@@ -97,7 +97,8 @@ impl EventLoop {
         report: fn(&io::Error),
     ) {
         let mut directory = self.directory.clone();
-        let (directory_lock, mut threads) = (Arc::clone(&self.lock), lock(&self.handle.threads));
+        let directory_lock = Arc::clone(&self.lock);
+        let mut threads = lock(&self.handle.threads);
         let earlier =
             threads.iter().position(|it| it.thread().name() == Some(THREAD)).map(|at| threads.remove(at));
         let work = move || {

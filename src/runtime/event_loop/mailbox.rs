@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_message_wakes_a_dozing_loop_once_and_an_awake_one_never() {
-        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(4));
+        let mut poll = Poll::new().unwrap();
+        let mut events = Events::with_capacity(4);
         let (mailbox, inbox) = mailbox(Waker::new(poll.registry(), Token(0)).unwrap());
         let mut woken = || {
             poll.poll(&mut events, Some(Duration::ZERO)).unwrap();

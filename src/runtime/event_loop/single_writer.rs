@@ -85,8 +85,9 @@ pub fn run(
         event_loop.log_writer.send(work);
         return Some((event_loop, poller));
     };
-    let (clock, requester, began) =
-        (event_loop.clock, event_loop.log_writer.requester.clone(), event_loop.clock.now());
+    let clock = event_loop.clock;
+    let requester = event_loop.log_writer.requester.clone();
+    let began = event_loop.clock.now();
     event_loop.single_writer.handle_began();
     handle.parked.block_in_place(
         event_loop,

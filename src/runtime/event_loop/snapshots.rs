@@ -108,9 +108,12 @@ impl EventLoop {
         self.snapshot_began = now;
         self.handle.recorder.note(now, Event::Snapshot, [job.meta.index.0, job.meta.term.0]);
         let cancelled = self.transfers.begin_writing();
-        let (time, compress) = (self.next_snapshot_time(), self.compress);
-        let (directory, handle) = (self.directory.metered(&self.meters.snapshots), self.handle.clone());
-        let (held, page_file) = (Arc::clone(&self.lock), self.page_file());
+        let time = self.next_snapshot_time();
+        let compress = self.compress;
+        let directory = self.directory.metered(&self.meters.snapshots);
+        let handle = self.handle.clone();
+        let held = Arc::clone(&self.lock);
+        let page_file = self.page_file();
         let check_memory = self.memory_check();
         let started = self.transfers.spare.run("dqlite-snapshot", move || {
             let result = write::write(directory, page_file.as_deref(), job, compress, time, &cancelled);
@@ -161,7 +164,8 @@ impl EventLoop {
 
     /// The function that reads a range of entries and reports them to the event loop.
     fn entry_reader(&self) -> impl FnMut((Index, Index)) + Send + use<> {
-        let (mut directory, handle) = (self.directory.clone(), self.handle.clone());
+        let mut directory = self.directory.clone();
+        let handle = self.handle.clone();
         move |(first, last)| {
             let read = AssertUnwindSafe(|| entries::read_entries(&mut directory, first, last));
             let result = catch_unwind(read)
@@ -184,7 +188,9 @@ impl EventLoop {
             page_file: self.page_file(),
             damage: self.transfers.damage.clone(),
         };
-        let (woken, done, held) = (self.handle.clone(), self.handle.clone(), Arc::clone(&self.lock));
+        let woken = self.handle.clone();
+        let done = self.handle.clone();
+        let held = Arc::clone(&self.lock);
         let intake = SnapshotReceiver::start(
             &self.transfers.spare,
             self.directory.metered(&self.meters.snapshots),
@@ -269,11 +275,15 @@ impl EventLoop {
         now: Time,
     ) {
         self.transfers.attempts += 1;
-        let (attempt, end) = (self.transfers.attempts, TransferEnd::default());
-        let (directory, handle) = (self.directory.clone(), self.handle.clone());
+        let attempt = self.transfers.attempts;
+        let end = TransferEnd::default();
+        let directory = self.directory.clone();
+        let handle = self.handle.clone();
         let loaded_checksum = self.transfers.loaded_checksum;
         let job = TransferJob { to, term, wanted, loaded_checksum, page_file: self.page_file() };
-        let (watched, place, reporter) = (end.clone(), address.clone(), handle.clone());
+        let watched = end.clone();
+        let place = address.clone();
+        let reporter = handle.clone();
         let written = move |bytes| reporter.deliver(Message::SnapshotWritten { to, attempt, bytes });
         let run = move |socket: Result<OwnedFd, String>| {
             let result = send::guarded(|| {
@@ -349,7 +359,8 @@ mod tests {
 
     #[test]
     fn snapshots_on_their_way_end_with_a_node_that_panicked() {
-        let (mut transfers, end) = (SnapshotTransfers::default(), TransferEnd::default());
+        let mut transfers = SnapshotTransfers::default();
+        let end = TransferEnd::default();
         let cancelled = Arc::clone(&transfers.cancelled);
         transfers.transfers.insert(NodeId(2), Transfer { attempt: 1, term: Term(1), end: end.clone() });
         let parked = ParkedLoop::<SnapshotTransfers, ()>::default();

@@ -84,7 +84,8 @@ impl EventLoop {
             self.meters.probes.check_disk(self.directory.write_probe());
         }
         if checks & check::LINKS != 0 {
-            let (describe, voters) = (self.describe.clone(), self.core.fellow_voters());
+            let describe = self.describe.clone();
+            let voters = self.core.fellow_voters();
             self.meters.probes.check_links(move || {
                 let answers = describe.ask(&voters, ANSWER_TIMEOUT);
                 voters.into_iter().filter(|it| !answers.contains_key(&it.id)).map(|it| it.address).collect()
@@ -98,7 +99,8 @@ impl EventLoop {
         if !self.sockets.space_requests.add(conn, now) {
             return;
         }
-        let (mut directory, handle) = (self.directory.clone(), self.handle.clone());
+        let mut directory = self.directory.clone();
+        let handle = self.handle.clone();
         let meters = Arc::clone(&self.meters);
         let measure = move || {
             meters.dropped.refresh(&mut directory);
@@ -161,7 +163,8 @@ mod tests {
 
     #[test]
     fn clients_get_their_answers_though_the_disk_hangs() {
-        let (mut requests, end) = (SpaceRequests::default(), Time(0).after(SPACE_TIMEOUT));
+        let mut requests = SpaceRequests::default();
+        let end = Time(0).after(SPACE_TIMEOUT);
         assert!(requests.add(ConnectionId(1), Time(0)));
         assert_eq!(requests.poll_timeout(), Some(end));
         assert!(requests.take_late(Time(1)).is_empty());

@@ -61,7 +61,8 @@ impl VerifyTasks {
         progress: TaskProgress,
     ) -> Option<impl FnOnce(TaskState) + use<>> {
         let is_full = Arc::strong_count(&self.running) > TASKS_MAX;
-        let ((sender, result), running) = (bounded(1), Arc::clone(&self.running));
+        let (sender, result) = bounded(1);
+        let running = Arc::clone(&self.running);
         self.tasks.insert(conn, (progress, result));
         let finish = move |state| {
             drop(running);
@@ -155,7 +156,8 @@ impl EventLoop {
         let (pace, progress) =
             Pace::new(if order.is_retry { Arc::clone(&self.meters.batches) } else { Arc::default() });
         self.verify_tasks.repair = Some(progress);
-        let (directory, describe) = (self.directory.clone(), self.describe.clone());
+        let directory = self.directory.clone();
+        let describe = self.describe.clone();
         let ask_peer = Box::new(move |address: &str, task| describe.fetch(address, task));
         let job =
             RepairJob { order, directory, page_file: self.page_file(), link: self.link(), ask_peer, pace };
@@ -169,7 +171,8 @@ impl EventLoop {
 
     /// The function that reports pages that have changed in memory. One of these makes every snapshot fail.
     pub(super) fn memory_check(&self) -> impl FnOnce() + Send + use<> {
-        let (databases, link) = (self.core.stored_state().databases, self.link());
+        let databases = self.core.stored_state().databases;
+        let link = self.link();
         move || {
             for database in databases.iter().filter_map(Weak::upgrade) {
                 if database.pin(View::Committed).has_changed_in_memory() {

@@ -83,7 +83,9 @@ impl Processes {
             return Err(io::Error::other(format!("at most {CONNECTIONS_MAX} connections can read locally")));
         }
         let (pin, pin_file) = PinState::create()?;
-        let (socket, pin, state_file) = (Arc::new(socket), Arc::new(pin), Arc::clone(&self.file));
+        let socket = Arc::new(socket);
+        let pin = Arc::new(pin);
+        let state_file = Arc::clone(&self.file);
         self.connections.push((Arc::downgrade(&socket), Arc::downgrade(&pin)));
         let replica = Arc::clone(replica);
         let generation = self.generation.clone();
@@ -208,7 +210,8 @@ impl ProcessSession {
                 .then(|| reader.pin_matching(first..=last, digest, APPLY_WAIT))?,
         };
         reader.end_watch();
-        let (version, changed) = (found.and(reader.pinned())?, reader.changed_since(cached));
+        let version = found.and(reader.pinned())?;
+        let changed = reader.changed_since(cached);
         // A page that cannot be read is reported when it is needed.
         let images = self
             .read(version.key.id, changed.as_deref().unwrap_or_default(), PIN_BYTES_MAX)
@@ -226,7 +229,8 @@ impl ProcessSession {
         let version =
             self.reader.pinned().filter(|it| it.key.id == id).ok_or("the version is no longer kept")?;
         let size = version.page_size as usize;
-        let (mut images, mut bytes) = (vec![0; bytes_max.min(pages.len() * size)], 0);
+        let mut images = vec![0; bytes_max.min(pages.len() * size)];
+        let mut bytes = 0;
         for (page, image) in pages.iter().zip(images.chunks_exact_mut(size)) {
             match self.reader.read(*page, image) {
                 Ok(()) => bytes += size,

@@ -151,7 +151,8 @@ impl ReplicaPublisher {
     /// Call this after each step of the core, before its effects are carried out.
     pub fn publish(&mut self, core: &mut Core, now: Time) {
         self.hint.take_if(|(leader, entry)| !core.handle_commit_hint(leader, *entry, now));
-        let (mut status, applied) = (core.replica_status(), Index(self.replica.applied()));
+        let mut status = core.replica_status();
+        let applied = Index(self.replica.applied());
         let is_readable = status.is_readable && !status.is_damaged;
         status.lease.take_if(|_| !is_readable);
         let has_switched = self.replica.is_readable() != is_readable;

@@ -60,7 +60,8 @@ impl LocalReader {
 
     /// Pins the newest committed version here, however old it is.
     pub fn pin(&mut self) -> Option<LocalVersion> {
-        let (epoch, applied) = (self.replica.readable_epoch()?, self.replica.applied());
+        let epoch = self.replica.readable_epoch()?;
+        let applied = self.replica.applied();
         let found = self.pin_again().or_else(|| {
             let database = self.open()?;
             self.keep(&database, &database.pin_committed())
@@ -200,7 +201,9 @@ impl LocalReader {
     /// The version of the last pin.
     pub(super) fn pinned(&self) -> Option<PinnedVersion> {
         let LocalVersion { id, entry, digest, n_pages, page_size, schema_epoch, .. } = self.kept?;
-        let (key, epoch, includes) = (VersionKey { id, schema_epoch }, self.epoch, self.includes);
+        let key = VersionKey { id, schema_epoch };
+        let epoch = self.epoch;
+        let includes = self.includes;
         Some(PinnedVersion { key, epoch, entry, includes, digest, n_pages, page_size })
     }
 

@@ -37,7 +37,8 @@ impl OpenDatabase {
 
     /// Another process keeps its version until that is replaced, so that it needs no message to begin.
     fn release_if_idle(&mut self) -> Option<Garbage> {
-        let (pin, committed) = (self.pinned.pin(), || self.database.pin(View::Committed));
+        let pin = self.pinned.pin();
+        let committed = || self.database.pin(View::Committed);
         let Some((state, last)) = &mut self.process else {
             return (pin.seq().is_none() && pin.kept().is_some()).then(|| pin.release(&committed()));
         };

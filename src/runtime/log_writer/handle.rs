@@ -96,14 +96,16 @@ impl LogWriterHandle {
             requester,
             own_work: None,
         };
-        let (prepared, locked) = (Arc::clone(&log_writer.shared_writer), Arc::clone(lock));
+        let prepared = Arc::clone(&log_writer.shared_writer);
+        let locked = Arc::clone(lock);
         let aside = directory.metered(&meters.ahead);
         started.0.push(threads::start("dqlite-ahead", move || {
             segments::prepare(&prepared, &aside, &prepare_requests, clock);
             drop(locked);
         })?);
-        let (written, more, locked) =
-            (Arc::clone(&log_writer.shared_writer), log_writer.requester.clone(), Arc::clone(lock));
+        let written = Arc::clone(&log_writer.shared_writer);
+        let more = log_writer.requester.clone();
+        let locked = Arc::clone(lock);
         started.0.push(threads::start("dqlite-disk", move || {
             super::run(&written, &work, &more, clock, on_done);
             drop(locked);
@@ -195,7 +197,8 @@ mod tests {
         let disk = RealDisk::open(place.path()).unwrap();
         let lock = Arc::new(DirectoryLock::take(place.path()).unwrap());
         let writer = DirectoryWriter::new(disk.clone(), WriterState::default(), WriterConfig::default());
-        let (clock, meters) = (Clock::start(), Meters::default());
+        let clock = Clock::start();
+        let meters = Meters::default();
         let (threads, mut log_writer) =
             LogWriterHandle::start(writer, &disk, &lock, clock, &meters, |_| {}).unwrap();
         log_writer.submit(DiskWork::Close, || false);

@@ -66,7 +66,8 @@ mod tests {
         let mut disk = SimulatedDisk::new(1);
         let config = WriterConfig { segment_bytes: 1 << 20, ..WriterConfig::default() };
         let mut writer = LogWriter::new(DirectoryWriter::new(disk.clone(), WriterState::default(), config));
-        let (mut now, mut all) = (Time(0), Vec::new());
+        let mut now = Time(0);
+        let mut all = Vec::new();
         for (ticket, pause) in (1..).zip(pauses) {
             if let Some(mut preparation) = writer.take_preparation() {
                 while preparation.step_on(disk.clone()).unwrap() {}

@@ -117,7 +117,8 @@ fn run_writer() {
 }
 
 fn write_queued(mut state: MutexGuard<'_, State>) {
-    let (lines, offered) = (state.queue.take(), state.offered);
+    let lines = state.queue.take();
+    let offered = state.offered;
     let dropped = state.queue.dropped() - state.reported;
     state.reported += dropped;
     drop(state);

@@ -111,7 +111,8 @@ mod tests {
     #[test]
     fn a_checksum_is_made_again_only_when_the_database_has_changed() {
         let database = Database::from_snapshot(b"x", 4096, [(PageNo(1), first(3))], 3).unwrap();
-        let (mut sums, going_on) = (Checksums::default(), AtomicBool::new(false));
+        let mut sums = Checksums::default();
+        let going_on = AtomicBool::new(false);
         let mut ask = || {
             let found = [(Arc::clone(&database), database.pin(View::Committed))];
             let sum = sums.of(&found, &going_on).unwrap()[0].1;
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_database_that_was_deleted_and_made_anew_has_its_own_checksum() {
-        let (mut sums, going_on) = (Checksums::default(), AtomicBool::new(false));
+        let mut sums = Checksums::default();
+        let going_on = AtomicBool::new(false);
         for (instance, pages) in [(1, [1, 2]), (2, [1, 3])] {
             let found = [database(instance, &pages)];
             assert_eq!(sums.of(&found, &going_on).unwrap()[0].1, sum(&pages));
@@ -135,7 +137,8 @@ mod tests {
 
     #[test]
     fn a_database_that_is_gone_is_forgotten() {
-        let (mut sums, going_on) = (Checksums::default(), AtomicBool::new(false));
+        let mut sums = Checksums::default();
+        let going_on = AtomicBool::new(false);
         let found: Vec<_> = (0..3).map(|instance| database(instance, &[1, 2])).collect();
         sums.of(&found, &going_on).unwrap();
         sums.of(&found[1..], &going_on).unwrap();

@@ -54,7 +54,9 @@ fn contains(bytes: &[u8], wanted: &[u8]) -> bool {
 fn read(bytes: &[u8]) -> HttpTarget {
     let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let mut words = line.split(|byte| byte.is_ascii_whitespace()).filter(|word| !word.is_empty());
-    let (method, target, version) = (words.next(), words.next(), words.next());
+    let method = words.next();
+    let target = words.next();
+    let version = words.next();
     if version.is_none_or(|version| !version.starts_with(b"HTTP/1.")) || words.next().is_some() {
         return HttpTarget::Refused("400 Bad Request");
     }

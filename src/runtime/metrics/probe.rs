@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_disk_that_hangs_takes_one_thread_and_is_a_problem_until_it_answers() {
-        let (probes, gate) = (Probes::default(), Arc::new(std::sync::Barrier::new(2)));
+        let probes = Probes::default();
+        let gate = Arc::new(std::sync::Barrier::new(2));
         for gate in vec![Arc::clone(&gate); 3] {
             probes.check_disk(move || {
                 gate.wait();

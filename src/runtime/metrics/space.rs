@@ -31,7 +31,8 @@ impl SpaceGauge {
         if late.is_some() {
             return None;
         }
-        let (measure, (reply, result)) = (Arc::clone(&self.measure), bounded(1));
+        let measure = Arc::clone(&self.measure);
+        let (reply, result) = bounded(1);
         let thread = threads::start("dqlite-space", move || {
             // Nobody waits for a late result.
             let _ = reply.send(measure());

@@ -199,7 +199,9 @@ mod tests {
 
     #[test]
     fn histograms_add_up() {
-        let (mut page, latency, sizes) = (Exposition::default(), Latency::default(), Sizes::default());
+        let mut page = Exposition::default();
+        let latency = Latency::default();
+        let sizes = Sizes::default();
         for us in [10, 20, 1_000_000, 60_000_000] {
             latency.record(Duration::from_micros(us));
         }

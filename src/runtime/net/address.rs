@@ -167,7 +167,8 @@ fn parse_ipv4(text: &str) -> Option<Ipv4Addr> {
     if leading.len() > 3 || leading.iter().any(|part| *part > 255) {
         return None;
     }
-    let (mut high, mut free_bits) = (0_u64, 32_u32);
+    let mut high = 0_u64;
+    let mut free_bits = 32_u32;
     for part in leading {
         free_bits -= 8;
         high |= u64::from(part) << free_bits;

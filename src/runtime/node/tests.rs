@@ -24,7 +24,8 @@ const C: ConnectionId = ConnectionId(3 << 40);
 /// Starts a node without a cluster.
 fn start(directory: &Path) -> RunningNode {
     let connector = Connector::new(|_| Err(16));
-    let (id, directory) = (NodeId(3), directory.to_owned());
+    let id = NodeId(3);
+    let directory = directory.to_owned();
     let options = NodeOptions { id, address: "b".to_owned(), directory, connector, ..NodeOptions::default() };
     RunningNode::start(options, Listener::bind(b"@").unwrap()).unwrap()
 }
@@ -90,20 +91,24 @@ fn append(index: u64, kind: EntryKind, payload: &[u8]) -> peer::Message {
 }
 
 fn meta(index: u64) -> SnapshotMeta {
-    let (index, configuration_index) = (Index(index), Index(1));
+    let index = Index(index);
+    let configuration_index = Index(1);
     SnapshotMeta { index, term: Term(2), configuration: configuration(), configuration_index }
 }
 
 fn install(term: u64, index: u64) -> peer::Message {
-    let (term, meta) = (Term(term), meta(index));
+    let term = Term(term);
+    let meta = meta(index);
     let head = InstallSnapshot { term, meta, configuration_bytes: Vec::new(), data_bytes: 100 };
     peer::Message::InstallSnapshot(head)
 }
 
 /// The files of a snapshot without databases.
 fn arrived(directory: &Path, index: u64) -> Arrived {
-    let (disk, bytes) = (RealDisk::open(directory).unwrap(), encode_payload_header(0));
-    let (header, data_bytes) = (SnapshotHeader::new(meta(index), 1), bytes.len() as u64);
+    let disk = RealDisk::open(directory).unwrap();
+    let bytes = encode_payload_header(0);
+    let header = SnapshotHeader::new(meta(index), 1);
+    let data_bytes = bytes.len() as u64;
     let job = IntakeJob {
         header,
         data_bytes,

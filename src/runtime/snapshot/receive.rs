@@ -127,14 +127,16 @@ fn receive<D: Disk>(
     source: impl Read,
     cancelled: &AtomicBool,
 ) -> Result<Arrived, String> {
-    let (file, len) = (job.page_file.as_deref(), job.data_bytes);
+    let file = job.page_file.as_deref();
+    let len = job.data_bytes;
     // A node that applies nothing does not measure: the disk may have been short of space long ago.
     let is_short = disk.free_bytes().is_ok_and(|free| free / 2 < len);
     let needs_table = |file: &&PageFile| is_short || file.store().budget().wants_table(len);
     let (files, databases) = if let Some(file) =
         file.filter(|_| job.form == SnapshotForm::Table).filter(needs_table)
     {
-        let (pages, mut source) = (SnapshotPages::for_table(file), Exactly::new(source, len));
+        let pages = SnapshotPages::for_table(file);
+        let mut source = Exactly::new(source, len);
         let found =
             decode_data_with(&mut source, len, |image| pages.add(image)).map_err(|error| error.text)?;
         io::copy(&mut source, &mut io::sink()).map_err(|error| error.to_string())?;
@@ -244,7 +246,8 @@ mod tests {
     #[test]
     fn bytes_that_come_in_pieces_become_files_and_databases() {
         for size in [1, 7, 4096, 1 << 20] {
-            let (disk, bytes) = (SimulatedDisk::new(1), payload(true));
+            let disk = SimulatedDisk::new(1);
+            let bytes = payload(true);
             let (intake, reported) = start(&disk, bytes.len() as u64);
             bytes.chunks(size).for_each(|chunk| intake.push(chunk.to_vec()));
             // The connection may end now: all announced bytes have arrived.
@@ -259,7 +262,8 @@ mod tests {
 
     #[test]
     fn a_damaged_database_is_refused_and_so_is_half_a_snapshot() {
-        let (disk, bytes) = (SimulatedDisk::new(1), payload(false));
+        let disk = SimulatedDisk::new(1);
+        let bytes = payload(false);
         let (intake, reported) = start(&disk, bytes.len() as u64);
         intake.push(bytes.clone());
         let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err();
@@ -275,7 +279,8 @@ mod tests {
 
     #[test]
     fn whoever_is_told_to_wait_is_woken_once_when_there_is_room() {
-        let ((chunks, arriving), queued) = (unbounded(), Arc::new(QueuedBytes::default()));
+        let (chunks, arriving) = unbounded();
+        let queued = Arc::new(QueuedBytes::default());
         let woken = Cell::new(0);
         let mut source = Arriving {
             chunks: arriving,

@@ -69,7 +69,8 @@ pub(super) fn rebuild<D: Disk>(
     cancelled: &AtomicBool,
 ) -> Result<Option<Vec<Arc<Database>>>, String> {
     let listing = Listing::new(&disk.list().map_err(|error| format!("list the data directory: {error}"))?);
-    let (mut databases, mut first) = (Vec::new(), Index(1));
+    let mut databases = Vec::new();
+    let mut first = Index(1);
     if let Some(files) = listing.snapshots.iter().find(|files| files.name.index <= last) {
         let pages = SnapshotPages::new(Some(file));
         let snapshot = read_snapshot(disk, files, &|image| pages.add(image)).map_err(|error| error.text)?;

@@ -275,7 +275,8 @@ mod tests {
         let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         #[cfg(all(target_os = "linux", not(feature = "portable")))]
         rustix::net::sockopt::set_tcp_user_timeout(&near, 5).unwrap();
-        let (disk, end) = (directory(&snapshot::encode_payload_header(0)), TransferEnd::default());
+        let disk = directory(&snapshot::encode_payload_header(0));
+        let end = TransferEnd::default();
         super::run(&disk, &job(), near.try_clone().unwrap().into(), &end, LONG, |_| end.end()).unwrap();
         #[cfg(all(target_os = "linux", not(feature = "portable")))]
         assert_eq!(rustix::net::sockopt::tcp_user_timeout(&near), Ok(60_000));
@@ -292,11 +293,16 @@ mod tests {
     #[test]
     fn the_peer_reads_a_head_and_all_the_data_and_the_connection_stays_until_it_is_over() {
         let content = [snapshot::encode_payload_header(0), vec![5; 3_000_000]].concat();
-        let (disk, (near, mut far), end) = (directory(&content), pair(), TransferEnd::default());
+        let disk = directory(&content);
+        let (near, mut far) = pair();
+        let end = TransferEnd::default();
         let outcome = std::thread::scope(|scope| {
             let sender = scope.spawn(|| run(&disk, &job(), near, &end, LONG));
-            let (mut reader, mut buffer) = (PeerReader::new(), vec![0; 10_000]);
-            let (mut head, mut data, mut ended) = (None, Vec::new(), false);
+            let mut reader = PeerReader::new();
+            let mut buffer = vec![0; 10_000];
+            let mut head = None;
+            let mut data = Vec::new();
+            let mut ended = false;
             while !ended {
                 let count = far.read(&mut buffer).unwrap();
                 assert!(count > 0, "closed too early");
@@ -325,7 +331,8 @@ mod tests {
     #[test]
     fn a_peer_that_goes_away_or_takes_nothing_is_a_failure_in_words() {
         let content = vec![5; 3_000_000];
-        let (disk, end) = (directory(&content), TransferEnd::default());
+        let disk = directory(&content);
+        let end = TransferEnd::default();
         let (near, far) = pair();
         drop(far);
         let text = run(&disk, &job(), near, &end, LONG).unwrap_err().text;
@@ -339,7 +346,8 @@ mod tests {
         let (near, mut far) = pair();
         std::thread::scope(|scope| {
             let (written, all) = std::sync::mpsc::channel();
-            let (small, end) = (&small, &end);
+            let small = &small;
+            let end = &end;
             let told = move |count| written.send(count).unwrap();
             let sender = scope.spawn(move || super::run(small, &job(), near, end, LONG, told));
             assert_eq!(all.recv().unwrap(), 100);
@@ -389,7 +397,8 @@ mod tests {
         assert_eq!(run(&disk, &job(), near, &end, LONG), Ok(()));
 
         // The peer does not read: the sender hangs in a write.
-        let ((near, mut far), end) = (pair(), TransferEnd::default());
+        let (near, mut far) = pair();
+        let end = TransferEnd::default();
         std::thread::scope(|scope| {
             let sender = scope.spawn(|| run(&disk, &job(), near, &end, LONG));
             far.read_exact(&mut [0; 1000]).unwrap();

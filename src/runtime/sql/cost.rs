@@ -131,7 +131,8 @@ impl StatementCosts {
     pub fn handle_ran(&mut self, conn: ConnectionId, spent: Elapsed, rows_bytes: usize) {
         let Some((text, sent)) = self.running.get_mut(&conn) else { return };
         *sent = sent.saturating_add(rows_bytes);
-        let (text, is_large) = (*text, *sent > limits::ROWS_MESSAGE_BYTES);
+        let text = *text;
+        let is_large = *sent > limits::ROWS_MESSAGE_BYTES;
         let known = self.entry(text);
         (known.is_large, known.trials) = (is_large, None);
         if let Some(cpu) = spent.cpu {
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_read_is_large_if_all_parts_of_its_last_result_exceed_one_message() {
-        let (mut costs, list) = (StatementCosts::default(), text("SELECT * FROM t"));
+        let mut costs = StatementCosts::default();
+        let list = text("SELECT * FROM t");
         for (parts, is_large) in [([limits::ROWS_BATCH_BYTES, 10], true), ([0, 10], false)] {
             costs.kind(A, list);
             parts.into_iter().for_each(|bytes| costs.handle_ran(A, spent(5_000, false), bytes));
@@ -232,7 +234,8 @@ mod tests {
 
     #[test]
     fn only_two_clients_try_a_new_query_on_the_loop_thread() {
-        let (mut costs, query) = (StatementCosts::default(), text("SELECT new()"));
+        let mut costs = StatementCosts::default();
+        let query = text("SELECT new()");
         let queued = StatementKind::LongRead(LongRead { is_large: false, cost: None });
         let kinds = [1, 2, 3].map(|conn| costs.kind(ConnectionId(conn), query));
         assert_eq!(kinds, [StatementKind::Short, StatementKind::Short, queued]);

@@ -195,8 +195,10 @@ impl ThreadGroup {
     }
 
     pub(super) fn add_thread(&self) -> std::io::Result<()> {
-        let (receiver, report, shared, rules) =
-            (self.receiver.clone(), Arc::clone(&self.report), Arc::clone(&self.shared), self.rules);
+        let receiver = self.receiver.clone();
+        let report = Arc::clone(&self.report);
+        let shared = Arc::clone(&self.shared);
+        let rules = self.rules;
         shared.threads.fetch_add(1, Ordering::AcqRel);
         let result = threads::start_for_sql(rules.name, move || {
             OWN_GROUP.with(|group| drop(group.set(Arc::clone(&shared))));

@@ -42,7 +42,8 @@ impl SqlConn {
             let text = "pages: a transaction of SQL is open on this connection";
             return Turn::Reply(Reply::Failure(Failure::new(failure::REQUEST_TYPE.code, text)));
         }
-        let (database, who) = (self.control.database(), self.control.who());
+        let database = self.control.database();
+        let who = self.control.who();
         let file = self.pages.get_or_insert_with(|| ClientFile::new(Arc::clone(database), who));
         let outcome = match request {
             PagesRequest::Begin { access, known, images_max, deltas, .. } => {
@@ -173,7 +174,9 @@ fn as_deltas(
     images_max: u64,
 ) -> Option<(Vec<PageNo>, Vec<Delta>)> {
     let masks = database.changed_blocks(from, version.seq());
-    let (mut images, mut deltas, mut room) = (Vec::new(), Vec::new(), images_max * BLOCKS as u64);
+    let mut images = Vec::new();
+    let mut deltas = Vec::new();
+    let mut room = images_max * BLOCKS as u64;
     for &no in changed.iter().filter(|no| no.0 <= version.n_pages()) {
         let partly = masks.get(&no).copied().filter(|mask| *mask != ALL_BLOCKS).zip(version.held(no));
         // A delta's header counts as a block.

@@ -224,7 +224,8 @@ pub(in crate::runtime) fn execute(work: SqlWork) -> SqlDone {
 
 /// The settings of SQLite for a client with this access, on a node that is `defensive` or not.
 fn options(defensive: bool, access: Access) -> ConnOptions {
-    let (defensive, read_only) = (defensive || access != Access::Full, access == Access::ReadOnly);
+    let defensive = defensive || access != Access::Full;
+    let read_only = access == Access::ReadOnly;
     ConnOptions { defensive, read_only, ..ConnOptions::default() }
 }
 

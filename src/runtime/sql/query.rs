@@ -97,7 +97,8 @@ impl SqlConn {
     }
 
     fn columns(&self, id: StmtId) -> Result<(Vec<ColumnClass>, RowsWriter), Failure> {
-        let (mut classes, mut names) = (Vec::new(), Vec::new());
+        let mut classes = Vec::new();
+        let mut names = Vec::new();
         for column in 0..self.conn.column_count(id) {
             let declared = self.conn.column_decltype(id, column).map_err(failure_of)?;
             classes.push(ColumnClass::of(declared.as_deref()));

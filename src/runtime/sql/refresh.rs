@@ -217,7 +217,8 @@ impl SqlConn {
         let Some(Query { sql, params, rows }) = &read.query else { return false };
         let Some(id) = self.conn.prepare_again(sql, forbidden) else { return false };
         self.control.begin_read_set();
-        let (mut found, mut fits) = (Rows::default(), self.bind_values(id, params, TooMany::Ignored).is_ok());
+        let mut found = Rows::default();
+        let mut fits = self.bind_values(id, params, TooMany::Ignored).is_ok();
         while fits && !found.are_all && (rows.are_all || found.count < rows.count) {
             fits = found.count <= rows.count
                 && self.conn.step(id).is_ok_and(|step| found.push(&self.conn, id, step, rows.bytes()));

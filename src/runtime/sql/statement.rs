@@ -119,7 +119,8 @@ impl SqlConn {
         params: &OwnedParams,
         too_many: TooMany,
     ) -> Result<(), Unbound> {
-        let (view, count) = (params.view(), self.conn.stmt_param_count(id));
+        let view = params.view();
+        let count = self.conn.stmt_param_count(id);
         if too_many == TooMany::Refused && view.len() > count {
             return Err(Unbound::Unfit);
         }

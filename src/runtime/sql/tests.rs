@@ -249,7 +249,8 @@ fn an_interrupt_that_comes_behind_the_last_statement_stops_nothing() {
     let (database, mut conn) = with_table();
     let comment = "x".repeat(32 << 20);
     for behind in [format!("; -- {comment}"), format!(" -- {comment}\n;")] {
-        let (before, interrupter) = (database.head_seq(), conn.interrupter());
+        let before = database.head_seq();
+        let interrupter = conn.interrupter();
         let outcome = std::thread::scope(|scope| {
             scope.spawn(|| {
                 while database.head_seq() == before {

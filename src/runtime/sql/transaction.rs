@@ -161,7 +161,9 @@ impl SqlConn {
 /// Whether a transaction would be open after these statements, which follow `opener`. SQLite cannot compile them to tell,
 /// since each may need the effects of those before it.
 fn leaves_open(sql: &[u8], opener: &Boundary) -> bool {
-    let (mut tokens, mut is_open, mut in_trigger) = (Tokens::new(sql), true, false);
+    let mut tokens = Tokens::new(sql);
+    let mut is_open = true;
+    let mut in_trigger = false;
     let is_opener = |name: Token<'_>| match (name.unquoted(), &opener.savepoint) {
         (Token::Word(name), Some(savepoint)) => name.eq_ignore_ascii_case(savepoint),
         _ => false,

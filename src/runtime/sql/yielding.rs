@@ -106,7 +106,9 @@ mod tests {
 
     /// The number of offers in a simulated second and the time that they lose, if each one loses `lost`.
     fn offers(lost: Duration) -> (u32, Duration) {
-        let (mut budget, mut now, mut count) = (LossBudget::FULL, Time(0), 0);
+        let mut budget = LossBudget::FULL;
+        let mut now = Time(0);
+        let mut count = 0;
         while now < Time(0).after(Duration::from_secs(1)) {
             now = now.after(Duration::from_micros(50));
             if budget.allows(now) {
@@ -132,7 +134,8 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_process_is_soon_forgotten() {
-        let (mut budget, resumed) = (LossBudget::FULL, Time(0).after(Duration::from_secs(60)));
+        let mut budget = LossBudget::FULL;
+        let resumed = Time(0).after(Duration::from_secs(60));
         budget.handle_yielded(Time(0), resumed);
         assert!(budget.allows(resumed));
     }

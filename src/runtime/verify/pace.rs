@@ -63,9 +63,12 @@ pub struct Pace {
 impl Pace {
     /// `appends` counts the entries that the node writes.
     pub fn new(appends: Arc<Sizes>) -> (Self, TaskProgress) {
-        let ((sender, wanted), bytes, clock) = (bounded(0), Arc::<Bytes>::default(), Clock::start());
+        let (sender, wanted) = bounded(0);
+        let bytes = Arc::<Bytes>::default();
+        let clock = Clock::start();
         let progress = TaskProgress { bytes: Arc::clone(&bytes), _wanted: sender };
-        let (slice_began, writes) = (Cell::new(clock.now()), Cell::new((appends.total(), clock.now())));
+        let slice_began = Cell::new(clock.now());
+        let writes = Cell::new((appends.total(), clock.now()));
         (Self { bytes, wanted, clock, appends, slice_began, writes }, progress)
     }
 

@@ -57,8 +57,8 @@ struct Scrub<'a> {
 
 impl Scrub<'_> {
     fn run(&mut self) -> io::Result<Vec<Finding>> {
-        let (state, mut files) =
-            (self.job.link.wait_until(self.pace, |it| !it.is_repairing)?, self.disk.list()?);
+        let state = self.job.link.wait_until(self.pace, |it| !it.is_repairing)?;
+        let mut files = self.disk.list()?;
         files.retain(|(name, _)| FileName::parse(name) != FileName::Other);
         self.pace
             .set_total(files.iter().map(|(_, size)| *size).fold(state.database_bytes, u64::saturating_add));
@@ -84,7 +84,9 @@ impl Scrub<'_> {
     /// Has a damaged database quarantined at once, and waits for the first attempt to repair it.
     fn check_database(&mut self, database: &Weak<Database>) -> io::Result<Option<Finding>> {
         let Some(name) = database.upgrade().map(|it| it.name().to_vec()) else { return Ok(None) };
-        let (link, mut worst, mut count) = (&self.job.link, None, 0_u64);
+        let link = &self.job.link;
+        let mut worst = None;
+        let mut count = 0_u64;
         check_pages(database, &mut self.pages, self.pace, |page, damage| {
             if worst.as_ref().is_none_or(|(_, known)| damage == PageDamage::Memory && *known != damage) {
                 link.report(DamageEvent::Found(name.clone(), damage.clone()));
@@ -127,13 +129,15 @@ impl Scrub<'_> {
 
     /// The damage of a snapshot, unless it has been deleted.
     fn check_snapshot(&mut self, name: SnapshotName) -> io::Result<Option<String>> {
-        let (listing, file) = (self.disk.list()?, names::snapshot_name(name));
+        let listing = self.disk.list()?;
+        let file = names::snapshot_name(name);
         let size = listing.iter().find(|(other, _)| *other == file).map(|(_, size)| *size);
         let Some(size) = size.filter(|_| complete_snapshots(&listing).contains(&name)) else {
             return Ok(None);
         };
         let loaded = self.job.loaded.filter(|(index, _)| *index == name.index).map(|(_, checksum)| checksum);
-        let (page_file, pace) = (self.job.page_file.as_deref(), &|| self.pace.advance(0));
+        let page_file = self.job.page_file.as_deref();
+        let pace = &|| self.pace.advance(0);
         match (SnapshotScrub { page_file, pages: &mut self.pages, pace }).check(
             &mut self.disk,
             (name, size),

@@ -52,7 +52,8 @@ impl StartFiles {
 fn check_metadata(disk: &mut impl Disk) -> io::Result<Option<String>> {
     let [first, second] =
         METADATA.map(|name| content(disk, name).map(|bytes| metadata::decode(name, &bytes)));
-    let (first, second) = (first?, second?);
+    let first = first?;
+    let second = second?;
     Ok(first.and_then(|first| metadata::newer(first, second?)).err().map(|error| error.to_string()))
 }
 

@@ -31,7 +31,8 @@ pub fn check_structure(database: Option<Arc<Database>>, pace: &Pace) -> TaskStat
 }
 
 fn btree_damage(version: &Version, pace: &Pace) -> Option<String> {
-    let (count, size) = (version.n_pages(), version.page_size());
+    let count = version.n_pages();
+    let size = version.page_size();
     let read = |no| {
         // Nobody takes the result of a cancelled task.
         pace.pause(Duration::ZERO).map_err(|error| error.to_string())?;
@@ -44,7 +45,8 @@ fn btree_damage(version: &Version, pace: &Pace) -> Option<String> {
 
 /// SQLite runs on another thread, so that this one can interrupt it when the task is cancelled.
 fn integrity_damage(copy: Arc<Database>, pace: &Pace) -> io::Result<Option<String>> {
-    let ((opened, interrupter), (finished, result)) = (bounded(1), bounded(1));
+    let (opened, interrupter) = bounded(1);
+    let (finished, result) = bounded(1);
     let thread = threads::start_for_sql("dqlite-check", move || {
         let options = ConnOptions { untrusted: true, ..ConnOptions::default() };
         // Both receivers outlive this thread.

@@ -7,8 +7,11 @@ use crate::session::{Reply, Session, SessionEvent, Sql};
 
 /// A simulated node that replies to each request at once, always in the same way.
 fn play(chunks: &[&[u8]]) -> (Vec<SessionEvent>, Vec<u8>) {
-    let (mut session, mut events, mut written) = (Session::new(), Vec::new(), Vec::new());
-    let (mut parts_left, mut turns) = (0, 0);
+    let mut session = Session::new();
+    let mut events = Vec::new();
+    let mut written = Vec::new();
+    let mut parts_left = 0;
+    let mut turns = 0;
     let mut chunks = chunks.iter();
     while let Some(chunk) = chunks.next() {
         session.handle_bytes(chunk);
@@ -90,7 +93,10 @@ fn stream(random: &mut Prng) -> Vec<u8> {
     bytes.extend(open().encode().unwrap());
     let params =
         OwnedParams::new(&[Param::Integer(1), Param::Text(b"text"), Param::Blob(b"blob"), Param::Null]);
-    let (schema, db, sql, params) = (Schema::V1, 0, b"SELECT ?", params.view());
+    let schema = Schema::V1;
+    let db = 0;
+    let sql = b"SELECT ?";
+    let params = params.view();
     let id = NodeId(random.below(4));
     let kinds = [
         Request::Leader,
@@ -139,7 +145,8 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut Prng) {
 
 #[test]
 fn however_the_bytes_are_cut_and_whatever_they_are_the_events_and_answers_are_the_same() {
-    let (mut event_count, mut closed) = (0, 0);
+    let mut event_count = 0;
+    let mut closed = 0;
     for seed in 0..400 {
         let mut random = Prng::new(seed);
         let mut bytes = stream(&mut random);

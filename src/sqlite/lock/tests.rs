@@ -34,11 +34,13 @@ fn other_threads_have_the_lock_while_its_holder_waits_for_something_else() {
 
 #[test]
 fn waiters_are_served_in_the_order_in_which_they_came() {
-    let (lock, order) = (FairLock::new(), Mutex::new(Vec::new()));
+    let lock = FairLock::new();
+    let order = Mutex::new(Vec::new());
     thread::scope(|scope| {
         let held = lock.enter();
         for number in 0..6 {
-            let (lock, order) = (&lock, &order);
+            let lock = &lock;
+            let order = &order;
             scope.spawn(move || {
                 let _held = lock.enter();
                 order.lock().unwrap().push(number);
@@ -53,7 +55,8 @@ fn waiters_are_served_in_the_order_in_which_they_came() {
 
 #[test]
 fn the_thread_that_lets_go_stands_behind_those_who_wait() {
-    let (lock, order) = (FairLock::new(), Mutex::new(Vec::new()));
+    let lock = FairLock::new();
+    let order = Mutex::new(Vec::new());
     thread::scope(|scope| {
         let held = lock.enter();
         scope.spawn(|| {
@@ -70,11 +73,13 @@ fn the_thread_that_lets_go_stands_behind_those_who_wait() {
 
 #[test]
 fn a_yield_lets_every_waiter_go_first_and_gives_back_all_holds() {
-    let (lock, order) = (FairLock::new(), Mutex::new(Vec::new()));
+    let lock = FairLock::new();
+    let order = Mutex::new(Vec::new());
     thread::scope(|scope| {
         let (outer, inner) = (lock.enter(), lock.enter());
         for number in 0..3 {
-            let (lock, order) = (&lock, &order);
+            let lock = &lock;
+            let order = &order;
             scope.spawn(move || {
                 let _held = lock.enter();
                 order.lock().unwrap().push(number);
@@ -99,7 +104,8 @@ fn grow_long(lock: &FairLock) {
 
 #[test]
 fn a_long_statement_goes_on_after_those_that_came_while_it_waited() {
-    let (lock, order) = (FairLock::new(), Mutex::new(Vec::new()));
+    let lock = FairLock::new();
+    let order = Mutex::new(Vec::new());
     thread::scope(|scope| {
         let held = lock.enter();
         grow_long(&lock);
@@ -121,7 +127,8 @@ fn a_long_statement_goes_on_after_those_that_came_while_it_waited() {
 
 #[test]
 fn a_long_statement_goes_on_after_so_many_short_ones_whoever_waits() {
-    let (lock, served) = (FairLock::new(), Mutex::new(0));
+    let lock = FairLock::new();
+    let served = Mutex::new(0);
     thread::scope(|scope| {
         let held = lock.enter();
         grow_long(&lock);
@@ -140,7 +147,8 @@ fn a_long_statement_goes_on_after_so_many_short_ones_whoever_waits() {
 
 #[test]
 fn long_statements_change_places_once_in_a_turn() {
-    let (lock, other_ran) = (FairLock::new(), AtomicBool::new(false));
+    let lock = FairLock::new();
+    let other_ran = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
             let _held = lock.enter();
@@ -211,7 +219,8 @@ fn a_panic_lets_go() {
 
 #[test]
 fn no_two_threads_are_inside_at_once_whatever_they_do() {
-    let (lock, inside) = (FairLock::new(), Mutex::new(()));
+    let lock = FairLock::new();
+    let inside = Mutex::new(());
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {

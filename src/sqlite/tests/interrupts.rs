@@ -31,7 +31,8 @@ unsafe extern "C" fn search(
 
 fn interrupted() -> Conn {
     let mut conn = open();
-    let (db, name) = (conn.db.as_ptr(), c"search".as_ptr());
+    let db = conn.db.as_ptr();
+    let name = c"search".as_ptr();
     // SAFETY: the connection is open, and the function needs no data.
     unsafe {
         ffi::sqlite3_create_function_v2(

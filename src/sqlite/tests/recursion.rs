@@ -44,7 +44,8 @@ fn write_views(database: &Arc<Database>, count: usize) {
 fn a_schema_that_outgrows_the_stack_during_a_call_is_read_whole() {
     for setting in ["OFF", "ON"] {
         let (database, mut stepping) = database();
-        let (mut compiling, mut listing) = (connect(&database, 3), connect(&database, 4));
+        let mut compiling = connect(&database, 3);
+        let mut listing = connect(&database, 4);
         for conn in [&mut stepping, &mut compiling, &mut listing] {
             rows(conn, &format!("PRAGMA writable_schema = {setting}")).expect("a setting");
         }
@@ -134,7 +135,8 @@ fn a_connection_that_begins_in_defensive_mode_opens_a_damaged_schema_and_stays_d
         _: *mut *mut c_char,
         _: *const ffi::sqlite3_api_routines,
     ) -> c_int {
-        let (option, old) = (ffi::SQLITE_DBCONFIG_DEFENSIVE, std::ptr::null_mut::<c_int>());
+        let option = ffi::SQLITE_DBCONFIG_DEFENSIVE;
+        let old = std::ptr::null_mut::<c_int>();
         // SAFETY: an open handle; the option takes an int and a pointer that may be null.
         unsafe { ffi::sqlite3_db_config(db, option, IS_DEFENSIVE.get(), old) }
     }

@@ -66,7 +66,8 @@ impl PartReader {
         let Some((before, after)) = sums.get(size(blocks.start)?).zip(sums.get(size(blocks.end)?)) else {
             return Ok(None);
         };
-        let (from, to) = (blocks.start * BLOCK_BYTES, (blocks.end * BLOCK_BYTES).min(head.data_bytes));
+        let from = blocks.start * BLOCK_BYTES;
+        let to = (blocks.end * BLOCK_BYTES).min(head.data_bytes);
         let bytes = batches.read(batches.at + head.head_bytes + from, size(to - from)?)?;
         let skipped = size(start - from)?;
         Ok(bytes.get(skipped..skipped + len).filter(|_| checksum(*before, bytes) == *after))
@@ -93,9 +94,11 @@ impl PartReader {
 
 /// Reads all data of a batch. `None` if they do not match its checksum.
 fn block_sums<D: Disk>(batches: &mut Batches<'_, D>, head: &BatchHead) -> io::Result<Option<Vec<u32>>> {
-    let (mut sums, mut sum) = (vec![0], 0);
+    let mut sums = vec![0];
+    let mut sum = 0;
     for from in (0..head.data_bytes).step_by(CHUNK_BYTES) {
-        let (at, len) = (batches.at + head.head_bytes + from, BLOCK_BYTES.min(head.data_bytes - from));
+        let at = batches.at + head.head_bytes + from;
+        let len = BLOCK_BYTES.min(head.data_bytes - from);
         let Some(longer) = batches.continue_checksum(sum, at, len)? else { return Ok(None) };
         sum = longer;
         sums.push(sum);

@@ -21,7 +21,8 @@ pub fn scrub_log<D: Disk>(
     // Closed segments never change, so each is read once.
     let mut read = BTreeMap::new();
     for _ in 0..TRIES {
-        let (before, mut damage) = (Segments::list(disk)?, Vec::new());
+        let before = Segments::list(disk)?;
+        let mut damage = Vec::new();
         let listing = disk.list().map_err(|error| super::failed("list the data directory", &error))?;
         let mut next =
             complete_snapshots(&listing).iter().map(|it| it.index).fold(snapshot, Index::max).next();

@@ -149,7 +149,8 @@ fn a_writer_at_work_never_makes_a_reader_find_an_entry_in_a_wrong_place() {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
-            let (mut prng, mut found) = (Prng::for_commit(9), 0);
+            let mut prng = Prng::for_commit(9);
+            let mut found = 0;
             while !over.load(Ordering::Relaxed) || found == 0 {
                 let first = 1 + prng.below(200);
                 let last = first + prng.below(20);
@@ -160,7 +161,9 @@ fn a_writer_at_work_never_makes_a_reader_find_an_entry_in_a_wrong_place() {
                 }
             }
         });
-        let (mut prng, mut last, mut term) = (Prng::for_commit(4), 8, 1);
+        let mut prng = Prng::for_commit(4);
+        let mut last = 8;
+        let mut term = 1;
         for _ in 0..600 {
             if last > 200 || prng.below(12) == 0 {
                 last = prng.below(last);
@@ -193,7 +196,8 @@ fn no_flipped_bit_gives_other_entries() {
     let disk = SimulatedDisk::new(1);
     let mut writer = writer(&disk);
     (1..=3).for_each(|index| writer.append(&[entries(index, index, 1)]).unwrap());
-    let ((name, good), mut refused) = (segment(&disk), 0);
+    let (name, good) = segment(&disk);
+    let mut refused = 0;
     for at in 0..good.iter().rposition(|byte| *byte != 0).unwrap() {
         let mut flipped = good.clone();
         flipped[at] ^= 1 << (at % 7);
@@ -208,7 +212,8 @@ fn no_flipped_bit_gives_other_entries() {
 
 #[test]
 fn each_part_of_an_entry_is_verified_when_it_is_read_and_costs_only_its_blocks() {
-    let (disk, mut prng) = (SimulatedDisk::new(1), Prng::for_commit(1));
+    let disk = SimulatedDisk::new(1);
+    let mut prng = Prng::for_commit(1);
     let bytes: Vec<u8> = (0..50_000).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
     let second = Entry { payload: Payload::from_bytes(&bytes), ..entry(2, 1) };
     large_writer(&disk).append(&[vec![entry(1, 1), second]]).unwrap();

@@ -108,7 +108,8 @@ pub fn make_new<D: Disk>(disk: &mut D) -> Result<bool, LoadError> {
 /// When the disk fails. The files are gone then.
 pub fn begin_with<D: Disk>(disk: &mut D, snapshot: &FinishedSnapshot) -> Result<(), LoadError> {
     let first = Metadata { version: 1, term: snapshot.name.term, voted_for: NodeId(0) };
-    let (data, meta) = (names::snapshot_name(snapshot.name), names::snapshot_meta_name(snapshot.name));
+    let data = names::snapshot_name(snapshot.name);
+    let meta = names::snapshot_meta_name(snapshot.name);
     let renames = [(&snapshot.temporary_data, &data), (&snapshot.temporary_meta, &meta)];
     let mut rename = |(from, to): &(&String, &String)| {
         disk.rename(from, to).map_err(|error| LoadError::disk("rename", from, &error))

@@ -176,7 +176,8 @@ mod tests {
         for (stated, expected) in [(2, 2), (5, 5), (0, 5)] {
             let mut first = page1::base(4096, 1).as_slice().to_vec();
             first[31] = stated;
-            let (images, addresses) = (vec![first.into()], vec![None; 4]);
+            let images = vec![first.into()];
+            let addresses = vec![None; 4];
             let table = TableDatabase { name: b"a".to_vec(), page_size: 4096, images, addresses };
             let found = from_table::<Arc<[u8]>>(table).unwrap();
             assert_eq!((found.n_pages as usize, found.pages.len()), (expected, expected));

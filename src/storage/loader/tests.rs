@@ -262,7 +262,8 @@ fn of_segments_that_overlap_only_those_stay_in_memory() {
 
 #[test]
 fn a_skimmed_segment_shows_damaged_data_if_it_is_checked() {
-    let (mut disk, name) = (SimulatedDisk::new(1), closed_name(Index(2), Index(3)));
+    let mut disk = SimulatedDisk::new(1);
+    let name = closed_name(Index(2), Index(3));
     put_segment(&disk, 2, &[1, 1], &[1]);
     let mut bytes = disk.content(&name).unwrap();
     let size = bytes.len() as u64;

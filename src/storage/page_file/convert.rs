@@ -43,7 +43,8 @@ impl PageFile {
             let sources = table_sources(disk, name, Some(self)).map_err(refused)?;
             write_snapshot(disk, &header, &sources, compress)?.place(&mut Io::new(&mut *disk))?;
         }
-        let (tables, mut io) = (table_snapshots(disk).map_err(refused)?, Io::new(disk));
+        let tables = table_snapshots(disk).map_err(refused)?;
+        let mut io = Io::new(disk);
         for name in tables {
             io.unlink(&names::snapshot_meta_name(name))?;
             io.unlink(&names::snapshot_name(name))?;

@@ -29,7 +29,8 @@ pub(super) fn header<D: Disk>(disk: &mut D) -> io::Result<(Option<PageFileHeader
     let Some((_, len)) = disk.list()?.into_iter().find(|(name, _)| name == PAGES) else {
         return Ok((None, 0));
     };
-    let (file, mut bytes) = (disk.open(PAGES)?, [0; HEADER_BYTES]);
+    let file = disk.open(PAGES)?;
+    let mut bytes = [0; HEADER_BYTES];
     disk.read_at(&file, 0, &mut bytes)?;
     Ok((PageFileHeader::decode(&bytes), len))
 }

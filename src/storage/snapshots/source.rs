@@ -78,7 +78,8 @@ impl<D: Disk + Clone> SnapshotSource<D> {
         size: u64,
         loaded_checksum: Option<u32>,
     ) -> io::Result<Self> {
-        let (data, meta) = (names::snapshot_name(name), names::snapshot_meta_name(name));
+        let data = names::snapshot_name(name);
+        let meta = names::snapshot_meta_name(name);
         let placed = |file: &str, error: io::Error| io::Error::new(error.kind(), format!("{file}: {error}"));
         let file = disk.open(&data).map_err(|error| placed(&data, error))?;
         let bytes = disk.read_all(&meta).map_err(|error| placed(&meta, error))?;

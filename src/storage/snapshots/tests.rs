@@ -51,7 +51,8 @@ fn written(compress: bool) -> Vec<u8> {
 
 #[test]
 fn what_was_written_is_what_is_loaded_compressed_or_not() {
-    let (raw, compressed) = (written(false), written(true));
+    let raw = written(false);
+    let compressed = written(true);
     assert_eq!(raw.len(), 16 + 3 * (16 + 16) + 371 * 4096);
     assert!(compressed.len() < raw.len() / 2);
     assert_eq!(compressed[..6], [0x04, 0x22, 0x4d, 0x18, 0x4c, 0x40]);
@@ -136,7 +137,9 @@ fn no_more_than_so_many_bytes_wait_for_a_sync_however_large_the_snapshot_is() {
     let large = Pages(u32::try_from(5 * UNSYNCED_BYTES / 4096).unwrap());
     disk.take_trace();
     write_snapshot(&mut disk, &header(), &[large], false).unwrap();
-    let (mut waiting, mut most, mut all) = (0, 0, 0);
+    let mut waiting = 0;
+    let mut most = 0;
+    let mut all = 0;
     for line in disk.take_trace() {
         if let Some(place) = line.strip_prefix("write tmp-snapshot-2-9-1 ") {
             let bytes: u64 = place.split('+').nth(1).unwrap().parse().unwrap();

@@ -58,7 +58,8 @@ fn alone(address: &str) -> Configuration {
 pub(super) fn entry(index: u64, term: u64, len: usize) -> Entry {
     if index == 1 && len >= 24 {
         let address = format!("{term:.>width$}", width = len - 19);
-        let (kind, payload) = (EntryKind::Change, Payload::from_bytes(&alone(&address).encode()));
+        let kind = EntryKind::Change;
+        let payload = Payload::from_bytes(&alone(&address).encode());
         return Entry { index: Index(1), term: Term(term), kind, payload };
     }
     let mut bytes = Vec::with_capacity(len);
@@ -117,7 +118,8 @@ pub(super) fn two_pages_checksum() -> u32 {
 }
 
 pub(super) fn header(index: u64, term: u64) -> SnapshotHeader {
-    let (index, term) = (Index(index), Term(term));
+    let index = Index(index);
+    let term = Term(term);
     let meta = SnapshotMeta { index, term, configuration: alone("a"), configuration_index: Index(1) };
     SnapshotHeader::new(meta, 7)
 }

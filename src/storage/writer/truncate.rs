@@ -65,7 +65,8 @@ impl<D: Disk> DirectoryWriter<D> {
         if current.first < from {
             return self.finish_current();
         }
-        let (name, first) = (current.name.clone(), current.first);
+        let name = current.name.clone();
+        let first = current.first;
         self.io.unlink(&name)?;
         self.current = None;
         self.next_index = first;

@@ -77,7 +77,8 @@ fn no_other_database_and_no_extension_gets_in() {
 
 #[test]
 fn a_connection_that_was_not_told_to_keep_its_journal_in_memory_works_too() {
-    let (db, follower) = (database(), database());
+    let db = database();
+    let follower = database();
     let sql = Sql::bare(&db, View::Head);
     sql.run("PRAGMA cache_size=5");
     sql.run(&format!("{TABLE}; BEGIN; INSERT INTO t VALUES (1, zeroblob(100000)); ROLLBACK; BEGIN"));

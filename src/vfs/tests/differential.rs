@@ -18,7 +18,8 @@ impl Script {
 
     /// A random statement, valid or not.
     fn statement(&mut self) -> String {
-        let (id, other) = (self.below(400), self.below(400));
+        let id = self.below(400);
+        let other = self.below(400);
         let length = [10, 60, 900, 9_000, 40_000][usize::try_from(self.below(5)).unwrap()];
         match self.below(26) {
             0..6 => format!("INSERT INTO t VALUES ({id}, {other}, printf('%.{length}c', 'x'))"),
@@ -94,7 +95,8 @@ const SCHEMA: &str = "CREATE TABLE t(a INTEGER PRIMARY KEY, b UNIQUE, c); \
 fn compare(seed: u64, units: u64, fetch: bool, evict: bool) {
     let directory = tempfile::tempdir().unwrap();
     let plain = Sql::plain(&directory.path().join("plain"));
-    let (db, follower) = (database(), database());
+    let db = database();
+    let follower = database();
     let store = evict.then(|| evicting(&db));
     let connections = [(); 3].map(|()| Sql::open(&db, fetch));
     let mut script = Script { prng: Prng::new(seed), tables: 0 };
@@ -107,7 +109,8 @@ fn compare(seed: u64, units: u64, fetch: bool, evict: bool) {
     for unit in 0..units {
         let sql = &connections[usize::try_from(script.below(3)).unwrap()];
         for statement in script.unit() {
-            let (ours, stock) = (sql.rows(&statement), plain.rows(&statement));
+            let ours = sql.rows(&statement);
+            let stock = plain.rows(&statement);
             assert_eq!(ours, stock, "seed {seed} unit {unit}: {statement}");
         }
         assert_eq!((sql.in_transaction(), db.lock_holder()), (plain.in_transaction(), None));
@@ -157,7 +160,8 @@ fn random_sql_gives_the_same_where_pages_are_evicted() {
 /// Random SQL with speculative versions discarded at random: afterwards each connection sees the state of the
 /// log.
 fn discard(seed: u64, fetch: bool) {
-    let (db, follower) = (database(), database());
+    let db = database();
+    let follower = database();
     let connections = [(); 3].map(|()| Sql::open(&db, fetch));
     let mut script = Script { prng: Prng::new(seed), tables: 0 };
     connections[0].run(SCHEMA);

@@ -100,7 +100,8 @@ impl File {
     }
 
     pub fn pages(&mut self) -> i64 {
-        let (method, mut size) = (self.methods().xFileSize.unwrap(), -1);
+        let method = self.methods().xFileSize.unwrap();
+        let mut size = -1;
         // SAFETY: the file is open, the place is ours.
         assert_eq!(unsafe { method(self.raw(), &mut size) }, 0);
         assert_eq!(size % P, 0);
@@ -122,7 +123,8 @@ impl File {
     }
 
     pub fn fetch(&mut self, offset: i64, len: c_int) -> Option<&[u8]> {
-        let (method, mut out) = (self.methods().xFetch.unwrap(), null_mut());
+        let method = self.methods().xFetch.unwrap();
+        let mut out = null_mut();
         // SAFETY: the file is open, the place is ours; what is lent lives while the file is borrowed.
         unsafe {
             assert_eq!(method(self.raw(), offset, len, &mut out), 0);

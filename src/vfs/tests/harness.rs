@@ -105,7 +105,8 @@ impl Sql {
 
     /// A statement that is stepped row by row.
     pub fn prepare(&self, sql: &str) -> Statement {
-        let (text, mut statement) = (CString::new(sql).unwrap(), null_mut());
+        let text = CString::new(sql).unwrap();
+        let mut statement = null_mut();
         // SAFETY: the connection is open, the text is a C string.
         let code =
             unsafe { ffi::sqlite3_prepare_v2(self.raw, text.as_ptr(), -1, &mut statement, null_mut()) };
@@ -273,7 +274,8 @@ pub fn both(check: impl Fn(bool)) {
 }
 
 pub fn table(fetch: bool) -> (Arc<Database>, Arc<Database>, Sql) {
-    let (db, follower) = (database(), database());
+    let db = database();
+    let follower = database();
     let sql = Sql::open(&db, fetch);
     sql.run(TABLE);
     sql.run("INSERT INTO t VALUES (1, 'one'), (2, 'two')");

@@ -41,7 +41,8 @@ fn whole_pages_are_lent_whatever_their_size_and_content() {
 fn nothing_is_lent_after_a_commit_that_reserves_bytes() {
     let db = sized(4096);
     Sql::open(&db, true).run("CREATE TABLE t(a)");
-    let (before, mut lending) = (db.pin(View::Head), Lending::default());
+    let before = db.pin(View::Head);
+    let mut lending = Lending::default();
     assert!(lending.lend(&before, PageNo(2)).is_some());
     let mut first = before.held(PageNo(1)).unwrap().as_slice().to_vec();
     first[20] = 32;

@@ -62,14 +62,16 @@ fn without_a_lock_the_committed_state_is_read() {
 #[test]
 fn locks_pin_reserve_and_release() {
     let db = database();
-    let (mut a, mut b) = (File::main(&db, 1), File::main(&db, 2));
+    let mut a = File::main(&db, 1);
+    let mut b = File::main(&db, 2);
     a.begin();
     assert_eq!((db.lock_holder(), a.control.holds_lock()), (Some(WriterId(1)), true));
     shared(&mut b);
     assert_eq!(b.lock(ffi::SQLITE_LOCK_RESERVED), ffi::SQLITE_BUSY);
     assert_eq!((a.lock(ffi::SQLITE_LOCK_PENDING), a.lock(ffi::SQLITE_LOCK_EXCLUSIVE)), (0, 0));
     assert_eq!(a.lock(ffi::SQLITE_LOCK_SHARED), 0, "a lower lock is there already");
-    let (method, mut reserved) = (b.methods().xCheckReservedLock.unwrap(), -1);
+    let method = b.methods().xCheckReservedLock.unwrap();
+    let mut reserved = -1;
     // SAFETY: the file is open, the place is ours.
     assert_eq!((unsafe { method(b.raw(), &mut reserved) }, reserved), (0, 0));
     assert_eq!(a.unlock(ffi::SQLITE_LOCK_SHARED), 0);
@@ -94,7 +96,8 @@ fn locks_pin_reserve_and_release() {
 #[test]
 fn a_write_is_private_until_the_commit_point_and_gone_after_a_rollback() {
     let db = database();
-    let (mut a, mut b) = (File::main(&db, 1), File::main(&db, 2));
+    let mut a = File::main(&db, 1);
+    let mut b = File::main(&db, 2);
     shared(&mut a);
     assert_eq!(a.write(P, &[1; SIZE]), ffi::SQLITE_IOERR_WRITE, "without the slot");
     a.begin();
@@ -140,7 +143,8 @@ fn a_page_beyond_sqlites_numbers_does_not_fit_and_the_lock_page_is_not_stored() 
 
 #[test]
 fn a_truncation_cuts_and_what_grows_again_is_zeros() {
-    let (db, follower) = (database(), database());
+    let db = database();
+    let follower = database();
     let mut file = File::main(&db, 1);
     assert_eq!(file.truncate(0), ffi::SQLITE_IOERR_TRUNCATE, "without the slot");
     file.transaction(&[(2, 2), (3, 3), (4, 4), (5, 5)]);
@@ -192,7 +196,8 @@ fn the_commit_point_publishes_what_was_written_and_nothing_else() {
 #[test]
 fn a_fetched_page_stays_as_it_is_until_the_lock_is_given_up() {
     let db = database();
-    let (mut a, mut b) = (File::main(&db, 1), File::main(&db, 2));
+    let mut a = File::main(&db, 1);
+    let mut b = File::main(&db, 2);
     a.transaction(&[(2, 2), (3, 3)]);
     let len = c_int::try_from(SIZE).unwrap();
     assert_eq!(b.fetch(P, len), None, "nothing is pinned");
@@ -201,7 +206,8 @@ fn a_fetched_page_stays_as_it_is_until_the_lock_is_given_up() {
         assert_eq!(b.fetch(offset, len), None, "{len} bytes at {offset}");
     }
     let page = b.fetch(P, len).unwrap();
-    let (pointer, len) = (page.as_ptr(), page.len());
+    let pointer = page.as_ptr();
+    let len = page.len();
     for round in 10..20 {
         a.transaction(&[(2, round), (3, round)]);
         db.commit_to(db.head_seq());
@@ -246,9 +252,10 @@ fn a_cache_that_bears_the_wrong_counter_is_not_believed() {
 #[test]
 fn small_questions_are_answered() {
     let mut file = File::main(&database(), 1);
-    let (sector, device) =
-        (file.methods().xSectorSize.unwrap(), file.methods().xDeviceCharacteristics.unwrap());
-    let (sync, version) = (file.methods().xSync.unwrap(), file.methods().iVersion);
+    let sector = file.methods().xSectorSize.unwrap();
+    let device = file.methods().xDeviceCharacteristics.unwrap();
+    let sync = file.methods().xSync.unwrap();
+    let version = file.methods().iVersion;
     // SAFETY: the file is open.
     let answers = unsafe { (sector(file.raw()), device(file.raw()), sync(file.raw(), 2)) };
     assert_eq!(answers, (4096, 0x1 | 0x200 | 0x400 | 0x1000, 0));
@@ -319,12 +326,14 @@ fn the_vfs_gives_randomness_time_and_names_and_no_libraries() {
     let vfs = vfs();
     // SAFETY: the VFS is registered forever, and each method gets what it is defined with.
     unsafe {
-        let (mut one, mut two) = ([0u8; 32], [0u8; 32]);
+        let mut one = [0u8; 32];
+        let mut two = [0u8; 32];
         let random = (*vfs).xRandomness.unwrap();
         assert_eq!(random(vfs, 32, one.as_mut_ptr().cast()), 32);
         assert_eq!(random(vfs, 31, two.as_mut_ptr().cast()), 31);
         assert!(one != two && two[31] == 0);
-        let (mut ms, mut days) = (0, 0.0);
+        let mut ms = 0;
+        let mut days = 0.0;
         assert_eq!((*vfs).xCurrentTimeInt64.unwrap()(vfs, &mut ms), 0);
         assert_eq!((*vfs).xCurrentTime.unwrap()(vfs, &mut days), 0);
         let year_2020_ms = 212_444_596_800_000;

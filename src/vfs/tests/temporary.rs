@@ -10,9 +10,11 @@ fn random_changes_equal_a_vector_in_memory_and_on_disk() {
     for (budget, spills) in [(&SMALL, true), (&LARGE, false)] {
         let mut prng = Prng::for_commit(5);
         let mut below = |bound: u64| usize::try_from(prng.below(bound)).unwrap();
-        let (mut file, mut model) = (TempFile::new(budget), Vec::new());
+        let mut file = TempFile::new(budget);
+        let mut model = Vec::new();
         for step in 0..2000u32 {
-            let (at, len) = (below(60_000), below(20_000));
+            let at = below(60_000);
+            let len = below(20_000);
             match below(8) {
                 0 => {
                     file.truncate(at as u64).unwrap();
@@ -45,7 +47,8 @@ fn random_changes_equal_a_vector_in_memory_and_on_disk() {
 #[test]
 fn files_share_their_budget_and_give_it_back() {
     static SHARED: Budget = Budget::new(20_000, |_| Ok(1 << 30));
-    let (mut one, mut two) = (TempFile::new(&SHARED), TempFile::new(&SHARED));
+    let mut one = TempFile::new(&SHARED);
+    let mut two = TempFile::new(&SHARED);
     one.write(0, &[1; 12_000]).unwrap();
     two.write(0, &[2; 12_000]).unwrap();
     assert!(!one.is_on_disk() && two.is_on_disk());
@@ -77,7 +80,8 @@ fn the_temporary_files_of_the_process_together_stay_within_64_mib() {
 #[test]
 fn files_leave_as_much_of_the_disk_free_as_they_take() {
     static TIGHT: Budget = Budget::new(20_000, |_| Ok(4 << 20));
-    let (mut one, mut two) = (TempFile::new(&TIGHT), TempFile::new(&TIGHT));
+    let mut one = TempFile::new(&TIGHT);
+    let mut two = TempFile::new(&TIGHT);
     one.write(2 << 20, &[1]).unwrap();
     two.write(20_000, &[2]).unwrap();
     assert_eq!(two.write(1 << 20, &[2]), Err(13));

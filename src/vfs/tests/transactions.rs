@@ -224,7 +224,8 @@ fn a_writer_on_an_old_version_is_refused_even_if_it_has_read_only_the_first_page
     both(|fetch| {
         let (db, follower, a) = table(fetch);
         a.run("UPDATE t SET b='speculative' WHERE a=1");
-        let (b, insert) = (Sql::open(&db, fetch), "INSERT INTO t VALUES (NULL, 'new')");
+        let b = Sql::open(&db, fetch);
+        let insert = "INSERT INTO t VALUES (NULL, 'new')";
         b.control.set_view(View::Committed);
         // SQLite turns 517 into 5 before anything was read.
         assert_eq!((b.rows(insert), b.control.refusal()), (Err(5), Some(WriteLockError::Stale)));

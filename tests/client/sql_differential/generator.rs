@@ -86,7 +86,8 @@ impl Generator {
                 _ => self.value(),
             };
         }
-        let (left, right) = (self.expression(depth - 1), self.expression(depth - 1));
+        let left = self.expression(depth - 1);
+        let right = self.expression(depth - 1);
         match self.below(16) {
             0 => format!("({left} + {right})"),
             1 => format!("({left} || {right})"),

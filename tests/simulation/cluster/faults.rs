@@ -125,7 +125,8 @@ impl Cluster {
 
     /// Asks the node to hand over to another one. Nobody waits for the answer.
     pub(super) fn transfer(&mut self, place: usize) {
-        let (id, number) = (NodeId(self.other_than(&[place]) as u64 + 1), self.next_connection());
+        let id = NodeId(self.other_than(&[place]) as u64 + 1);
+        let number = self.next_connection();
         if let Some(node) = self.places[place].awake() {
             let conn = node.connect(number);
             node.receive(conn, &Request::Transfer { id }.encode().unwrap());
@@ -140,7 +141,8 @@ impl Cluster {
         if !std::mem::take(&mut self.places[place].paused) {
             return Ok(());
         }
-        let (old_time, now) = (self.below(2) == 0, self.places[place].clock(self.now));
+        let old_time = self.below(2) == 0;
+        let now = self.places[place].clock(self.now);
         if let Some(node) = self.places[place].awake().filter(|_| !old_time) {
             node.now = now;
         }

@@ -41,7 +41,8 @@ impl Cluster {
         for (to, message) in node.mail.drain(..) {
             self.links.entry((from, at(to))).or_default().queue.push_back(message);
         }
-        let (transfer, probe) = (node.transfers.pop_front(), node.probes.pop_front());
+        let transfer = node.transfers.pop_front();
+        let probe = node.probes.pop_front();
         for to in (0..self.places.len()).filter(|to| *to != from) {
             if self.is_silent(from, to) {
                 continue;
@@ -89,7 +90,8 @@ impl Cluster {
         };
         let sent =
             SnapshotSource::open(&node.disk, job.page_file.as_deref(), job.wanted, None).map(|mut source| {
-                let (meta, data_bytes) = (source.meta.clone(), source.data_bytes);
+                let meta = source.meta.clone();
+                let data_bytes = source.data_bytes;
                 let head =
                     InstallSnapshot { term: job.term, meta, configuration_bytes: Vec::new(), data_bytes };
                 let mut bytes = Vec::new();
@@ -142,7 +144,8 @@ impl Cluster {
         if self.is_cut(from, to) {
             return None;
         }
-        let (conn, id) = (ConnectionId(self.next_connection()), self.places[from].id);
+        let conn = ConnectionId(self.next_connection());
+        let id = self.places[from].id;
         let node = self.places[to].node.as_mut()?;
         let (word, request) = encode_connect(id, &address(id));
         node.core.handle_connected(conn);
@@ -170,7 +173,8 @@ impl Cluster {
 
     /// Bytes arrive on a connection of their own.
     fn deliver_apart(&mut self, from: usize, to: usize, bytes: &[u8]) {
-        let (meant, to) = (self.places[to].id, self.misdirected.get(&(from, to)).copied().unwrap_or(to));
+        let meant = self.places[to].id;
+        let to = self.misdirected.get(&(from, to)).copied().unwrap_or(to);
         let Some(conn) = self.connect(from, to, meant) else { return };
         if let Some(node) = &mut self.places[to].node {
             node.receive(conn, bytes);

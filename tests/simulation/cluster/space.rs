@@ -42,7 +42,9 @@ impl Cluster {
             let disk = &self.places[place].disk;
             disk.set_capacity(Some(disk.used_bytes() + (10 + self.prng.below(60)) * PAGE));
         }
-        let (mut acknowledged, mut refused, mut failures) = (Vec::new(), Vec::new(), 0);
+        let mut acknowledged = Vec::new();
+        let mut refused = Vec::new();
+        let mut failures = 0;
         for id in 0.. {
             match self.ask(&format!("INSERT INTO t VALUES({id}, ?)"), WRITE_PATIENCE)? {
                 Ok(()) => acknowledged.push(id.to_string()),
@@ -66,7 +68,9 @@ impl Cluster {
             }
         }
         self.places.iter().for_each(|place| place.disk.set_capacity(None));
-        let (count, acknowledged, refused) = (acknowledged.len(), acknowledged.join(","), refused.join(","));
+        let count = acknowledged.len();
+        let acknowledged = acknowledged.join(",");
+        let refused = refused.join(",");
         // Fails with an overflow unless the rows are right.
         self.write_until_done(&format!(
             "CREATE TABLE IF NOT EXISTS c AS SELECT abs(-9223372036854775807 - \
@@ -129,12 +133,14 @@ impl Cluster {
         let pad: Vec<u8> = (0..3900).map(|_| self.prng.next_u64().to_le_bytes()[3]).collect();
         let blob = [Param::Blob(&pad)];
         let params = OwnedParams::new(if sql.contains('?') { &blob[..] } else { &[] });
-        let (schema, params) = (Schema::V0, params.view());
+        let schema = Schema::V0;
+        let params = params.view();
         let statement = match sql.starts_with("SELECT") {
             true => Request::QuerySql { schema, db: 0, sql: sql.as_bytes(), params },
             false => Request::ExecSql { schema, db: 0, sql: sql.as_bytes(), params },
         };
-        let (deadline, mut answer) = (self.now + patience, Ok(()));
+        let deadline = self.now + patience;
+        let mut answer = Ok(());
         for request in [Request::Open { filename: b"test", flags: 0, vfs: b"" }, statement] {
             self.places[place].node.as_mut().unwrap().receive(conn, &request.encode().unwrap());
             let mut frames = FrameReader::new(1 << 20);

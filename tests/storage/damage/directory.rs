@@ -181,7 +181,8 @@ impl Directory {
         let index = Index(self.last().0 + ahead);
         let pages = (1..=PAGES).map(|no| (PageNo(no), Page::from(image(no, index))));
         self.database.apply_pages(pages.collect()).unwrap();
-        let (configuration, configuration_index) = (voters(self.voters), self.configuration_index);
+        let configuration = voters(self.voters);
+        let configuration_index = self.configuration_index;
         let job = SnapshotJob {
             meta: SnapshotMeta { index, term: self.term, configuration, configuration_index },
             form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },

@@ -42,7 +42,8 @@ impl Damage {
 
 /// The places of the headers in a file.
 fn headers(name: &str, bytes: &[u8]) -> Vec<Range<usize>> {
-    let (first, last) = (|len: usize| 0..len.min(bytes.len()), |len: usize| bytes.len() - len..bytes.len());
+    let first = |len: usize| 0..len.min(bytes.len());
+    let last = |len: usize| bytes.len() - len..bytes.len();
     match FileName::parse(name) {
         FileName::Open(_) | FileName::Closed(..) => {
             let batches = decode(bytes).batches.into_iter();
@@ -161,7 +162,8 @@ impl Sweep<'_> {
         let LoadedNode { restored, page_file, .. } = first;
         drop(page_file);
         let again = start(disk, self.directory.memory)?;
-        let (before, now) = (&restored.consensus, &again.restored.consensus);
+        let before = &restored.consensus;
+        let now = &again.restored.consensus;
         if (before.lacks, &before.configuration) != (now.lacks, &now.configuration) {
             return Err("the second start has forgotten the loss".to_owned());
         }
@@ -185,10 +187,12 @@ fn check_kept(disk: &SimulatedDisk, damaged: &[u8], is_shorter: bool) -> Result<
 
 /// Sweeps the directory that `life` leaves of a node that is alone, and of one that has founded a cluster.
 fn sweep(title: &str, life: fn(u64) -> Directory, expected: &[Outcome]) {
-    let (mut counts, mut wrong) = (BTreeMap::new(), Vec::new());
+    let mut counts = BTreeMap::new();
+    let mut wrong = Vec::new();
     for voters in [1, 3] {
         let directory = life(voters);
-        let (sound, last_write) = (files(&directory.disk), directory.place_of_last_write());
+        let sound = files(&directory.disk);
+        let last_write = directory.place_of_last_write();
         let sweep = Sweep { directory: &directory, sound, last_write };
         for (name, bytes) in &sweep.sound {
             assert_eq!(sweep.judge(name, &Damage { at: 0, bytes: Vec::new() }), Ok(Outcome::Whole));

@@ -29,7 +29,8 @@ fn torn(last: &[&[Content]]) -> impl Iterator<Item = Files> + use<> {
     let mut node = Directory::new(Unset);
     node.write(&[Rows(512)]);
     node.try_write(last).unwrap();
-    let (whole, (name, place)) = (files(&node.disk), node.place_of_last_write().unwrap());
+    let whole = files(&node.disk);
+    let (name, place) = node.place_of_last_write().unwrap();
     let sectors: Vec<usize> = (place.start / 512..place.end.div_ceil(512)).collect();
     (1..1u32 << sectors.len()).map(move |unwritten| {
         let mut files = whole.clone();

@@ -43,7 +43,8 @@ async fn run_client(node: hiqlite::Client, mut client: Client) -> Result<Client>
 }
 
 async fn perform(node: &hiqlite::Client, operation: Operation, key: i64) -> Result<i64> {
-    let (sql, parameters) = (operation.sql(), vec![key.into()]);
+    let sql = operation.sql();
+    let parameters = vec![key.into()];
     let mut rows = match operation {
         Operation::Write | Operation::ProvisionalWrite => {
             return Ok(node.execute(sql, parameters).await?.try_into()?);

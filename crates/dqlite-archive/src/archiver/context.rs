@@ -114,7 +114,9 @@ impl Context {
         (host, name): (Host, String),
         writer: u64,
     ) -> Self {
-        let (location, interval, keep_for) = (options.location.clone(), options.interval, options.keep_for);
+        let location = options.location.clone();
+        let interval = options.interval;
+        let keep_for = options.keep_for;
         let kept =
             if seeded::has(ArchiveBug::JournalIsNotKept) { String::new() } else { world.load_journal() };
         let mut journal = Journal::decode(&kept, &location);
@@ -235,7 +237,8 @@ impl Context {
 
     /// Changes the journal, and saves it. `change` also gets the time.
     pub fn update_journal(&self, change: impl FnOnce(&mut Journal, u64)) {
-        let (wall, mut state) = (self.world.wall().as_secs(), self.state());
+        let wall = self.world.wall().as_secs();
+        let mut state = self.state();
         let before = state.journal;
         state.journal.handle_reading(wall);
         change(&mut state.journal, wall);
@@ -259,7 +262,8 @@ impl Context {
     /// The time since 1970, if the clock has been steady for long enough to delete by it. Until then, that of an earlier run.
     pub fn trusted_wall(&self) -> Option<Duration> {
         let wall = self.world.wall();
-        let (now, mut state) = (self.world.now(), self.state());
+        let now = self.world.now();
+        let mut state = self.state();
         let Journal { started, trusted, .. } = state.journal;
         let earlier = (trusted > 0 && started <= wall.as_secs()).then(|| Duration::from_secs(trusted));
         state.clock.handle_reading(wall, now).then_some(wall).or(earlier)

@@ -64,7 +64,8 @@ pub struct Driver {
 
 impl Driver {
     pub fn new(context: Arc<Context>) -> Self {
-        let (place, keep_for) = (context.store.describe(""), crate::time::spell(context.options.keep_for));
+        let place = context.store.describe("");
+        let keep_for = crate::time::spell(context.options.keep_for);
         context.inform(format_args!("the archive in {place} keeps every moment for {keep_for}"));
         let stand_by = StandBy::new(Arc::clone(&context));
         Self {
@@ -188,7 +189,8 @@ impl Driver {
 
     /// Claims the location before a copy, if the cluster may. `found` is a survey that was just made.
     fn claim(&self, found: Option<Ownership>) -> Result<Ownership, ArchiverFault> {
-        let (context, branch) = (self.context.as_ref(), self.branch);
+        let context = self.context.as_ref();
+        let branch = self.branch;
         let found = found.map_or_else(|| self.survey(), Ok)?;
         let needs_consent = context.options.keys.is_none()
             && !context.options.allows_plaintext
@@ -221,7 +223,8 @@ impl Driver {
         context.note_all_stored(false);
         let report = context.world.report().unwrap_or_default();
         self.branch = self.branch.or_later(context.remembered_in(&report));
-        let (branch, log) = (self.branch, context.log(self.branch));
+        let branch = self.branch;
+        let log = context.log(self.branch);
         let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
         let last = appender.last();
         let found = last.is_none().then(|| self.survey()).transpose()?;
@@ -284,7 +287,8 @@ impl Driver {
 
     /// A stop may end without a session, and another archiver may have stored the last commits in a bare mount point.
     fn check_claims_exist(&self) -> anyhow::Result<()> {
-        let (store, branch) = (&self.context.store, self.branch);
+        let store = &self.context.store;
+        let branch = self.branch;
         if ownership::newest_claim(store.as_ref())?.is_none() {
             let conflict =
                 ownership::conflict(store, &ownership::survey(store)?, branch.timeline(), branch.history);

@@ -59,10 +59,14 @@ impl Link {
 /// Reports until the archiver is stopped. Each member is told on a thread of its own, since any may be slow.
 pub fn run(context: &Context, cluster: &Cluster) {
     introduce(context, cluster);
-    let (given, mut verification) = (cluster.servers(), LastVerification::default());
-    let (mut members, mut absent, mut links) =
-        (BTreeSet::new(), BTreeSet::new(), BTreeMap::<String, Link>::new());
-    let (mut told, mut told_at, mut applied_index) = (None, Duration::ZERO, None);
+    let given = cluster.servers();
+    let mut verification = LastVerification::default();
+    let mut members = BTreeSet::new();
+    let mut absent = BTreeSet::new();
+    let mut links = BTreeMap::<String, Link>::new();
+    let mut told = None;
+    let mut told_at = Duration::ZERO;
+    let mut applied_index = None;
     // The lists of members since the last report. That of a spare alone is old or empty.
     let mut listed = BTreeSet::new();
     while !context.is_finishing() {
@@ -124,8 +128,8 @@ pub fn run(context: &Context, cluster: &Cluster) {
 pub fn introduce(context: &Context, cluster: &Cluster) {
     let state = context.health(|it| it.state(context.world.now(), context.world.wall()));
     let Some((times, health)) = state.filter(|_| context.leads()) else { return };
-    let (known, name) =
-        (context.world.report().unwrap_or_default().archives(), ArchiveHealth::clean(&health.location));
+    let known = context.world.report().unwrap_or_default().archives();
+    let name = ArchiveHealth::clean(&health.location);
     if !known.iter().any(|it| it.location == name && (health.branch.is_none() || it.branch == health.branch))
     {
         for address in cluster.servers() {
@@ -142,7 +146,8 @@ fn start(
     kept: Option<Connection>,
     (times, health): (Archived, ArchiveHealth),
 ) -> Link {
-    let (cluster, address) = (cluster.clone(), address.to_owned());
+    let cluster = cluster.clone();
+    let address = address.to_owned();
     let call = thread::Builder::new().spawn(move || {
         let begun = Instant::now();
         match kept.map(|connection| tell(connection, history, times, Some(&health))) {
@@ -160,7 +165,9 @@ pub fn forget_archive(cluster: &Cluster, location: Option<String>) -> Vec<Error>
         cluster.servers().iter().find_map(|address| cluster.connect(address).ok()?.node_report().ok());
     let history = report.as_ref().and_then(history_in);
     let only = location.map(|location| ArchiveHealth { location, ..ArchiveHealth::default() });
-    let (mut waiting, mut told, mut errors) = (cluster.servers().to_vec(), BTreeSet::new(), Vec::new());
+    let mut waiting = cluster.servers().to_vec();
+    let mut told = BTreeSet::new();
+    let mut errors = Vec::new();
     while !waiting.is_empty() {
         let mut round = std::mem::take(&mut waiting);
         round.retain(|address| told.len() < MEMBERS_MAX && told.insert(address.clone()));
@@ -191,7 +198,8 @@ fn tell(
     if !is_own_node(history, report.get(item::CLUSTER_RECORD).as_ref()) {
         return Ok((connection, Answer::default()));
     }
-    let (members, leader) = (connection.servers()?, connection.leader()?.map(|(_, address)| address));
+    let members = connection.servers()?;
+    let leader = connection.leader()?.map(|(_, address)| address);
     match connection.tell_archived(times, health) {
         // Releases before 4 know no archives.
         Ok(()) | Err(Error::Refused { code: dqlite_formats::protocol::code::PARSE, .. }) => {}

@@ -39,7 +39,8 @@ impl WriterSession {
         let pipeline = Arc::new(Pipeline::new(batcher, continued));
         context.enter(if continued.is_some() { Phase::Writing } else { Phase::Copying });
         pipeline.push(first);
-        let (context, pipeline) = (|| Arc::clone(context), || Arc::clone(&pipeline));
+        let context = || Arc::clone(context);
+        let pipeline = || Arc::clone(&pipeline);
         Self {
             receiver: EventReceiver {
                 context: context(),
@@ -82,7 +83,8 @@ pub struct EventReceiver {
 
 impl EventReceiver {
     pub fn step(&mut self) -> Result<Option<SessionEnd>, ArchiverFault> {
-        let (context, pipeline) = (&self.context, &self.pipeline);
+        let context = &self.context;
+        let pipeline = &self.pipeline;
         if pipeline.is_closed() {
             return Ok(Some(SessionEnd::Interrupted));
         }
@@ -140,7 +142,8 @@ pub struct Uploader {
 
 impl Uploader {
     pub fn step(&mut self) -> Result<StoreStep, ArchiverFault> {
-        let (now, was_closed) = (self.context.world.now(), self.pipeline.is_closed());
+        let now = self.context.world.now();
+        let was_closed = self.pipeline.is_closed();
         let Some(chunk) = self.failed.take().or_else(|| self.take(was_closed, now)) else {
             if !was_closed {
                 return Ok(StoreStep::Idle(self.due.saturating_sub(now)));

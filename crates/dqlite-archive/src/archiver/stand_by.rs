@@ -66,7 +66,8 @@ impl StandBy {
     /// Looks for a writer whose last record is in this store. One path may be another directory on each machine, and one
     /// volume may have several paths.
     fn ask_nodes(&mut self, branch: &mut Branch, next: &mut u64) -> anyhow::Result<()> {
-        let (context, trusted) = (&self.context, self.takeover.trusted());
+        let context = &self.context;
+        let trusted = self.takeover.trusted();
         let archives = context.world.report().unwrap_or_default().archives();
         let mut writers: Vec<_> =
             archives.iter().filter_map(|it| Some((it, active_writer(it, context.writer)?))).collect();
@@ -74,7 +75,8 @@ impl StandBy {
             (Some(health.writer) != trusted, !has_own_name(context, archive))
         });
         for (archive, (health, age)) in writers {
-            let (theirs, has_name) = (branch.or_later(archive.branch), has_own_name(context, archive));
+            let theirs = branch.or_later(archive.branch);
+            let has_name = has_own_name(context, archive);
             let shares_store = match health.upload {
                 0 => has_name,
                 _ if !self.takeover.needs_proof(health, has_name, context.world.now()) => true,
@@ -106,7 +108,8 @@ impl StandBy {
     /// Moves `next` past the newest record, and returns whether that is a new one with commits of this cluster. S3 bills a
     /// listing like twelve reads.
     fn has_grown(&self, log: &Log, next: &mut u64) -> Result<bool, ArchiverFault> {
-        let (mut newest, mut step) = (None, 1);
+        let mut newest = None;
+        let mut step = 1;
         while step > 0 {
             match log.intact_header(*next + step - 1)? {
                 Some(header) => (newest, *next, step) = (Some(header.to.position), *next + step, step * 2),

@@ -42,7 +42,9 @@ impl Archiver {
         };
         let world = Box::new(Live::new(cluster.clone(), &options, log));
         let context = Arc::new(Context::new(store, world, options, (host, name), writer));
-        let (shared, nodes, (sender, outcome)) = (Arc::clone(&context), cluster.clone(), channel());
+        let shared = Arc::clone(&context);
+        let nodes = cluster.clone();
+        let (sender, outcome) = channel();
         Builder::new().name("archive-follow".to_owned()).spawn(move || {
             let outcome = run(&shared);
             if outcome.is_ok() {
@@ -137,7 +139,8 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
         }
     };
     thread::scope(|scope| {
-        let (closing, named) = (Closing(&pipeline), |name: &str| Builder::new().name(name.to_owned()));
+        let closing = Closing(&pipeline);
+        let named = |name: &str| Builder::new().name(name.to_owned());
         let storing = named("archive-store").spawn_scoped(scope, store).map_err(anyhow::Error::from)?;
         // It is not joined: it may be in the middle of a long deletion, which is safe at any time.
         named("archive-upkeep").spawn(keep_up).map_err(anyhow::Error::from)?;

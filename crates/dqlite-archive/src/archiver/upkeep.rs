@@ -143,7 +143,8 @@ impl Upkeep {
             UpkeepTask::Expire => self.expire(last),
             UpkeepTask::Base => self.advance_base(last),
         };
-        let (now, whole_since) = (self.now(), self.auditor.whole_since());
+        let now = self.now();
+        let whole_since = self.auditor.whole_since();
         match outcome {
             Ok(()) if task == UpkeepTask::Base && self.base.is_some() => {}
             Ok(()) => {
@@ -240,8 +241,10 @@ impl Upkeep {
     fn read_back(&mut self, last: &RecordHeader) -> Result<(), ArchiverFault> {
         let pass =
             self.read_back.get_or_insert_with(|| ReadBack::resume(last, self.context.journal().cursor));
-        let (outcome, (objects, bytes)) = (pass.advance(self.priority.log(), last)?, pass.cost());
-        let (cursor, is_done) = (pass.cursor(), matches!(outcome, ReadOutcome::Done));
+        let outcome = pass.advance(self.priority.log(), last)?;
+        let (objects, bytes) = pass.cost();
+        let cursor = pass.cursor();
+        let is_done = matches!(outcome, ReadOutcome::Done);
         match outcome {
             ReadOutcome::More => {
                 if objects.is_multiple_of(CURSOR_OBJECTS) {
@@ -282,7 +285,8 @@ impl Upkeep {
     fn advance_base(&mut self, last: &RecordHeader) -> Result<(), ArchiverFault> {
         self.base = match self.base.take() {
             None if self.wants_base(last) => {
-                let (context, log) = (Arc::clone(&self.context), self.context.log(self.branch));
+                let context = Arc::clone(&self.context);
+                let log = self.context.log(self.branch);
                 Some(NewBase::Copying(Box::new(BaseCopy::begin(
                     context,
                     log,

@@ -177,7 +177,8 @@ impl Ownership {
     /// The steps to try in order, until one changes the store. `remembered` is what the nodes know as archived here.
     pub(crate) fn steps(&self, own: Branch, remembered: Option<Branch>) -> Vec<ClaimStep> {
         let remembered = remembered.filter(|_| !seeded::has(ArchiveBug::ClaimIsForgotten));
-        let (end, claim) = (self.end(own.timeline()), self.intact_claim());
+        let end = self.end(own.timeline());
+        let claim = self.intact_claim();
         if claim.is_some_and(|claim| claim.end_of(own.timeline()).is_some()) {
             return Vec::new();
         }

@@ -170,11 +170,14 @@ impl ArchiverHealth {
 
     /// As [`Self::report`], but also while it knows too little to have news.
     pub fn state(&self, now: Duration, wall: Duration) -> Option<(Archived, ArchiveHealth)> {
-        let (HealthConfig { writer, interval, keep_for, .. }, found) = (&self.config, &self.found);
+        let HealthConfig { writer, interval, keep_for, .. } = &self.config;
+        let found = &self.found;
         let location = if seeded::has(ArchiveBug::LocationIsNotNamed) { "" } else { &self.config.location };
-        let (writer, location) = (*writer, location.to_owned());
+        let writer = *writer;
+        let location = location.to_owned();
         let lag = now.saturating_sub(self.complete_at.unwrap_or_default().max(self.active_since));
-        let (in_time, problem) = ((*interval * 2 + LAG_MAX).saturating_sub(lag).as_secs(), self.problem(now));
+        let in_time = (*interval * 2 + LAG_MAX).saturating_sub(lag).as_secs();
+        let problem = self.problem(now);
         let seconds_left = if problem.is_some() { 0 } else { in_time };
         let is_working = match &self.phase {
             Phase::StandingBy(repeated) => {
@@ -194,8 +197,8 @@ impl ArchiverHealth {
                 wall.saturating_sub(LAG_MAX).as_secs().max(1)
             },
         };
-        let (since, last) =
-            (found.whole_since.unwrap_or_default(), found.last.filter(|_| self.phase == Phase::Writing));
+        let since = found.whole_since.unwrap_or_default();
+        let last = found.last.filter(|_| self.phase == Phase::Writing);
         let health = ArchiveHealth {
             writer,
             is_storing: is_working && self.failing_since(Activity::Store).is_none(),

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn the_time_of_one_start_under_a_wrong_clock_is_never_trusted() {
-        let (mut journal, seconds) = (Journal::default(), Duration::from_secs);
+        let mut journal = Journal::default();
+        let seconds = Duration::from_secs;
         let trusted = [100, 105, 110, 9000, 9001, 120, 130].map(|wall| {
             journal.handle_start(seconds(wall), seconds(10));
             journal.trusted

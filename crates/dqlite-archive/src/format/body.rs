@@ -68,7 +68,8 @@ pub fn check(object: &[u8]) -> Result<&[u8], Flaw> {
 pub fn open(object: &[u8], header_bytes: usize, keys: Option<&dyn Decrypt>) -> Result<Vec<u8>, Flaw> {
     let mut body = Reader::new(check(object)?);
     body.take("header", header_bytes)?;
-    let (form, length) = (body.u32("form")?, body.u32("length")? as usize);
+    let form = body.u32("form")?;
+    let length = body.u32("length")? as usize;
     if length > PAYLOAD_BYTES_MAX {
         return Err(Flaw::Damaged("it states more than 4 MiB"));
     }

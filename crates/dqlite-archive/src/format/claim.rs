@@ -42,9 +42,10 @@ impl Claim {
 
     pub fn decode(object: &[u8]) -> Result<Self, Flaw> {
         let mut fields = after_version(body::check(object)?, MAGIC)?;
-        let (timeline, is_confirmed) = (fields.u64("timeline")?, fields.u64("confirmed")? != 0);
-        let (previous, mut ends) =
-            (Some(fields.u64("previous")?).filter(|id| *id != timeline), BTreeMap::new());
+        let timeline = fields.u64("timeline")?;
+        let is_confirmed = fields.u64("confirmed")? != 0;
+        let previous = Some(fields.u64("previous")?).filter(|id| *id != timeline);
+        let mut ends = BTreeMap::new();
         while !fields.is_empty() {
             ends.insert(fields.u64("timeline")?, Some(fields.u64("end")?).filter(|end| *end != UNCONFIRMED));
         }

@@ -71,7 +71,8 @@ impl RecordHeader {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let (mut out, base) = (begin(RECORD), &self.base);
+        let mut out = begin(RECORD);
+        let base = &self.base;
         words(
             &mut out,
             &[self.timeline, self.number, self.upload, self.parts, self.keep_from, self.entry_bytes],
@@ -94,14 +95,13 @@ impl RecordHeader {
         if checksum(checked) != u64::from_le_bytes(*stated) {
             return Err(Flaw::Damaged("its header has the wrong checksum"));
         }
-        let (timeline, number, upload) =
-            (fields.u64("timeline")?, fields.u64("number")?, fields.u64("upload")?);
-        let (parts, keep_from, entry_bytes, from) = (
-            fields.u64("parts")?,
-            fields.u64("keep from")?,
-            fields.u64("entry bytes")?,
-            fields.array("from").map(Position::from_bytes)?,
-        );
+        let timeline = fields.u64("timeline")?;
+        let number = fields.u64("number")?;
+        let upload = fields.u64("upload")?;
+        let parts = fields.u64("parts")?;
+        let keep_from = fields.u64("keep from")?;
+        let entry_bytes = fields.u64("entry bytes")?;
+        let from = fields.array("from").map(Position::from_bytes)?;
         let to =
             Moment { position: fields.array("to").map(Position::from_bytes)?, time_us: fields.u64("time")? };
         let base = Base {

@@ -50,8 +50,10 @@ pub fn decode_ends(payload: &mut Reader<'_>, history: u64) -> Result<Vec<EntryEn
     let count = payload.u32("count")? as usize;
     let mut table = Reader::new(payload.take("ends", count.checked_mul(END_BYTES).ok_or(MALFORMED)?)?);
     let decode = |_| {
-        let (term, index, latest_us, doubt_us) =
-            (table.u64("term")?, table.u64("index")?, table.u64("time")?, table.u64("doubt")?);
+        let term = table.u64("term")?;
+        let index = table.u64("index")?;
+        let latest_us = table.u64("time")?;
+        let doubt_us = table.u64("doubt")?;
         let time = CommitTime { earliest_us: latest_us.wrapping_sub(doubt_us), latest_us };
         Ok((Position { history, term, index, check: table.u32("check")? }, time))
     };
@@ -188,8 +190,8 @@ impl Decoder {
         };
         match (items.u8("kind")?, self.page_size.take()) {
             (DATABASE, _) => {
-                let (page_size, page_count) =
-                    (items.u32("page size")?, Some(items.u32("page count")?).filter(|count| *count > 0));
+                let page_size = items.u32("page size")?;
+                let page_count = Some(items.u32("page count")?).filter(|count| *count > 0);
                 if !page_size.is_power_of_two() || !(512..=65536).contains(&page_size) {
                     return Err(MALFORMED);
                 }
@@ -214,7 +216,9 @@ fn page<'a>(items: &mut Reader<'a>, page_size: usize) -> Result<(u32, StoredPage
     match (items.u32("page")?, items.u8("form")?) {
         (number @ 1.., WHOLE) => Ok((number, StoredPage::Whole(items.take("image", page_size)?))),
         (number @ 1.., PATCH) => {
-            let (stated, mut ranges, mut end) = (items.array("checksum")?, Vec::new(), 0);
+            let stated = items.array("checksum")?;
+            let mut ranges = Vec::new();
+            let mut end = 0;
             while let length @ 1.. = usize::from(items.u16("length")?) {
                 let start = usize::from(items.u16("start")?);
                 if start < end || start + length > page_size {

@@ -45,7 +45,8 @@ pub fn settle(
     mut found: Ownership,
     cluster: &dyn Claimant,
 ) -> anyhow::Result<Ownership> {
-    let (timeline, mut remembered) = (own.timeline(), None);
+    let timeline = own.timeline();
+    let mut remembered = None;
     let survey_again = || survey_of(store, Scope::Recent(Some(timeline)));
     if !found.steps(own, None).is_empty() {
         remembered = cluster.remembered(own)?;

@@ -36,7 +36,8 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
     names.sort_unstable();
     let number = newest_claim(store.as_ref())?;
     let claim = number.map(|number| read_claim(store.as_ref(), number)).transpose()?;
-    let (intact, newest) = (claim.as_ref().and_then(|it| it.as_ref().ok()), number.unwrap_or(0));
+    let intact = claim.as_ref().and_then(|it| it.as_ref().ok());
+    let newest = number.unwrap_or(0);
     let mut timelines = BTreeMap::new();
     for timeline in names.iter().filter_map(|name| log::parse_timeline(name)) {
         let is_marked = |claim| names.binary_search(&late_name(timeline, claim)).is_ok();

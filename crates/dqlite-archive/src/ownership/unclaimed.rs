@@ -65,7 +65,8 @@ pub(super) fn to_continue(
     let all = Archive::open(Arc::clone(store), None, None)?;
     let mut earlier = all.timelines();
     while let Some(newest) = earlier.split_off_last() {
-        let (id, archive) = (newest.id(), open_with_tables(store, keys, newest.id(), scratch)?);
+        let id = newest.id();
+        let archive = open_with_tables(store, keys, newest.id(), scratch)?;
         if !earlier.is_empty() && all.ownership().is_unconfirmed(id) {
             ensure!(
                 archive.is_none(),
@@ -77,7 +78,8 @@ pub(super) fn to_continue(
         // Release 4 marks no cluster that began empty.
         let may_have_lost = archive.is_none() && !all.ownership().is_confirmed(id);
         for other in earlier {
-            let (overlaps, other) = (!precedes(other, newest), other.id());
+            let overlaps = !precedes(other, newest);
+            let other = other.id();
             if (overlaps || may_have_lost) && open_with_tables(store, keys, other, scratch)?.is_some() {
                 ensure!(!overlaps, "{}: {CHOOSE}", super::Ambiguity::BothAlive { owner: id, other });
                 bail!("the newest cluster, {id:016x}, has no tables, but {other:016x} has: {CHOOSE}");

@@ -11,7 +11,8 @@ use crate::ownership::{self, Scope};
 impl Archive {
     /// Takes a finished replay of the newest state. Returns one that brings its files up to date, unless they are.
     pub fn catch_up(&self, done: &Replay) -> anyhow::Result<Option<Replay>> {
-        let (Plan { log, keys, last_record, database, .. }, known) = (done.plan(), self.ownership());
+        let Plan { log, keys, last_record, database, .. } = done.plan();
+        let known = self.ownership();
         let mut owner = log.timeline;
         // A claimant that was passed over may have got its first record.
         if self.is_plain(Target::Newest)

@@ -36,7 +36,8 @@ impl Dates {
             self.moments.iter().filter(|it| !is_ahead(it.1)).take_while(|it| it.1.time_us <= time_us);
         // Not simply the last, which may be dated too early: release 4 has not marked its clock steps.
         let &(span, moment) = earlier.max_by_key(|it| it.1.time_us)?;
-        let (index, mut own) = (moment.position.index, self.moments.iter().filter(|it| it.0 == span));
+        let index = moment.position.index;
+        let mut own = self.moments.iter().filter(|it| it.0 == span);
         let follows_misdated = own.clone().any(|it| it.1.position.index <= index && is_ahead(it.1));
         own.any(|it| it.1.time_us >= time_us).then_some(Anchor { span, index, follows_misdated })
     }
@@ -48,7 +49,8 @@ impl Dates {
 
     /// What speaks against `reached` as the state at this time.
     pub fn doubts(&self, time_us: u64, reached: Moment) -> Vec<String> {
-        let (moments, index) = (|| self.moments.iter().map(|it| it.1), reached.position.index);
+        let moments = || self.moments.iter().map(|it| it.1);
+        let index = reached.position.index;
         let included = moments().rfind(|it| it.position.index < index && is_step_back(it.time_us, time_us));
         let left_out = moments().find(|it| it.position.index > index && it.time_us <= time_us);
         // Its time says nothing then: it may have been committed at any time before the next commit.

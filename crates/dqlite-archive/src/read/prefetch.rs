@@ -20,9 +20,11 @@ impl<T: Send + 'static> Prefetch<T> {
         numbers: Range<u64>,
         fetch: impl Fn(u64) -> T + Send + Sync + 'static,
     ) -> std::io::Result<Self> {
-        let (fetch, end) = (Arc::new(fetch), numbers.end);
+        let fetch = Arc::new(fetch);
+        let end = numbers.end;
         let start = |first: u64| {
-            let (fetch, (sender, receiver)) = (Arc::clone(&fetch), sync_channel(0));
+            let fetch = Arc::clone(&fetch);
+            let (sender, receiver) = sync_channel(0);
             let work = move || (first..end).step_by(THREADS).all(|number| sender.send(fetch(number)).is_ok());
             std::thread::Builder::new().name("archive-read".to_owned()).spawn(work).map(|_| receiver)
         };

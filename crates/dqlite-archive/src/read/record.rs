@@ -45,7 +45,8 @@ impl RecordReader {
         keys: Option<Arc<dyn Decrypt>>,
         (header, bytes): (RecordHeader, Vec<u8>),
     ) -> anyhow::Result<Self> {
-        let (object, mut rest) = (log.record_name(header.number), Reader::new(&bytes));
+        let object = log.record_name(header.number);
+        let mut rest = Reader::new(&bytes);
         let ends =
             decode_ends(&mut rest, header.to.position.history).map_err(|flaw| log.error(&object, flaw))?;
         let last = if header.is_base() { header.base.moment } else { header.to };
@@ -55,7 +56,8 @@ impl RecordReader {
         {
             return Err(log.error(&object, INCOMPLETE));
         }
-        let (at, source) = (bytes.len() - rest.rest().len(), log.clone());
+        let at = bytes.len() - rest.rest().len();
+        let source = log.clone();
         let fetch = move |index| source.part(header.upload_id(), index, keys.as_deref());
         Ok(Self {
             log: log.clone(),

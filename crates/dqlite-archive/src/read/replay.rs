@@ -87,7 +87,8 @@ impl Replay {
 
     /// Leaves out what a finished replay has given, if that ends in the same span and its next record is still kept.
     pub(super) fn after(mut self, done: &Self) -> anyhow::Result<Self> {
-        let (old, new) = (done.plan.span.last(), *self.plan.span.last());
+        let old = done.plan.span.last();
+        let new = *self.plan.span.last();
         if (old.timeline, old.base.span) == (new.timeline, new.base.span)
             && (new.keep_from..new.number).contains(&old.number)
         {
@@ -98,7 +99,8 @@ impl Replay {
     }
 
     fn records_from(&self, first: u64) -> anyhow::Result<Records> {
-        let (log, keys) = (self.plan.log.clone(), self.plan.keys.clone());
+        let log = self.plan.log.clone();
+        let keys = self.plan.keys.clone();
         Ok(Prefetch::start(first..self.plan.last_record + 1, move |number| {
             log.record(number, keys.as_deref())
         })?)
@@ -173,14 +175,16 @@ impl Replay {
 
     fn advance(&mut self, files: &DatabaseFiles) -> anyhow::Result<Option<FollowEvent>> {
         loop {
-            let (Plan { log, keys, base, database, until, .. }, stage) = (&self.plan, &mut self.stage);
+            let Plan { log, keys, base, database, until, .. } = &self.plan;
+            let stage = &mut self.stage;
             let wanted = |name: &[u8]| database.as_ref().is_none_or(|wanted| wanted == name);
             match stage {
                 Stage::Start => {
                     let record = log.record(base.number, keys.as_deref())?;
                     self.check_place(&record.0, u64::MAX)?;
                     self.stage = Stage::Base(RecordReader::new(log, keys.clone(), record)?);
-                    let (history, bytes) = (base.moment.position.history, base.bytes);
+                    let history = base.moment.position.history;
+                    let bytes = base.bytes;
                     return Ok(Some(FollowEvent::CopyBegin {
                         reason: CopyReason::NoPosition,
                         history,
@@ -273,7 +277,8 @@ impl Replay {
 
     /// Refuses a record of another archive of the same cluster.
     fn check_place(&self, header: &RecordHeader, covered: u64) -> anyhow::Result<()> {
-        let (log, span) = (&self.plan.log, &self.plan.span);
+        let log = &self.plan.log;
+        let span = &self.plan.span;
         let known = span.bases().rfind(|base| base.number <= header.number);
         if known.is_some_and(|known| known != header.base) || header.from.index > covered {
             return Err(

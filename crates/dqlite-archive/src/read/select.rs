@@ -153,7 +153,8 @@ impl Archive {
         only: Option<u64>,
     ) -> anyhow::Result<Self> {
         let ownership = if only.is_some() { Ownership::default() } else { ownership::survey(&store)? };
-        let (place, mut ids) = (store.describe(""), log::timelines(store.as_ref())?);
+        let place = store.describe("");
+        let mut ids = log::timelines(store.as_ref())?;
         ensure!(
             !ids.is_empty() || log::is_archive(store.as_ref())?,
             "{place}: an archive expected, found none"
@@ -243,7 +244,8 @@ impl Archive {
         let least_index = anchor.filter(|anchor| anchor.follows_misdated).map_or(0, |anchor| anchor.index);
         let mut bases: Vec<Base> = span.bases().take_while(|base| start.includes(base.moment)).collect();
         let base = bases.pop().ok_or_else(|| self.not_found(target))?;
-        let (database, plan) = (database.map(<[u8]>::to_vec), self.plan(timeline, (number, span), base));
+        let database = database.map(<[u8]>::to_vec);
+        let plan = self.plan(timeline, (number, span), base);
         Ok(Replay::new(Plan {
             fallbacks: bases,
             database,
@@ -270,7 +272,8 @@ impl Archive {
         files: &mut DatabaseFiles,
         mut progress: impl FnMut(u64),
     ) -> anyhow::Result<Vec<String>> {
-        let (mut found, mut done) = (Vec::new(), 0u64);
+        let mut found = Vec::new();
+        let mut done = 0u64;
         for timeline in &self.timelines {
             for (number, span) in timeline.spans().iter().enumerate() {
                 for last in span.headers() {
@@ -357,7 +360,8 @@ impl Archive {
                 let option =
                     if found.iter().all(|it| it.0.id() == first.0.id()) { "--at" } else { "--timeline" };
                 let choice = |(timeline, _, span): &(&Timeline, usize, &Span)| {
-                    let (start, end) = (time::show(span.start().time_us), time::show(span.end().time_us));
+                    let start = time::show(span.start().time_us);
+                    let end = time::show(span.end().time_us);
                     format!("{:016x} from {start} to {end}", timeline.id())
                 };
                 let choices: Vec<String> = found.iter().map(choice).collect();

@@ -59,12 +59,14 @@ pub struct Timeline {
 
 impl Timeline {
     pub(crate) fn load(log: Log) -> anyhow::Result<Self> {
-        let (mut spans, mut damage) = (Vec::<Span>::new(), Vec::new());
+        let mut spans = Vec::<Span>::new();
+        let mut damage = Vec::new();
         let mut next = match log.newest_below(u64::MAX)? {
             Some(number) => log.newest_header(number, 0, &mut damage)?,
             None => None,
         };
-        let (is_end_damaged, keep_from) = (!damage.is_empty(), next.map_or(0, |newest| newest.keep_from));
+        let is_end_damaged = !damage.is_empty();
+        let keep_from = next.map_or(0, |newest| newest.keep_from);
         while let Some(header) = next {
             // Records are deleted oldest first, and before their parts.
             if header.base.replay_from < keep_from && log.intact_header(header.base.replay_from)?.is_none() {

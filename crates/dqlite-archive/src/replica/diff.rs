@@ -7,14 +7,16 @@ const WORD: usize = 8;
 
 /// The ranges, ascending, outside which two images of one size are equal. At least [`WORD`] equal bytes lie between two.
 pub fn ranges<'a>(old: &'a [u8], new: &'a [u8]) -> impl Iterator<Item = Range<usize>> + 'a {
-    let (old, new) = (old.as_chunks::<WORD>().0, new.as_chunks::<WORD>().0);
+    let old = old.as_chunks::<WORD>().0;
+    let new = new.as_chunks::<WORD>().0;
     let words = old.iter().zip(new).map(|(old, new)| u64::from_le_bytes(*old) ^ u64::from_le_bytes(*new));
     let mut words = words.enumerate();
     std::iter::from_fn(move || {
         let (first, bits) = words.find(|(_, bits)| *bits != 0)?;
         let (last, last_bits) =
             words.by_ref().take_while(|(_, bits)| *bits != 0).last().unwrap_or((first, bits));
-        let (before, behind) = (bits.trailing_zeros() / 8, last_bits.leading_zeros() / 8);
+        let before = bits.trailing_zeros() / 8;
+        let behind = last_bits.leading_zeros() / 8;
         Some(first * WORD + before as usize..(last + 1) * WORD - behind as usize)
     })
 }
@@ -28,7 +30,8 @@ mod tests {
         let seed = std::env::var("DQLITE_TEST_SEED").map_or(1, |text| text.parse().unwrap());
         let mut random = fastrand::Rng::with_seed(seed);
         for changes in 0..300 {
-            let (old, mut new) = ([7; 512], [7; 512]);
+            let old = [7; 512];
+            let mut new = [7; 512];
             (0..changes).for_each(|_| new[random.usize(..512)] = random.u8(..));
             let mut patched = old;
             for range in ranges(&old, &new) {

@@ -46,7 +46,8 @@ impl DatabaseFiles {
     /// Opens or creates the copy, and reads all its pages. It owns `directory`: a new copy deletes all that is in it.
     pub fn open(directory: &Path) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        let (directory, open) = (directory.to_owned(), RefCell::default());
+        let directory = directory.to_owned();
+        let open = RefCell::default();
         let mut files =
             Self { directory, databases: Vec::new(), numbers: HashMap::new(), open, selected: None };
         let list = open_file(&files.directory.join(NAMES))?;
@@ -220,7 +221,8 @@ impl DatabaseFiles {
 
     /// Writes consecutive pages with one call.
     pub(crate) fn write_pages(&mut self, number: usize, pages: &PageImages) -> io::Result<()> {
-        let (page_size, mut images) = (self.page_size(number) as usize, pages.images.as_slice());
+        let page_size = self.page_size(number) as usize;
+        let mut images = pages.images.as_slice();
         for run in pages.numbers.chunk_by(|one, next| one.checked_add(1) == Some(*next)) {
             let split = images.split_at_checked(run.len() * page_size);
             let (Some(first), Some(last), Some((written, rest))) = (run.first(), run.last(), split) else {
@@ -244,7 +246,8 @@ impl DatabaseFiles {
         (page_size, count): (u32, u32),
         mut visit: impl FnMut(u32, &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (size, mut images) = (page_size as usize, Vec::new());
+        let size = page_size as usize;
+        let mut images = Vec::new();
         for first in (1..=count).step_by(SCAN_BYTES / size) {
             images.resize((SCAN_BYTES / size).min((count - first) as usize + 1) * size, 0);
             let offset = u64::from(first - 1) * u64::from(page_size);

@@ -189,7 +189,8 @@ impl Journal {
         while offset < self.end {
             let (mut file, at) = self.locate(offset)?;
             file.seek(SeekFrom::Start(at))?;
-            let (mut reader, first) = (BufReader::new(file), offset);
+            let mut reader = BufReader::new(file);
+            let first = offset;
             while let Some(entry) = read_entry(&mut reader, offset)? {
                 offset = entry.next;
                 let is_complete = entry.end.is_some();
@@ -229,7 +230,9 @@ impl Journal {
 
     /// The body of a record.
     fn record_at(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
-        let ((file, at), mut bytes, mut body) = (self.locate(offset)?, vec![0; length], Vec::new());
+        let (file, at) = self.locate(offset)?;
+        let mut bytes = vec![0; length];
+        let mut body = Vec::new();
         file.read_exact_at(&mut bytes, at)?;
         read_record(&mut bytes.as_slice(), &mut body)?.map(|_| body).ok_or_else(damaged)
     }
@@ -269,7 +272,9 @@ fn read_record(reader: &mut impl Read, body: &mut Vec<u8>) -> io::Result<Option<
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
         other => other.map(|()| true),
     };
-    let (mut stated, mut length, mut kind) = ([0; 8], [0; 4], [0]);
+    let mut stated = [0; 8];
+    let mut length = [0; 4];
+    let mut kind = [0];
     if !(fill(&mut stated)? && fill(&mut length)? && fill(&mut kind)?) {
         return Ok(None);
     }
@@ -293,7 +298,8 @@ fn read_entry(reader: &mut impl Read, start: u64) -> io::Result<Option<Entry>> {
         ..Entry::default()
     };
     while entry.end.is_none() {
-        let (offset, kind) = (entry.next, read_record(reader, &mut body)?);
+        let offset = entry.next;
+        let kind = read_record(reader, &mut body)?;
         let length = u32::try_from(HEAD_BYTES + body.len()).unwrap_or(u32::MAX);
         match (kind, body.first_chunk()) {
             (Some(PATCH), Some(page)) => {
@@ -325,8 +331,8 @@ fn decode_end(body: &[u8]) -> Option<End> {
 
 fn set_ranges(mut ranges: &[u8], side: Side, image: &mut [u8]) -> Option<()> {
     while let Some((&[a, b, c, d], rest)) = ranges.split_first_chunk() {
-        let (start, length) =
-            (usize::from(u16::from_le_bytes([a, b])), usize::from(u16::from_le_bytes([c, d])) + 1);
+        let start = usize::from(u16::from_le_bytes([a, b]));
+        let length = usize::from(u16::from_le_bytes([c, d])) + 1;
         let (old, rest) = rest.split_at_checked(length)?;
         let (new, rest) = rest.split_at_checked(length)?;
         image.get_mut(start..start + length)?.copy_from_slice(if side == Side::Before { old } else { new });

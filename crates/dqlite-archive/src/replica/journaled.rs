@@ -212,7 +212,9 @@ impl Replica {
         let (Phase::Complete(cursor, _), Some(newest)) = (&self.phase, self.position()) else {
             return Ok(Err(Rewind::Ahead));
         };
-        let (mut offset, mut found, mut later) = (cursor.offset, cursor.entry, newest);
+        let mut offset = cursor.offset;
+        let mut found = cursor.entry;
+        let mut later = newest;
         let is_own = |known: Position| position.history == known.history || known.history == 0;
         if position.index > newest.index {
             let is_ahead = is_own(newest) && position.term >= newest.term;
@@ -262,7 +264,9 @@ impl Replica {
 
     fn recover(&mut self) -> Result<(), ReplicaError> {
         let is_rewound = self.directory.join(REWOUND).try_exists()?;
-        let (mut last, files, journal) = (None, &mut self.files, &self.journal);
+        let mut last = None;
+        let files = &mut self.files;
+        let journal = &self.journal;
         journal.scan(journal.start(), |entry| {
             match entry.end {
                 Some(_) if !is_rewound => {}
@@ -324,8 +328,8 @@ impl Replica {
             self.end_rewind()?;
         }
         let before = database.map_or(0, |number| self.files.page_count(number));
-        let (mut entry, mut digest) =
-            (self.journal.begin(database, before, self.journal_bytes)?, cursor.digest);
+        let mut entry = self.journal.begin(database, before, self.journal_bytes)?;
+        let mut digest = cursor.digest;
         if let (Some(number), Some(after)) = (database, page_count.filter(|after| *after != before)) {
             let zeros = vec![0; self.files.page_size(number) as usize];
             self.journal.flush()?;

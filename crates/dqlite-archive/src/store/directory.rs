@@ -47,7 +47,8 @@ impl Directory {
             return Ok(());
         }
         let marker = fs::symlink_metadata(self.root.join(crate::log::MARKER))?;
-        let (user, group) = (marker.uid(), marker.gid());
+        let user = marker.uid();
+        let group = marker.gid();
         // That user could make a link to a folder of somebody else.
         let is_theirs = |folder: &Path| user != 0 && fs::metadata(folder).is_ok_and(|it| it.uid() == user);
         for new in new_folders.iter().filter(|it| it.parent().is_some_and(is_theirs)) {
@@ -57,8 +58,8 @@ impl Directory {
     }
 
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<bool> {
-        let (unfinished, folder) =
-            (std::path::absolute(self.root.join(UNFINISHED))?, path.parent().unwrap_or(&self.root));
+        let unfinished = std::path::absolute(self.root.join(UNFINISHED))?;
+        let folder = path.parent().unwrap_or(&self.root);
         let missing: Vec<&Path> = [&unfinished, folder].into_iter().filter(|it| !it.is_dir()).collect();
         make(&unfinished)?;
         let mut file = NamedTempFile::new_in(&unfinished)?;

@@ -153,7 +153,8 @@ impl S3 {
         for _ in 0..PAGES_MAX {
             let page =
                 self.request(async || self.client.list_paginated(prefix.as_deref(), next.clone()).await)?;
-            let (found, token) = (page.result, page.page_token.filter(|token| !token.is_empty()));
+            let found = page.result;
+            let token = page.page_token.filter(|token| !token.is_empty());
             let paths = found.common_prefixes.iter().chain(found.objects.iter().map(|it| &it.location));
             // Consoles make an empty object for a folder.
             names.extend(paths.filter(|path| *path != folder).filter_map(Path::filename).map(str::to_owned));
@@ -174,8 +175,9 @@ impl S3 {
 
 impl Store for S3 {
     fn create(&self, name: &str, bytes: &[u8]) -> anyhow::Result<bool> {
-        let (client, path, body) =
-            (self.client_for(bytes)?, self.path(name), PutPayload::from(bytes.to_vec()));
+        let client = self.client_for(bytes)?;
+        let path = self.path(name);
+        let body = PutPayload::from(bytes.to_vec());
         let put = self.request(async || client.put_opts(&path, body.clone(), PutMode::Create.into()).await);
         let Err(failure) = put else { return Ok(true) };
         match failure.kind() {

@@ -10,7 +10,8 @@ use crate::{Place, Target};
 
 /// Three bases, each with entries.
 fn sample() -> (Arc<Memory>, Model, Writer) {
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(1, 7, 1000);
     let mut writer = archive(&store, &mut model, 4);
     for number in 0..6 {
         if number % 3 == 0 {
@@ -28,7 +29,8 @@ fn whatever_is_lost_all_commits_since_the_reported_moment_are_restored() {
     assert!(names.iter().any(|name| name.contains("parts")));
     for lost in 0..names.len() {
         let (store, model, mut writer) = sample();
-        let (mut auditor, last) = (Auditor::new(writer.log.clone()), writer.appender.last().unwrap());
+        let mut auditor = Auditor::new(writer.log.clone());
+        let last = writer.appender.last().unwrap();
         assert_eq!(auditor.check(&last, Depth::Retention).unwrap().hole, None);
         assert_eq!(auditor.whole_since(), Some(model.commits[0].moment));
         let name = store.objects.lock().unwrap().keys().nth(lost).unwrap().clone();

@@ -17,7 +17,8 @@ fn copy_through(spool_pages: u64, seed: u64, repeats: usize) -> usize {
         let changes = model.last().events.split_last().unwrap().1;
         events.extend(std::iter::repeat_n(changes, repeats).flatten().cloned());
     }
-    let (directory, mut pages) = (tempfile::tempdir().unwrap(), 0);
+    let directory = tempfile::tempdir().unwrap();
+    let mut pages = 0;
     let mut files = DatabaseFiles::open(&directory.path().join("files")).unwrap();
     let mut spool = Spool::new(tempfile::tempfile().unwrap(), spool_pages * 4096);
     for event in events.into_iter().chain([end]) {

@@ -187,7 +187,8 @@ fn an_owner_without_tables_hides_older_ones_only_once_it_is_confirmed() {
 
 #[test]
 fn an_unconfirmed_branch_is_restored_and_confirmed_only_by_its_name() {
-    let (location, branch) = (Location::default(), Branch { history: 1, number: 1 }.timeline());
+    let location = Location::default();
+    let branch = Branch { history: 1, number: 1 }.timeline();
     location.start(1, true);
     location.write(1, 1000, 5);
     ownership::mark_unconfirmed(location.0.as_ref(), branch).unwrap();

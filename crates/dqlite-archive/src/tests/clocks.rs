@@ -12,7 +12,8 @@ const HOUR_US: u64 = 3_600_000_000;
 
 /// An archive that begins at hour 100, with commits at these hours. `true` adds a base after one.
 fn archive(commits: &[(u64, bool)]) -> (Arc<Memory>, Model, Writer) {
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 100 * HOUR_US));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(1, 7, 100 * HOUR_US);
     let mut writer = Writer::start(&store, &model, false, None);
     for &(hour, has_base) in commits {
         model.commit_at(hour * HOUR_US);

@@ -18,7 +18,8 @@ fn random() -> Rng {
 
 /// Two bases, with entries before, between and after their records.
 fn sample(seed: u64) -> (Arc<Memory>, Model) {
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(seed, 7, 1000));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(seed, 7, 1000);
     (0..4).for_each(|_| model.commit());
     let mut writer = archive(&store, &mut model, 4);
     model.commit();
@@ -32,7 +33,8 @@ fn sample(seed: u64) -> (Arc<Memory>, Model) {
 
 #[test]
 fn any_damage_to_any_object_is_found_and_named() {
-    let ((store, model), mut random) = (sample(1), random());
+    let (store, model) = sample(1);
+    let mut random = random();
     let (intact, foreign) =
         (store.objects.lock().unwrap().clone(), sample(2).0.objects.lock().unwrap().clone());
     let log = Log { store: store.clone(), timeline: 7 };
@@ -106,7 +108,8 @@ fn stated_sizes_and_later_versions_are_refused() {
 /// The checksums are made right, as a fuzzer's are.
 #[test]
 fn no_content_makes_the_reader_panic_or_loop() {
-    let ((store, _), mut random) = (sample(4), random());
+    let (store, _) = sample(4);
+    let mut random = random();
     let intact = store.objects.lock().unwrap().clone();
     let records: Vec<_> = intact.iter().filter(|(name, _)| name.contains("log")).collect();
     for round in 0..300 {
@@ -136,14 +139,15 @@ fn no_content_makes_the_reader_panic_or_loop() {
 fn the_corpus_of_the_fuzzer_has_a_valid_sample_of_each_layer() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus/archive");
     if std::env::var_os("DQLITE_TEST_REWRITE").is_some() {
-        let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+        let store = Arc::new(Memory::default());
+        let mut model = Model::new(1, 7, 1000);
         archive(&store, &mut model, 12);
         let log = Log { store, timeline: 7 };
         let entries =
             (1..=12).filter_map(|number| log.record(number, None).ok()).filter(|it| it.0.parts == 0);
         let (header, payload) = entries.filter(|it| it.1.len() > 100).min_by_key(|it| it.1.len()).unwrap();
-        let (header, packed) =
-            (header.encode()[..RecordHeader::BYTES - 8].to_vec(), body::pack(&payload, None).unwrap());
+        let header = header.encode()[..RecordHeader::BYTES - 8].to_vec();
+        let packed = body::pack(&payload, None).unwrap();
         std::fs::create_dir_all(&folder).unwrap();
         for (name, bytes) in [("header", header), ("body", packed), ("payload", payload)] {
             std::fs::write(folder.join(name), bytes).unwrap();

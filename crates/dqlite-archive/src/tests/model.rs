@@ -96,7 +96,8 @@ impl Model {
     }
 
     pub fn commit_at(&mut self, time_us: u64) {
-        let (mut state, mut moment) = (self.last().state.clone(), self.last().moment);
+        let mut state = self.last().state.clone();
+        let mut moment = self.last().moment;
         (moment.position.index, moment.time_us) = (moment.position.index + 2, time_us);
         moment.position.check = self.check;
         let random = &mut self.random;
@@ -220,7 +221,8 @@ impl Writer {
             return;
         };
         self.batcher.begin_base();
-        let (mut upload, mut batcher) = (Upload::new(last.number + 1).unwrap(), Batcher::default());
+        let mut upload = Upload::new(last.number + 1).unwrap();
+        let mut batcher = Batcher::default();
         model.copy().iter().for_each(|event| batcher.handle_event(event));
         while let Some(chunk) = batcher.poll_chunk() {
             match chunk {

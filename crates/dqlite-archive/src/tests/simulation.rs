@@ -85,7 +85,8 @@ fn simulate(seed: u64, faults: &[Fault], episodes: usize) -> anyhow::Result<()> 
     let mut site = Site::new(seed);
     site.run(10);
     for _ in 0..episodes {
-        let (count, mut is_silent) = (site.random.usize(..4).max(1).min(faults.len()), false);
+        let count = site.random.usize(..4).max(1).min(faults.len());
+        let mut is_silent = false;
         work(&mut site);
         for number in 0..count {
             let fault = faults[site.random.usize(..faults.len())];
@@ -119,8 +120,10 @@ fn work(site: &mut Site) {
 }
 
 fn inject(site: &mut Site, fault: Fault, is_first: bool) -> anyhow::Result<()> {
-    let (cluster, location) = (site.random.usize(..site.clusters.len()), site.random.usize(..2));
-    let (nodes, volume) = (site.clusters[cluster].nodes.share(), site.volumes[location].share());
+    let cluster = site.random.usize(..site.clusters.len());
+    let location = site.random.usize(..2);
+    let nodes = site.clusters[cluster].nodes.share();
+    let volume = site.volumes[location].share();
     // A cluster that has never seen a volume cannot miss it, nor expect an archiver that has never run.
     let is_mounted = site.volumes.iter().all(|it| it.get().mount_point.is_none());
     println!("{:?}: {fault:?} in cluster {cluster}, location {location}", site.now);
@@ -196,7 +199,8 @@ fn damage(site: &mut Site, location: usize, is_lost: bool) {
 
 /// All archivers get SIGTERM just after some commits, and any of them may be the one that must store these.
 fn stop(site: &mut Site) -> anyhow::Result<()> {
-    let (cluster, leader) = (&mut site.clusters[0], site.random.usize(..3));
+    let cluster = &mut site.clusters[0];
+    let leader = site.random.usize(..3);
     (0..3).for_each(|_| cluster.nodes.get().commit());
     let index = cluster.nodes.get().position().index;
     for (number, archiver) in cluster.archivers.iter_mut().flatten().enumerate() {

@@ -39,9 +39,10 @@ fn digest(state: &State) -> u64 {
 #[test]
 fn an_encrypted_archive_shows_no_name_and_needs_its_key() {
     let directory = tempfile::tempdir().unwrap();
-    let ((public, secret), (_, other)) =
-        (key_file(&directory.path().join("a")), key_file(&directory.path().join("b")));
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let (public, secret) = key_file(&directory.path().join("a"));
+    let (_, other) = key_file(&directory.path().join("b"));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(1, 7, 1000);
     let mut writer = Writer::start(&store, &model, false, Some(public));
     (0..10).for_each(|_| model.commit());
     writer.catch_up(&model);
@@ -59,7 +60,8 @@ fn an_encrypted_archive_shows_no_name_and_needs_its_key() {
 
 /// Writes the recording, which has plain and encrypted objects, parts, patches and two bases. It never changes.
 fn record() {
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(5, 7, 1000));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(5, 7, 1000);
     std::fs::create_dir(recorded()).unwrap();
     for keys in [None, Some(key_file(&recorded().join("key")).0 as Arc<dyn crate::Encrypt>)] {
         let mut writer = Writer::start(&store, &model, false, keys.clone());
@@ -90,8 +92,8 @@ fn an_archive_of_format_1_gives_each_of_its_states() {
     let states = std::fs::read_to_string(recorded().join("states")).unwrap();
     assert_eq!(states.lines().count(), 13);
     for (position, expected) in states.lines().filter_map(|line| line.split_once(' ')) {
-        let (store, target) =
-            (Arc::new(Directory::open(&recorded().join("1"))), position.parse::<Place>().unwrap());
+        let store = Arc::new(Directory::open(&recorded().join("1")));
+        let target = position.parse::<Place>().unwrap();
         let (_, state) = restore_from(store, Some(keys.clone()), Target::At(target)).unwrap();
         assert_eq!(format!("{:016x}", digest(&state)), expected, "{position}");
     }

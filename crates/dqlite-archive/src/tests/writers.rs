@@ -25,9 +25,11 @@ pub fn archive(store: &Arc<Memory>, model: &mut Model, commits: usize) -> Writer
 }
 
 fn race(seed: u64) {
-    let (store, mut model, mut random) =
-        (Arc::new(Memory::default()), Model::new(seed, 7, 1000), Rng::with_seed(!seed));
-    let (mut writers, mut has_gap) = ([Some(archive(&store, &mut model, 1)), None], false);
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(seed, 7, 1000);
+    let mut random = Rng::with_seed(!seed);
+    let mut writers = [Some(archive(&store, &mut model, 1)), None];
+    let mut has_gap = false;
     *store.faults.lock().unwrap() = Some(random.fork());
     for _ in 0..200 {
         let slot = &mut writers[usize::from(random.u8(..8) == 0)];
@@ -99,7 +101,8 @@ fn every_commit_in_the_window_is_restored_after_races_kills_and_failures() {
 
 #[test]
 fn a_moment_outside_the_archive_is_refused_with_the_nearest_ones() {
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(1, 7, 1000);
     archive(&store, &mut model, 2);
     (0..3).for_each(|_| model.commit());
     Writer::start(&store, &model, true, None).catch_up(&model);
@@ -131,7 +134,8 @@ fn a_moment_outside_the_archive_is_refused_with_the_nearest_ones() {
 #[test]
 fn a_later_cluster_gets_its_own_timeline_and_a_simultaneous_one_must_be_chosen() {
     let store = Arc::new(Memory::default());
-    let (mut old, mut new) = (Model::new(1, 8, 1000), Model::new(2, 7, 10_000));
+    let mut old = Model::new(1, 8, 1000);
+    let mut new = Model::new(2, 7, 10_000);
     let mut writer = archive(&store, &mut old, 5);
     archive(&store, &mut new, 2);
     assert_restores(&store, Target::Newest, new.last());
@@ -152,7 +156,8 @@ fn a_later_cluster_gets_its_own_timeline_and_a_simultaneous_one_must_be_chosen()
 
 #[test]
 fn a_writer_whose_last_record_is_gone_does_not_append_to_nothing() {
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(1, 7, 1000);
     let mut writer = archive(&store, &mut model, 2);
     store.objects.lock().unwrap().clear();
     model.commit();
@@ -162,7 +167,8 @@ fn a_writer_whose_last_record_is_gone_does_not_append_to_nothing() {
 
 #[test]
 fn records_whose_base_is_gone_are_reported_and_followed_by_a_copy() {
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(1, 7, 1000);
     let writer = archive(&store, &mut model, 2);
     store.objects.lock().unwrap().pop_first();
     assert_eq!(open(&store).timelines()[0].holes().unwrap().len(), 1);
@@ -176,7 +182,8 @@ fn records_whose_base_is_gone_are_reported_and_followed_by_a_copy() {
 #[test]
 fn a_commit_under_a_clock_that_is_ahead_hides_no_later_ones() {
     const MONTH_US: u64 = 30 * 86_400_000_000;
-    let (store, mut model) = (Arc::new(Memory::default()), Model::new(1, 7, 1000));
+    let store = Arc::new(Memory::default());
+    let mut model = Model::new(1, 7, 1000);
     let mut writer = archive(&store, &mut model, 2);
     let mut commit = |writer: &mut Writer, time_us, has_base| {
         model.commit_at(time_us);

@@ -145,7 +145,8 @@ fn in_zone(civil: DateTime, zone: &TimeZone, abbreviation: Option<&str>) -> anyh
         AmbiguousOffset::Unambiguous { offset } => (offset, offset),
         AmbiguousOffset::Gap { before, after } | AmbiguousOffset::Fold { before, after } => (before, after),
     };
-    let (first, second) = (before.to_timestamp(civil)?, after.to_timestamp(civil)?);
+    let first = before.to_timestamp(civil)?;
+    let second = after.to_timestamp(civil)?;
     let fits = |time| {
         abbreviation.is_none_or(|it| zone.to_offset_info(time).abbreviation().eq_ignore_ascii_case(it))
     };

@@ -89,8 +89,8 @@ impl Appender {
             Some(number) if last.is_none() => log.newest_header(number, 0, &mut Vec::new())?,
             _ => last,
         };
-        let (keep_from, next) =
-            (readable.map_or(0, |it| it.keep_from), newest.map_or(0, |number| number + 1));
+        let keep_from = readable.map_or(0, |it| it.keep_from);
+        let next = newest.map_or(0, |number| number + 1);
         Ok((Self { log, keys, last, keep_from, upload: Upload::new(next)? }, damage))
     }
 
@@ -127,7 +127,8 @@ impl Appender {
             Chunk::Base(base) => (base.upload, &base.payload, base.moment),
         };
         let packed = body::pack(payload, self.keys.as_deref())?;
-        let (number, bytes) = (self.upload.id.begun, upload.bytes + packed.len() as u64);
+        let number = self.upload.id.begun;
+        let bytes = upload.bytes + packed.len() as u64;
         let keys = self.keys.as_ref().map_or(0, |keys| keys.fingerprint());
         let base = |span| Base { number, span, replay_from: upload.id.begun, moment, bytes, keys };
         let (from, to, base, entry_bytes) = match (chunk, self.last) {
@@ -141,7 +142,9 @@ impl Appender {
             (_, Some(last)) => (last.to.position, moment, last.base, last.entry_bytes.saturating_add(bytes)),
             (_, None) => return Err(anyhow!("a copy expected at the start of an archive").into()),
         };
-        let (timeline, keep_from, parts) = (self.log.timeline, self.keep_from, upload.parts);
+        let timeline = self.log.timeline;
+        let keep_from = self.keep_from;
+        let parts = upload.parts;
         let header = RecordHeader {
             timeline,
             number,

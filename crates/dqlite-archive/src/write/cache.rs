@@ -65,7 +65,8 @@ impl PageCache {
             self.databases.insert(name.to_vec(), CachedDatabase { id: self.last_id, last_page: 0 });
             return;
         };
-        let (count, slots) = (page_count.unwrap_or(u32::MAX), self.slots.len());
+        let count = page_count.unwrap_or(u32::MAX);
+        let slots = self.slots.len();
         for page in (count..database.last_page).take(slots) {
             if let Some(slot) = self.slots.get_mut(slot_of(database.id, page + 1, slots)) {
                 slot.take_if(|slot| slot.database == database.id && slot.page > count);
@@ -89,7 +90,8 @@ impl PageCache {
         let file = self.file.as_ref().filter(|_| image.len() == SLOT_BYTES)?;
         let database = self.databases.get_mut(&self.selected)?;
         let number = slot_of(database.id, page, self.slots.len());
-        let (slot, offset) = (self.slots.get_mut(number)?, number as u64 * SLOT_BYTES as u64);
+        let slot = self.slots.get_mut(number)?;
+        let offset = number as u64 * SLOT_BYTES as u64;
         let known = slot.filter(|slot| (slot.database, slot.page) == (database.id, page));
         // A copy that is larger than the cache would only overwrite itself.
         if origin == Origin::BulkCopy && slot.is_some() && known.is_none() {
@@ -123,7 +125,8 @@ mod tests {
 
     #[test]
     fn a_page_with_a_flipped_bit_is_a_miss() {
-        let (file, image) = (tempfile::tempfile().unwrap(), [2; SLOT_BYTES]);
+        let file = tempfile::tempfile().unwrap();
+        let image = [2; SLOT_BYTES];
         let mut cache = PageCache::new(file.try_clone().unwrap(), SLOT_BYTES as u64);
         cache.select(b"a", None);
         assert_eq!(cache.replace(1, &image, Origin::Entry), None);

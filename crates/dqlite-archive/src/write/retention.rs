@@ -52,7 +52,8 @@ impl Retention {
     pub fn load(log: Log) -> anyhow::Result<Self> {
         let timeline = Timeline::load(log.clone())?;
         let bases: Vec<Base> = timeline.spans().iter().flat_map(|span| span.bases()).collect();
-        let (steps, knows_all_bases) = (log.clock_steps()?, timeline.damage().is_empty());
+        let steps = log.clock_steps()?;
+        let knows_all_bases = timeline.damage().is_empty();
         Ok(Self {
             log,
             bases,
@@ -86,7 +87,8 @@ impl Retention {
         let since_us = now_us.min(last.to.time_us).saturating_sub(keep_us);
         let present = Moment { time_us: now_us.max(last.to.time_us), ..last.to };
         let is_past = |moment: &Moment| !moment.is_misdated(present);
-        let (mut found, mut latest_us) = (None, 0);
+        let mut found = None;
+        let mut latest_us = 0;
         for base in self.bases.iter().filter(|base| base.number <= last.number && is_past(&base.moment)) {
             let steps = self.steps.iter().filter(|(number, moment)| *number < base.number && is_past(moment));
             latest_us = steps.map(|it| it.1.time_us).fold(latest_us.max(base.moment.time_us), u64::max);

@@ -106,7 +106,8 @@ impl Spool {
         let (Some(file), Some(database)) = (&self.file, self.databases.get_mut(&self.selected)) else {
             return false;
         };
-        let (seen, bit) = (database.seen.entry(page / 64).or_default(), 1 << (page % 64));
+        let seen = database.seen.entry(page / 64).or_default();
+        let bit = 1 << (page % 64);
         let is_changed = *seen & bit != 0 || database.page_count.is_some_and(|count| page > count);
         *seen |= bit;
         let offset = database.held.remove(&page).map_or(self.bytes, |(offset, _)| offset);

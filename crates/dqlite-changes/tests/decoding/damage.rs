@@ -38,11 +38,14 @@ fn the_fuzz_corpus_is_decoded() {
 
 #[test]
 fn random_damage_is_survived() {
-    let (sound, mut refused) = (sample(), 0);
-    let (seeds, pages) = (crate::seeds(4), sound.len() / PAGE);
+    let sound = sample();
+    let mut refused = 0;
+    let seeds = crate::seeds(4);
+    let pages = sound.len() / PAGE;
     let rounds = seeds.start * 100..seeds.end * 100;
     for round in rounds.clone() {
-        let (mut random, mut data) = (fastrand::Rng::with_seed(round), sound.clone());
+        let mut random = fastrand::Rng::with_seed(round);
+        let mut data = sound.clone();
         for _ in 0..random.usize(1..4) {
             let page = random.usize(..pages) * PAGE;
             match random.u8(..4) {

@@ -7,7 +7,8 @@ use dqlite_changes::{Change, Decoder, Error, FileImage, PageSource};
 /// Decoding ends and does not panic. Where it succeeds, the changes add up to the number of rows.
 pub fn two_states(data: &[u8]) -> Result<(), Error> {
     let (before, after) = data.split_at(data.len() / 2);
-    let (mut followed, mut expected) = (0, 0);
+    let mut followed = 0;
+    let mut expected = 0;
     let mut decoder =
         Decoder::with_content(&FileImage(before), &[], &mut |change| count(change, &mut followed))?;
     for (old, new) in [(before, after), (after, before)] {

@@ -152,7 +152,8 @@ pub fn select_all(database: &Connection, tables: &[String]) -> Content {
 
 fn select_rows(database: &Connection, table: &str, definition: &str) -> (Rows, Vec<usize>) {
     let has_rowids = !definition.contains("WITHOUT ROWID");
-    let (mut rows, mut key_columns) = (Rows::default(), Vec::new());
+    let mut rows = Rows::default();
+    let mut key_columns = Vec::new();
     database
         .pragma(None, "table_xinfo", table, |column| {
             if column.get::<_, u32>("pk")? > 0 {

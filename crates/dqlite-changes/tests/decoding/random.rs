@@ -128,7 +128,8 @@ impl Script {
             "char(200 + i % 200, 65000 + i % 2 * 9000) || i",
             "printf('%.*c%d', i % 700, 'k', i)",
         ]);
-        let (first, step) = (self.random.u32(..1000), self.pick(&[1, 1, 7]));
+        let first = self.random.u32(..1000);
+        let step = self.pick(&[1, 1, 7]);
         format!(
             "WITH RECURSIVE n(i) AS (SELECT {first} UNION ALL SELECT i + {step} FROM n LIMIT {})
              REPLACE INTO {table}(k, j, v) SELECT {key}, i % 1000, {} FROM n;",
@@ -138,7 +139,8 @@ impl Script {
     }
 
     fn statement(&mut self) -> String {
-        let (table, other) = (self.pick(&NAMES), self.pick(&NAMES));
+        let table = self.pick(&NAMES);
+        let other = self.pick(&NAMES);
         let first = self.random.u32(..1000);
         let some = match self.pick(&[0, 30, 300, 1000]) {
             1000 => "j % 3 = 0".to_owned(),

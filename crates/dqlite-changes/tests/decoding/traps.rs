@@ -91,7 +91,8 @@ fn a_definition_that_is_not_utf_8_keeps_its_columns_and_its_defaults() {
         "PRAGMA writable_schema = ON; UPDATE sqlite_master SET sql = 'CREATE TABLE t(a,' || {columns} || ')'"
     );
     followed.database.execute_batch(&edit).unwrap();
-    let (image, mut lines) = (std::fs::read(followed.database.path().unwrap()).unwrap(), Vec::new());
+    let image = std::fs::read(followed.database.path().unwrap()).unwrap();
+    let mut lines = Vec::new();
     let mut see = |change: Change<'_>| {
         lines.push(line(change));
         Ok(())

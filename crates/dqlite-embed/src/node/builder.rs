@@ -125,7 +125,8 @@ impl Builder {
     /// Starts the node, or attaches to the one that runs in the directory. Blocks until it is a member of a cluster, which
     /// may have no leader yet: see [`Node::wait_until_ready`].
     pub fn start(self) -> Result<Node, Error> {
-        let (begun, notice) = (Instant::now(), Cell::new(FIRST_NOTICE));
+        let begun = Instant::now();
+        let notice = Cell::new(FIRST_NOTICE);
         let started = self.start_with(&|awaited| {
             let reason = awaited.unwrap_or("it is still starting");
             if self.cancellation.is_cancelled() {
@@ -179,7 +180,8 @@ impl Builder {
 
     /// Creates nothing meanwhile, not even the directory.
     fn wait_for_other_process(&self, patience: Patience<'_>) -> Result<(), Error> {
-        let (mut last_seen, mut grace) = (Instant::now(), TAKEOVER_GRACE);
+        let mut last_seen = Instant::now();
+        let mut grace = TAKEOVER_GRACE;
         while let Err(error) = LocalNode::find(&self.directory, ATTACH_TIMEOUT) {
             let reason = format!("this start only attaches, and finds no node: {error}");
             if request_socket_file(&self.directory) {

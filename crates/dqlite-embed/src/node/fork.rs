@@ -170,7 +170,8 @@ fn give_up(fd: BorrowedFd<'_>, handles: &[Entry]) -> rustix::io::Result<()> {
         locked.find(|path| stat(*path).is_ok_and(|it| (it.st_dev, it.st_ino) == (found.st_dev, found.st_ino)))
     };
     let Some(path) = substitute else { return Ok(()) };
-    let (flags, new) = (rustix::io::fcntl_getfd(fd)?, open(path, OFlags::RDONLY, Mode::empty())?);
+    let flags = rustix::io::fcntl_getfd(fd)?;
+    let new = open(path, OFlags::RDONLY, Mode::empty())?;
     // SAFETY: both are open, and both numbers stay so.
     unsafe { libc::dup2(new.as_raw_fd(), fd.as_raw_fd()) };
     rustix::io::fcntl_setfd(fd, flags)

@@ -127,7 +127,8 @@ fn wait_for_node(
         if let Some(result) = state.result_of_start(id) {
             return result;
         }
-        let (may_attach, mut awaited) = (state.may_attach(id), state.awaited());
+        let may_attach = state.may_attach(id);
+        let mut awaited = state.awaited();
         drop(state);
         if may_attach {
             awaited =

@@ -47,7 +47,8 @@ fn a_connection_that_outlives_its_node_fails_until_the_next_start() {
 
 #[test]
 fn dropping_a_node_finishes_its_archive() {
-    let (place, archive) = (tempdir().unwrap(), tempdir().unwrap());
+    let place = tempdir().unwrap();
+    let archive = tempdir().unwrap();
     let builder = |name| Node::builder(place.path().join(name)).archive(archive.path().to_str().unwrap());
     let node = start(builder("lost").option("archive-interval", "1h"));
     (1..=3).for_each(|row| insert(&open(&node), row));
@@ -94,8 +95,10 @@ fn each_name_has_a_database_of_its_own_inside_the_directory() {
 #[test]
 fn a_refused_start_names_its_cause() {
     use ErrorKind::{Directory, InvalidOption, Listen};
-    let (place, other) = (tempdir().unwrap(), tempdir().unwrap());
-    let (builder, config) = (|| Node::builder(place.path()), other.path().join("node.toml"));
+    let place = tempdir().unwrap();
+    let other = tempdir().unwrap();
+    let builder = || Node::builder(place.path());
+    let config = other.path().join("node.toml");
     fs::write(&config, "\nvoters = 'many'").unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     for (builder, kind, cause) in [
@@ -135,7 +138,8 @@ fn of_simultaneous_starts_one_runs_the_node_and_the_others_take_over_in_turn() {
 #[test]
 fn only_different_options_of_an_attached_handle_cause_a_warning() {
     record_log();
-    let (place, own) = (tempdir().unwrap(), address());
+    let place = tempdir().unwrap();
+    let own = address();
     let builder = Node::builder(place.path()).address(&own).peers([&own]).option("role-grace", "2m");
     let warnings = || logged(&["WARN", "other options", place.path().to_str().unwrap()]);
     let node = start(builder.clone());
@@ -149,7 +153,8 @@ fn only_different_options_of_an_attached_handle_cause_a_warning() {
 
 #[test]
 fn the_source_of_a_failed_start_is_the_systems_error() {
-    let (place, taken) = (tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let place = tempdir().unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let own = taken.local_addr().unwrap().to_string();
     let cause = |builder: dqlite_embed::Builder| {
         let error = builder.start().unwrap_err();
@@ -163,7 +168,8 @@ fn the_source_of_a_failed_start_is_the_systems_error() {
 
 #[test]
 fn a_takeover_that_fails_shows_its_cause_and_is_tried_again() {
-    let (place, own) = (tempdir().unwrap(), address());
+    let place = tempdir().unwrap();
+    let own = address();
     let taken = TcpListener::bind(&own).unwrap();
     let first = start(Node::builder(place.path()));
     let second = start(Node::builder(place.path()).address(&own));
@@ -179,7 +185,8 @@ fn a_takeover_that_fails_shows_its_cause_and_is_tried_again() {
 
 #[tokio::test]
 async fn a_node_starts_and_stops_inside_a_runtime() {
-    let (place, own) = (tempdir().unwrap(), address());
+    let place = tempdir().unwrap();
+    let own = address();
     let node = Arc::new(start(Node::builder(place.path()).address(&own).peers([&own])));
     let shared = Arc::clone(&node);
     tokio::spawn(async move { insert(&open(&shared), 1) }).await.unwrap();

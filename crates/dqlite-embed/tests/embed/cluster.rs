@@ -13,7 +13,8 @@ use crate::support::{LIMIT, address, insert, logged, open, record_log, rows, sta
 #[test]
 fn a_node_without_an_address_grows_into_a_cluster_that_outlives_it() {
     record_log();
-    let (place, peers) = (tempdir().unwrap(), [(); 3].map(|()| address()));
+    let place = tempdir().unwrap();
+    let peers = [(); 3].map(|()| address());
     let path = |name: &str| place.path().join(name);
     // Unoptimised, the default curve P-384 is so slow that handshakes time out on a loaded machine.
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
@@ -43,7 +44,8 @@ fn a_node_without_an_address_grows_into_a_cluster_that_outlives_it() {
 #[test]
 fn a_start_that_waits_for_peers_can_be_ended_and_repeated() {
     record_log();
-    let (place, peers) = (tempdir().unwrap(), [(); 2].map(|()| address()));
+    let place = tempdir().unwrap();
+    let peers = [(); 2].map(|()| address());
     let builder = |own: &String| Node::builder(place.path().join(own)).address(own).peers(&peers);
     let cancellation = Cancellation::new();
     let error = thread::scope(|scope| {
@@ -68,7 +70,8 @@ fn a_start_that_waits_for_peers_can_be_ended_and_repeated() {
 
 #[test]
 fn a_removed_node_says_so_and_stays_out() {
-    let (places, first) = ([(); 2].map(|()| tempdir().unwrap()), address());
+    let places = [(); 2].map(|()| tempdir().unwrap());
+    let first = address();
     let node =
         start(Node::builder(places[0].path()).address(&first).option("voters", 1).option("standbys", 0));
     let spare = start(Node::builder(places[1].path()).address(address()).option("join", &first));

@@ -10,8 +10,10 @@ use crate::support::{address, insert, open, rows, start, wait_until};
 
 #[test]
 fn a_start_without_options_creates_no_cluster_where_another_has_waited_for_data() {
-    let (place, peers) = (tempdir().unwrap(), [(); 2].map(|()| address()));
-    let (builder, archive) = (|name| Node::builder(place.path().join(name)), place.path().join("unmounted"));
+    let place = tempdir().unwrap();
+    let peers = [(); 2].map(|()| address());
+    let builder = |name| Node::builder(place.path().join(name));
+    let archive = place.path().join("unmounted");
     for (name, waiting, reason) in [
         ("a", builder("a").address(&peers[0]).peers(&peers), &*peers[1]),
         (
@@ -33,7 +35,8 @@ fn a_start_without_options_creates_no_cluster_where_another_has_waited_for_data(
 #[test]
 fn a_node_stops_when_its_directory_is_replaced() {
     let place = tempdir().unwrap();
-    let (data, moved) = (place.path().join("data"), place.path().join("moved"));
+    let data = place.path().join("data");
+    let moved = place.path().join("moved");
     let old = [(); 2].map(|()| start(Node::builder(&data)));
     let db = open(&old[0]);
     insert(&db, 1);

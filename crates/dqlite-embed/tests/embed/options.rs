@@ -11,7 +11,8 @@ use crate::support::{insert, rows, start};
 fn typed_options_give_the_path_of_their_text() {
     let folder = tempfile::tempdir().unwrap();
     let node = start(Node::builder(folder.path()));
-    let (new, time) = (DatabaseOptions::new, Duration::from_millis);
+    let new = DatabaseOptions::new;
+    let time = Duration::from_millis;
     for (options, text) in [
         (new(), ""),
         (new().provisional(true).read_only(true).provisional(false).read_only(false), ""),

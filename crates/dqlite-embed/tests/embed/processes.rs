@@ -125,7 +125,8 @@ fn a_killed_process_is_replaced_although_its_forked_child_lives_on() {
     let _keeps_the_child = first.stdin.take();
     wait_until(|| place.path().join("started").exists());
     let node = start(Node::builder(place.path().join("data")));
-    let (db, members) = (open(&node), node.members().unwrap());
+    let db = open(&node);
+    let members = node.members().unwrap();
     insert(&db, 1);
     fs::write(place.path().join("connected"), "").unwrap();
     wait_until(|| place.path().join("forked").exists());
@@ -147,7 +148,8 @@ fn in_a_forked_child_the_handle_is_only_a_client() {
         node.stop().unwrap();
         assert!(start(Node::builder(&place)).is_attached());
     });
-    let (node, mut status) = (handle.unwrap(), -1);
+    let node = handle.unwrap();
+    let mut status = -1;
     // SAFETY: the pointer is valid.
     wait_until(|| unsafe { libc::waitpid(child, &raw mut status, libc::WNOHANG) } == child);
     assert_eq!(status, 0);

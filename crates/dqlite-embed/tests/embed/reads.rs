@@ -73,11 +73,14 @@ fn a_leader_reads_without_requests_and_a_transaction_keeps_its_version() {
 
 #[test]
 fn each_of_three_voters_reads_the_latest_commit_from_its_own_node() {
-    let (place, peers) = (tempdir().unwrap(), [(); 3].map(|()| address()));
+    let place = tempdir().unwrap();
+    let peers = [(); 3].map(|()| address());
     let nodes =
         together(&peers, |own| start(Node::builder(place.path().join(own)).address(own).peers(&peers)));
     wait_until(|| nodes[0].members().unwrap().iter().all(|it| it.role == Role::Voter));
-    let (writer, readers, mut last) = (open(&nodes[0]), nodes.iter().map(open).collect::<Vec<_>>(), 0);
+    let writer = open(&nodes[0]);
+    let readers = nodes.iter().map(open).collect::<Vec<_>>();
+    let mut last = 0;
     wait_until(|| {
         last += 1;
         insert(&writer, last);
@@ -92,7 +95,9 @@ fn each_of_three_voters_reads_the_latest_commit_from_its_own_node() {
 fn a_follower_fetches_no_pages_and_with_stale_sees_its_writes_without_a_request() {
     let place = tempdir().unwrap();
     let (leader, follower) = pair(place.path());
-    let (remote, writer, mut total) = (open(&leader), open(&follower), 0);
+    let remote = open(&leader);
+    let writer = open(&follower);
+    let mut total = 0;
     remote.execute_batch(FILL).unwrap();
     wait_until(|| {
         let db = open(&follower);
@@ -114,7 +119,8 @@ fn a_follower_fetches_no_pages_and_with_stale_sees_its_writes_without_a_request(
             });
         }
     }
-    let (reader, expected) = (open_with(&follower, "stale=1h"), add(&remote));
+    let reader = open_with(&follower, "stale=1h");
+    let expected = add(&remote);
     writer.query_row("PRAGMA dqlite_wait('0 0')", [], |_| Ok(())).unwrap();
     assert_eq!(sum(&reader), Ok(expected));
     wait_until(|| {

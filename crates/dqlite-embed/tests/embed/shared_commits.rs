@@ -27,8 +27,10 @@ fn position(db: &Connection) -> usize {
 
 /// Runs the transaction `WRITES` times, and returns how many log entries that took.
 fn log_entries(node: &Node, options: &str, transaction: &str) -> usize {
-    let (observer, path) = (open(node), node.database_with("app", options).unwrap());
-    let (before, row_count) = (position(&observer), rows(&observer).len());
+    let observer = open(node);
+    let path = node.database_with("app", options).unwrap();
+    let before = position(&observer);
+    let row_count = rows(&observer).len();
     together(0..THREADS, |_| {
         let db = Connection::open(&path).unwrap();
         db.pragma_update(None, "busy_timeout", LIMIT.as_millis().to_string()).unwrap();

@@ -66,7 +66,8 @@ impl<'a, 'w> Output<'a, 'w> {
     /// Writes the part of a record that does not fit its cell; returns the first page.
     fn write_overflow(&mut self, bytes: &[u8]) -> Checked<u32> {
         let first = self.allocate()?;
-        let (mut no, mut parts) = (first, bytes.chunks(self.layout.usable - 4).peekable());
+        let mut no = first;
+        let mut parts = bytes.chunks(self.layout.usable - 4).peekable();
         while let Some(part) = parts.next() {
             let next = if parts.peek().is_some() { self.allocate()? } else { 0 };
             let mut image = [&next.to_be_bytes(), part].concat();
@@ -83,7 +84,8 @@ impl<'a, 'w> Output<'a, 'w> {
     /// The image of page `no` with these cells.
     fn image(&mut self, no: u32, is_table: bool, cells: &[Cell], right: Option<u32>) -> Vec<u8> {
         let two_bytes = |number: usize| u16::try_from(number).unwrap_or(0).to_be_bytes();
-        let (mut image, mut content) = (vec![0; self.layout.usable], self.layout.usable);
+        let mut image = vec![0; self.layout.usable];
+        let mut content = self.layout.usable;
         let begin = if no == 1 { header::BYTES } else { 0 };
         let pointers = begin + header_bytes(right.is_none());
         for (number, cell) in cells.iter().enumerate() {
@@ -202,7 +204,8 @@ impl Builder {
 
     /// Writes the last page of each level below the root, and returns the image of that.
     pub fn finish(mut self, out: &mut Output<'_, '_>, root: u32, is_table: bool) -> Checked<Vec<u8>> {
-        let (top, mut right) = (self.levels.pop().unwrap_or_default(), None);
+        let top = self.levels.pop().unwrap_or_default();
+        let mut right = None;
         for level in self.levels {
             right = Some(out.write_node(is_table, &level.cells, right)?);
         }

@@ -29,7 +29,8 @@ pub fn has_wrong_root(pages: Pages<'_>) -> bool {
 
 /// Checks the freelist and the schema table. Returns the walk so far, and the root pages of all other trees.
 pub(crate) fn read_schema(pages: Pages<'_>) -> Checked<(Walk<'_>, Vec<i64>)> {
-    let (mut walk, mut roots) = (Walk::new(pages)?, Vec::new());
+    let mut walk = Walk::new(pages)?;
+    let mut roots = Vec::new();
     walk.free_list()?;
     walk.tree(1, &mut |_, record| {
         if let Root::Page(root) = record.root()? {

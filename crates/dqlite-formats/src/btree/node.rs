@@ -68,7 +68,8 @@ impl Node {
         if pointers + 2 * count > content {
             return Err(unlike(no, "cells after their pointers", format_args!("{count} cells at {content}")));
         }
-        let (mut cells, mut spans) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let mut cells = Vec::with_capacity(count);
+        let mut spans = Vec::with_capacity(count);
         for number in 0..count {
             let start = page.size(pointers + 2 * number)?;
             let (cell, end) = Self::cell(layout, &page, start, is_leaf, is_table)?;
@@ -135,7 +136,8 @@ impl Node {
     ) -> Checked<()> {
         spans.sort_unstable();
         spans.push((layout.usable, layout.usable));
-        let (mut end, mut fragments) = (content, 0);
+        let mut end = content;
+        let mut fragments = 0;
         for (from, to) in spans {
             if from < end {
                 return Err(unlike(no, "one use of each byte", format_args!("two of byte {from}")));

@@ -51,11 +51,15 @@ impl Record {
 
     /// A column, if the record has that many.
     fn column(&self, wanted: usize) -> Checked<Option<Column>> {
-        let (mut bytes, mut read, mut found) = (self.bytes(), 0, None);
+        let mut bytes = self.bytes();
+        let mut read = 0;
+        let mut found = None;
         let header = usize::try_from(next_varint(&mut bytes, &mut read)?).unwrap_or(usize::MAX);
-        let (mut end, mut column) = (header, 0);
+        let mut end = header;
+        let mut column = 0;
         while read < header {
-            let (kind_at, value_at) = (read, end);
+            let kind_at = read;
+            let value_at = end;
             let kind = next_varint(&mut bytes, &mut read)?;
             end = end.saturating_add(value_bytes(kind));
             if column == wanted {
@@ -87,13 +91,15 @@ impl Record {
     /// A row of the schema table, with another root page.
     pub fn with_root(&self, root: u32) -> Checked<Vec<u8>> {
         let column = self.column(ROOT_PAGE)?.ok_or("a root page expected")?;
-        let (bytes, mut kind) = (self.to_vec(), Vec::new());
+        let bytes = self.to_vec();
+        let mut kind = Vec::new();
         put_varint(&mut kind, INTEGER_8);
         // A longer form of the same number, so that the header keeps its length.
         let padding = vec![0x80; column.in_header.len() - kind.len()];
         let part = |range: Range<usize>| bytes.get(range).ok_or("a column within its record expected");
         let between = part(column.in_header.end..column.value.start)?;
-        let (before, after) = (part(0..column.in_header.start)?, part(column.value.end..bytes.len())?);
+        let before = part(0..column.in_header.start)?;
+        let after = part(column.value.end..bytes.len())?;
         Ok([before, &padding, &kind, between, &u64::from(root).to_be_bytes(), after].concat())
     }
 }

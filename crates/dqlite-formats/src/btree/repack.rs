@@ -43,7 +43,8 @@ pub fn repack(pages: Pages<'_>, page_size: u32, write: &mut WritePage<'_>) -> Ch
 
 /// Copies the schema table with the new root pages. Returns page 1, without the database header.
 fn copy_schema(pages: Pages<'_>, out: &mut Output<'_, '_>, roots: &[u32]) -> Checked<Vec<u8>> {
-    let (mut tree, mut roots) = (Builder::default(), roots.iter());
+    let mut tree = Builder::default();
+    let mut roots = roots.iter();
     Walk::new(pages)?.tree(1, &mut |rowid, record| {
         let row = match record.root()? {
             Root::None => record.to_vec(),

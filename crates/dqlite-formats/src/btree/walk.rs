@@ -68,7 +68,8 @@ impl<'a> Walk<'a> {
     fn take(&mut self, no: u32, by: u32, kind: u8) -> Checked<Page> {
         self.mark(no, by)?;
         if self.layout.has_map && no > 1 {
-            let (map, parent) = (self.layout.map_page(no), if matches!(kind, ROOT | FREE) { 0 } else { by });
+            let map = self.layout.map_page(no);
+            let parent = if matches!(kind, ROOT | FREE) { 0 } else { by };
             let wrong = || unlike(map, &format!("use {kind} by page {parent} of page {no}"), "another");
             let place = no.checked_sub(map + 1).ok_or_else(wrong)? as usize * MAP_ENTRY_BYTES;
             let entries = match self.map.take().filter(|last| last.no == map) {
@@ -85,7 +86,9 @@ impl<'a> Walk<'a> {
 
     pub fn free_list(&mut self) -> Checked<()> {
         let expected = self.first.u32(header::FREE_PAGES)?;
-        let (mut trunk, mut before, mut found) = (self.first.u32(header::FIRST_TRUNK)?, 1, 0_u32);
+        let mut trunk = self.first.u32(header::FIRST_TRUNK)?;
+        let mut before = 1;
+        let mut found = 0_u32;
         while trunk != 0 {
             let page = self.take(trunk, before, FREE)?;
             let leaves = page.u32(4)?;
@@ -152,7 +155,9 @@ impl<'a> Walk<'a> {
         if left == 0 {
             return Ok(record);
         }
-        let (mut next, mut before, mut kind) = (page.u32(at + local)?, page.no, OVERFLOW_FIRST);
+        let mut next = page.u32(at + local)?;
+        let mut before = page.no;
+        let mut kind = OVERFLOW_FIRST;
         while left > 0 {
             let page = self.take(next, before, kind)?;
             let here = page.part(4, left.min(self.layout.usable - 4))?.len();

@@ -94,7 +94,8 @@ impl ClusterIdentity {
     /// The identity after a recovery to these members. `id` gets the number of the recovery.
     pub fn recovered(before: Option<&Self>, members: &[NodeId], id: impl FnOnce(u64) -> ClusterId) -> Self {
         let generation = before.map_or(0, |before| before.generation).saturating_add(1);
-        let (id, root) = (id(generation), before.and_then(|before| before.root));
+        let id = id(generation);
+        let root = before.and_then(|before| before.root);
         if members.len() == 1 {
             return Self { root: root.or(Some(id)), generation, ..Self::new(id, Origin::Recovered) };
         }
@@ -178,9 +179,11 @@ impl ClusterIdentity {
         }
         let mut fields = fields.split(' ');
         let hex = |text| u64::from_str_radix(text, 16).ok().map(ClusterId);
-        let (id, origin) = (hex(fields.next()?)?, fields.next()?);
+        let id = hex(fields.next()?)?;
+        let origin = fields.next()?;
         let (origin, _) = Origin::NAMES.into_iter().find(|(_, name)| *name == origin)?;
-        let (root, generation) = (hex(fields.next()?), fields.next()?.parse().ok()?);
+        let root = hex(fields.next()?);
+        let generation = fields.next()?.parse().ok()?;
         let survivors = fields.next()?.split(',').filter_map(|id| id.parse().ok().map(NodeId));
         Some(Self { id, origin, root, generation, survivors: survivors.take(SURVIVORS_MAX).collect() })
     }

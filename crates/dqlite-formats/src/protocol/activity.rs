@@ -84,7 +84,8 @@ impl ActiveConnection {
     }
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (id, found) = (r.u64("connection")?, r.u64("state")?);
+        let id = r.u64("connection")?;
+        let found = r.u64("state")?;
         let state = State::ALL.into_iter().find(|state| *state as u64 == found);
         let time = |r: &mut Reader<'_>| r.u64("duration").map(|ns| (ns != NONE).then_some(ns));
         Ok(Self {

@@ -128,7 +128,8 @@ impl ArchiveHealth {
         let mut r = Reader::new(bytes);
         let health = Self::from_numbers(NUMBER_ITEMS.map(|name| r.u64(name).ok()))?;
         let mut text = |name| r.text(name).ok().map(|text| Self::clean(&String::from_utf8_lossy(text)));
-        let (problem, location) = (text("problem")?, text("location").unwrap_or_default());
+        let problem = text("problem")?;
+        let location = text("location").unwrap_or_default();
         Some(Self { problem, location, branch: text("branch").and_then(|it| Branch::parse(&it)), ..health })
     }
 
@@ -180,7 +181,8 @@ mod tests {
     fn health_survives_the_request_and_the_report_and_is_optional() {
         let numbers = ArchiveHealth::from_numbers([9, 1, 2, 3, 4, 5, 6, 7].map(Some)).unwrap();
         let health = ArchiveHealth { problem: "full".to_owned(), ..numbers };
-        let (bytes, items) = (health.encode(), health.report_items());
+        let bytes = health.encode();
+        let items = health.report_items();
         assert_eq!(ArchiveHealth::decode(&bytes).as_ref(), Some(&health));
         let item = |name: &str| items.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
         assert_eq!(ArchiveHealth::from_report(item).as_ref(), Some(&health));

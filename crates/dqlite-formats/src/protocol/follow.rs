@@ -117,8 +117,10 @@ impl Subscription {
     /// Decodes the body of a request.
     pub fn decode(body: &[u8]) -> Result<Self, Unexpected> {
         let mut body = Reader::new(body);
-        let (flags, position) = (body.u64("flags")?, position(&mut body)?);
-        let (pace_ms, count) = (body.u64("pace")?, body.u64("count")?);
+        let flags = body.u64("flags")?;
+        let position = position(&mut body)?;
+        let pace_ms = body.u64("pace")?;
+        let count = body.u64("count")?;
         if flags & !RESUMES != 0 {
             return Err(Unexpected("flags 0 or 1"));
         }
@@ -183,7 +185,8 @@ impl<'a> Record<'a> {
             COPY_BEGIN => Self::CopyBegin { history: body.u64("history")?, bytes: body.u64("bytes")? },
             COPY_END => Self::CopyEnd { position: position(&mut body)?, time: time(&mut body)? },
             DATABASE => {
-                let (page_size, count) = (body.u32("page size")?, body.u32("page count")?);
+                let page_size = body.u32("page size")?;
+                let count = body.u32("page count")?;
                 if !is_page_size(page_size.into()) {
                     return Err(Unexpected("a page size from 512 to 65536"));
                 }

@@ -22,13 +22,15 @@ impl Header {
     /// The header in these bytes; every value is a header.
     pub fn decode(bytes: [u8; HEADER_BYTES]) -> Self {
         let [a, b, c, d, kind, schema, e, f] = bytes;
-        let (words, extra) = (u32::from_le_bytes([a, b, c, d]), u16::from_le_bytes([e, f]));
+        let words = u32::from_le_bytes([a, b, c, d]);
+        let extra = u16::from_le_bytes([e, f]);
         Self { words, kind, schema, extra }
     }
 
     /// The bytes of this header.
     pub fn encode(self) -> [u8; HEADER_BYTES] {
-        let ([a, b, c, d], [e, f]) = (self.words.to_le_bytes(), self.extra.to_le_bytes());
+        let [a, b, c, d] = self.words.to_le_bytes();
+        let [e, f] = self.extra.to_le_bytes();
         [a, b, c, d, self.kind, self.schema, e, f]
     }
 

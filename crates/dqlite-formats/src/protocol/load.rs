@@ -51,7 +51,8 @@ impl LoadRequest {
         if flags & !(REPLACE | DRY_RUN) != 0 {
             return Err(invalid(format_args!("flags: 0 to 3 expected, found {flags}")));
         }
-        let (is_dry, found) = (flags & DRY_RUN != 0, r.rest().len() as u64);
+        let is_dry = flags & DRY_RUN != 0;
+        let found = r.rest().len() as u64;
         let expected = if is_dry { 0 } else { bytes };
         if found != expected {
             return Err(invalid(format_args!("{expected} bytes of pages expected, found {found}")));
@@ -87,7 +88,8 @@ pub fn invalid(text: impl std::fmt::Display) -> Failure {
 
 /// The failure for a file of `found` bytes where `max` are allowed.
 pub fn too_large(found: u64, max: u64) -> Failure {
-    let (found, max) = (found.div_ceil(1 << 20), max >> 20);
+    let found = found.div_ceil(1 << 20);
+    let max = max >> 20;
     Failure::new(TOO_LARGE, format!("one transaction takes at most {max} MiB, found {found} MiB"))
 }
 
@@ -103,7 +105,8 @@ mod tests {
     #[test]
     fn a_request_is_read_back_and_never_from_other_lengths_or_flags() {
         for (replace, file) in [(true, None), (false, Some(vec![7; 16]))] {
-            let (request, mut w) = (LoadRequest { id: [3; 16], replace, bytes: 16, file }, Writer::new());
+            let request = LoadRequest { id: [3; 16], replace, bytes: 16, file };
+            let mut w = Writer::new();
             request.encode(&mut w);
             let mut body = w.into_bytes();
             assert_eq!(LoadRequest::decode(&body), Ok(request));

@@ -210,14 +210,16 @@ impl PagesRequest {
         let mut r = Reader::new(body);
         Ok(match r.u64("operation")? {
             BEGIN => {
-                let (instance, version) = (r.u64("instance")?, r.u64("version")?);
+                let instance = r.u64("instance")?;
+                let version = r.u64("version")?;
                 let flags = r.u64("flags")?;
                 let access = Access::from_flags(flags).ok_or(PagesError::Flags(flags))?;
                 let known = (version != NO_VERSION).then_some((instance, version));
                 let wait = Duration::from_millis(r.u64("wait")?);
                 let images_max = r.u64("images")?.min(BEGIN_IMAGES_MAX);
                 let options = if r.rest().is_empty() { 0 } else { r.u64("options")? };
-                let (releases, deltas) = (options & RELEASES != 0, options & DELTAS != 0);
+                let releases = options & RELEASES != 0;
+                let deltas = options & DELTAS != 0;
                 Self::Begin { access, known, wait, images_max, releases, deltas }
             }
             READ => {
@@ -226,10 +228,12 @@ impl PagesRequest {
             }
             operation @ (COMMIT | FLUSH) => {
                 let id = decode_id(&mut r)?;
-                let (n_pages, count) = (r.u32("page count")?, r.u32("pages")?);
+                let n_pages = r.u32("page count")?;
+                let count = r.u32("pages")?;
                 // Each page has at least 512 bytes, so this reserves little beyond what has arrived.
                 if u64::from(count) * 512 > r.rest().len() as u64 {
-                    let (max, found) = (r.rest().len() as u64 / 512, u64::from(count));
+                    let max = r.rest().len() as u64 / 512;
+                    let found = u64::from(count);
                     return Err(DecodeError::Range { field: "pages", max, found }.into());
                 }
                 let pages = decode_numbers(&mut r, count as usize)?;
@@ -238,7 +242,8 @@ impl PagesRequest {
             }
             END => Self::End,
             OUTCOME => {
-                let (id, entry) = (decode_id(&mut r)?, r.u64("entry")?);
+                let id = decode_id(&mut r)?;
+                let entry = r.u64("entry")?;
                 let leader = (!r.rest().is_empty()).then(|| Leadership::decode(&mut r)).transpose()?;
                 Self::Outcome { id, entry, leader }
             }
@@ -307,7 +312,8 @@ pub fn encode_commit_start<'a>(
     pages: impl Iterator<Item = (u32, &'a [u8])> + Clone,
     keeps_lock: bool,
 ) -> Option<Vec<u8>> {
-    let (mut w, numbers): (_, Vec<_>) = (begin(), pages.clone().map(|(page, _)| PageNo(page)).collect());
+    let mut w = begin();
+    let numbers: Vec<_> = pages.clone().map(|(page, _)| PageNo(page)).collect();
     encode_commit_head(&mut w, id, n_pages, &numbers, keeps_lock);
     finish_head(w, PAGES, 0, pages.map(|(_, image)| image.len() as u64).sum::<u64>().next_multiple_of(8))
 }
@@ -394,14 +400,19 @@ impl PageSet {
     /// [`DecodeError`] when the body does not hold what it announces.
     pub fn decode(body: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
         let mut r = Reader::new(body);
-        let (instance, version) = (r.u64("instance")?, r.u64("version")?);
-        let (entry, applied) = (r.u64("entry")?, r.u64("applied")?);
-        let (n_pages, page_size) = (r.u32("page count")?, r.u32("page size")?);
+        let instance = r.u64("instance")?;
+        let version = r.u64("version")?;
+        let entry = r.u64("entry")?;
+        let applied = r.u64("applied")?;
+        let n_pages = r.u32("page count")?;
+        let page_size = r.u32("page size")?;
         if !page_size.is_power_of_two() || !(512..=65536).contains(&page_size) {
-            let (field, expected) = ("page size", "a power of two from 512 to 65536");
+            let field = "page size";
+            let expected = "a power of two from 512 to 65536";
             return Err(DecodeError::Value { field, expected, found: page_size.into() });
         }
-        let (changed, images) = (r.u32("changed")?, r.u32("images")?);
+        let changed = r.u32("changed")?;
+        let images = r.u32("images")?;
         let changed = (changed != ALL_CHANGED).then(|| decode_listed(&mut r, changed)).transpose()?;
         let images = decode_listed(&mut r, images)?;
         let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?;

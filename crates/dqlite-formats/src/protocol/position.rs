@@ -39,7 +39,9 @@ impl Position {
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
         let mut words = bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
         let mut next = || words.next().unwrap_or(0);
-        let (history, term, index) = (next(), next(), next());
+        let history = next();
+        let term = next();
+        let index = next();
         Self { history, term, index, check: u32::try_from(next() & 0xffff_ffff).unwrap_or(0) }
     }
 
@@ -91,7 +93,9 @@ impl FromStr for Position {
             let field = field.filter(|field| field.chars().all(|digit| digit.is_digit(radix)));
             field.and_then(|field| u64::from_str_radix(field, radix).ok()).ok_or(InvalidPosition)
         };
-        let (history, term, index) = (number(16, Some(16))?, number(10, None)?, number(10, None)?);
+        let history = number(16, Some(16))?;
+        let term = number(10, None)?;
+        let index = number(10, None)?;
         let check = u32::try_from(number(16, Some(8))?).map_err(|_| InvalidPosition)?;
         if fields.next().is_some() { Err(InvalidPosition) } else { Ok(Self { history, term, index, check }) }
     }

@@ -276,20 +276,24 @@ impl<'a> Request<'a> {
             OPEN => decode_open(&mut r)?,
             PREPARE => Self::Prepare { schema, db: r.u64("database")?, sql: r.text("sql")? },
             EXEC => {
-                let (db, stmt) = (r.u32("database")?, r.u32("statement")?);
+                let db = r.u32("database")?;
+                let stmt = r.u32("statement")?;
                 Self::Exec { schema, db, stmt, params: Params::decode(&mut r, schema)? }
             }
             QUERY => {
-                let (db, stmt) = (r.u32("database")?, r.u32("statement")?);
+                let db = r.u32("database")?;
+                let stmt = r.u32("statement")?;
                 Self::Query { schema, db, stmt, params: Params::decode(&mut r, schema)? }
             }
             FINALIZE => Self::Finalize { db: r.u32("database")?, stmt: r.u32("statement")? },
             EXEC_SQL => {
-                let (db, sql) = (r.u64("database")?, r.text("sql")?);
+                let db = r.u64("database")?;
+                let sql = r.text("sql")?;
                 Self::ExecSql { schema, db, sql, params: Params::decode(&mut r, schema)? }
             }
             QUERY_SQL => {
-                let (db, sql) = (r.u64("database")?, r.text("sql")?);
+                let db = r.u64("database")?;
+                let sql = r.text("sql")?;
                 Self::QuerySql { schema, db, sql, params: Params::decode(&mut r, schema)? }
             }
             INTERRUPT => Self::Interrupt { db: r.u64("database")? },
@@ -322,7 +326,8 @@ impl<'a> Request<'a> {
 
     /// The whole message, header included. `None` when it is too long for a header (32 GiB), or for the memory.
     pub fn encode(&self) -> Option<Vec<u8>> {
-        let (mut w, schema) = (begin(), self.schema());
+        let mut w = begin();
+        let schema = self.schema();
         let bulk = self.bulk_bytes();
         if bulk > 0 && !w.reserve(bulk.saturating_add(OVERHEAD_BYTES)) {
             return None;
@@ -442,8 +447,10 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
 }
 
 fn decode_open<'a>(r: &mut Reader<'a>) -> Result<Request<'a>, DecodeError> {
-    let (field, filename) = ("filename", r.text("filename")?);
-    let (max, found) = (DATABASE_NAME_BYTES_MAX as u64, filename.len() as u64);
+    let field = "filename";
+    let filename = r.text("filename")?;
+    let max = DATABASE_NAME_BYTES_MAX as u64;
+    let found = filename.len() as u64;
     if found > max {
         return Err(DecodeError::Range { field, max, found });
     }

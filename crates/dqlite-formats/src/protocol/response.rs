@@ -163,7 +163,8 @@ impl<'a> Response<'a> {
                 Self::Db { id }
             }
             STMT => {
-                let (db, id) = (r.u32("database")?, r.u32("statement")?);
+                let db = r.u32("database")?;
+                let id = r.u32("statement")?;
                 let params = r.u64("parameters")?;
                 let with_tail = Schema::from_code(frame.header.schema) == Some(Schema::V1);
                 let tail = if with_tail { Some(r.u64("tail")?) } else { None };
@@ -181,7 +182,8 @@ impl<'a> Response<'a> {
             FILES => decode_files(&mut r)?,
             METADATA => Self::Metadata { failure_domain: r.u64("failure domain")?, weight: r.u64("weight")? },
             found => {
-                let (field, expected) = ("response type", "0 to 10");
+                let field = "response type";
+                let expected = "0 to 10";
                 return Err(DecodeError::Value { field, expected, found: u64::from(found) });
             }
         })
@@ -263,7 +265,8 @@ fn decode_servers<'a>(r: &mut Reader<'a>, format: Format) -> Result<Response<'a>
     let server_count = r.count("servers", u64::MAX, if format == Format::Roles { 24 } else { 16 })?;
     let mut servers = Vec::with_capacity(server_count);
     for _ in 0..server_count {
-        let (id, address) = (NodeId(r.u64("id")?), r.text("address")?);
+        let id = NodeId(r.u64("id")?);
+        let address = r.text("address")?;
         let role = match format {
             Format::Addresses => Role::Voter,
             Format::Roles => decode_role(r)?,

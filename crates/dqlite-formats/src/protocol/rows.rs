@@ -61,7 +61,8 @@ pub struct RowsWriter {
 impl RowsWriter {
     /// A writer for rows of these columns. A name ends at its first NUL.
     pub fn new<N: AsRef<[u8]>>(names: impl IntoIterator<Item = N>) -> Self {
-        let (mut columns, mut column_count) = (Writer::with_capacity(128), 0);
+        let mut columns = Writer::with_capacity(128);
+        let mut column_count = 0;
         columns.u64(0);
         for name in names {
             append_text(&mut columns, name.as_ref());
@@ -173,7 +174,8 @@ pub struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     pub(crate) fn decode(r: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        let (columns, mut rows) = (decode_columns(r, u64::MAX)?, Vec::new());
+        let columns = decode_columns(r, u64::MAX)?;
+        let mut rows = Vec::new();
         loop {
             match decode_row(r, columns.len(), |_, cell| cell)? {
                 ControlFlow::Continue(row) => rows.push(row),
@@ -224,7 +226,8 @@ mod tests {
 
     /// The messages of a result of `rows` rows, made as the node makes them.
     fn messages(mut writer: RowsWriter, rows: impl IntoIterator<Item = Vec<Cell<'static>>>) -> Vec<Vec<u8>> {
-        let (mut messages, mut rows) = (Vec::new(), rows.into_iter());
+        let mut messages = Vec::new();
+        let mut rows = rows.into_iter();
         loop {
             if writer.is_full() {
                 messages.push(writer.take_part());

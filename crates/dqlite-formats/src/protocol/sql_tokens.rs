@@ -132,7 +132,8 @@ impl<'a> Tokens<'a> {
 
     /// The end of a named parameter. As in Tcl, it may have `::` in its name, and any bytes in parentheses.
     fn end_of_parameter(&self) -> usize {
-        let (mut end, mut has_name) = (1, false);
+        let mut end = 1;
+        let mut has_name = false;
         loop {
             match self.0.get(end..) {
                 Some([b':', b':', ..]) => end += 2,

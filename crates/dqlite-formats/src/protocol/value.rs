@@ -86,7 +86,9 @@ impl<'a> Params<'a> {
 
     /// The parameters in order. The first bad one ends the iteration.
     pub fn iter(&self) -> impl Iterator<Item = Result<Param<'a>, BadValue>> + use<'a> {
-        let (types, mut reader, mut bad) = (self.types, Reader::new(self.bodies), false);
+        let types = self.types;
+        let mut reader = Reader::new(self.bodies);
+        let mut bad = false;
         types.iter().map_while(move |&code| {
             if bad {
                 return None;
@@ -180,7 +182,8 @@ impl OwnedParams {
     /// Skips the first `count` remaining parameters, in a time that does not depend on those before them.
     pub fn pass(&mut self, count: usize) {
         let Params { types, bodies } = self.view();
-        let (count, mut reader) = (count.min(types.len()), Reader::new(bodies));
+        let count = count.min(types.len());
+        let mut reader = Reader::new(bodies);
         // After a bad value nothing can be read.
         let _bad = types.iter().take(count).try_for_each(|&code| decode_param(&mut reader, code).map(drop));
         let read = bodies.len().saturating_sub(reader.rest().len());
@@ -261,7 +264,8 @@ pub(crate) fn decode_cell<'a>(reader: &mut Reader<'a>, code: u8) -> Result<Cell<
         ISO8601 => Cell::Iso8601(reader.text("value")?),
         BOOLEAN => Cell::Boolean(reader.u64("value")?.cast_signed()),
         _ => {
-            let (field, expected) = ("type of a value", "1 to 5 or 9 to 11");
+            let field = "type of a value";
+            let expected = "1 to 5 or 9 to 11";
             return Err(DecodeError::Value { field, expected, found: u64::from(code) });
         }
     })
@@ -408,7 +412,8 @@ mod tests {
 
     #[test]
     fn a_declared_type_counts_only_whole_and_only_for_values_that_suit_it() {
-        let (time, boolean) = (ColumnClass::of(Some(b"dateTIME")), ColumnClass::of(Some(b"Boolean")));
+        let time = ColumnClass::of(Some(b"dateTIME"));
+        let boolean = ColumnClass::of(Some(b"Boolean"));
         assert_eq!((time, boolean), (ColumnClass::Time, ColumnClass::Boolean));
         for plain in [None, Some(&b"DATETIME X"[..]), Some(b"BOOL"), Some(b"")] {
             assert_eq!(ColumnClass::of(plain), ColumnClass::Plain);

@@ -34,7 +34,8 @@ pub struct Outvoted {
 impl Outvoted {
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (index, _, database) = (r.u64("index")?, r.u64("unused")?, r.text("database")?);
-        let (max, found) = (DATABASE_NAME_BYTES_MAX as u64, database.len() as u64);
+        let max = DATABASE_NAME_BYTES_MAX as u64;
+        let found = database.len() as u64;
         if found > max {
             return Err(DecodeError::Range { field: "database", max, found });
         }
@@ -274,7 +275,8 @@ fn one_line(text: &str) -> String {
 }
 
 fn read_stored_finding(r: &mut Reader<'_>) -> Result<String, DecodeError> {
-    let (field, text) = ("finding", r.text("finding")?);
+    let field = "finding";
+    let text = r.text("finding")?;
     if text.len() > FINDING_BYTES_MAX {
         return Err(DecodeError::Range { field, max: FINDING_BYTES_MAX as u64, found: text.len() as u64 });
     }

@@ -60,7 +60,8 @@ impl Unit {
     where
         T: TryFrom<u128> + PartialOrd + std::fmt::Display,
     {
-        let (amount, name) = (self.amount(text).ok_or_else(|| self.expected())?, self.name());
+        let amount = self.amount(text).ok_or_else(|| self.expected())?;
+        let name = self.name();
         if !self.is_size() && !amount.is_multiple_of(self.factor()) {
             return Err(format!("a whole number of {name} expected"));
         }
@@ -79,7 +80,8 @@ impl Unit {
     fn amount(self, text: &str) -> Option<u128> {
         let is_numeric = |found: char| found.is_ascii_digit() || found == '.';
         let text = text.trim();
-        let (mut rest, mut sum) = (text.strip_prefix('+').unwrap_or(text), 0_u128);
+        let mut rest = text.strip_prefix('+').unwrap_or(text);
+        let mut sum = 0_u128;
         if rest.chars().all(is_numeric) {
             return scale(rest, self.factor());
         }
@@ -165,7 +167,8 @@ mod tests {
 
     #[test]
     fn other_texts_are_refused() {
-        let (huge, tiny) = ("9".repeat(38), format!("0.{}1m", "0".repeat(99)));
+        let huge = "9".repeat(38);
+        let tiny = format!("0.{}1m", "0".repeat(99));
         for text in ["", ".", "m", "-1m", "1,5m", "1.2.3m", "1m30", "1 2", "1e3", "1é", &huge, &tiny] {
             assert!(Seconds.duration(text).is_err() && Mib.parse(text).is_err(), "{text}");
         }

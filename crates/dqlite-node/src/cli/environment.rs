@@ -38,8 +38,8 @@ pub fn documented(program: Command) -> Command {
 
 /// Parses the arguments of this process, and those from its environment. Exits if they are not valid.
 pub fn parse() -> Cli {
-    let (program, given) =
-        (help::for_terminal(documented(Cli::command())), env::args_os().collect::<Vec<_>>());
+    let program = help::for_terminal(documented(Cli::command()));
+    let given = env::args_os().collect::<Vec<_>>();
     if is_node(&given) {
         queue_messages();
         warn_of_unknown(&program);
@@ -105,7 +105,8 @@ fn extended(
 fn argument(option: &Arg, name: &str, value: &OsStr) -> Result<Option<OsString>, clap::Error> {
     let invalid = |reason: &str| clap::Error::raw(ErrorKind::InvalidValue, format!("{name}: {reason}\n"));
     let long = option.get_long().unwrap_or_default();
-    let (takes_value, parser) = (option.get_action().takes_values(), option.get_value_parser());
+    let takes_value = option.get_action().takes_values();
+    let parser = option.get_value_parser();
     if !takes_value || parser.type_id() == clap::value_parser!(bool).type_id() {
         let is_on = match value.to_string_lossy().trim().to_lowercase().as_str() {
             "true" | "1" | "yes" | "on" => true,

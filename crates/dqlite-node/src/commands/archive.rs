@@ -59,7 +59,8 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let Some(to) = options.to.as_ref().filter(|_| !options.forget) else { return forget(options) };
-    let (location, cluster) = (Location::parse(to)?, options.cluster.cluster()?);
+    let location = Location::parse(to)?;
+    let cluster = options.cluster.cluster()?;
     // The other databases would be missing, and with a second archiver they would lack some of their commits.
     ensure!(
         !options.cluster.is_limited()?,

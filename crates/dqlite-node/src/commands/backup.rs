@@ -139,7 +139,9 @@ fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> an
     if progress.is_shown() {
         progress.expect(leader.node_report()?.get(item::DATABASE_BYTES).unwrap_or(0));
     }
-    let (mut parts, mut count, mut large) = (leader.dump_parts("")?, 0, Vec::new());
+    let mut parts = leader.dump_parts("")?;
+    let mut count = 0;
+    let mut large = Vec::new();
     let mut next = parts.next_part_exactly().context(BROKE_OFF)?;
     while let Some((database, _)) = &next {
         let file = database_name::to_path(directory, database, count)?;

@@ -22,9 +22,12 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let (id, cluster, patience) = (options.id, options.cluster.cluster()?, options.cluster.patience());
+    let id = options.id;
+    let cluster = options.cluster.cluster()?;
+    let patience = options.cluster.patience();
     let mut leader = connect::leader(&cluster, patience)?;
-    let (servers, address) = (leader.servers()?, leader.member_address().to_owned());
+    let servers = leader.servers()?;
+    let address = leader.member_address().to_owned();
     // Followers serve reads too.
     let followers =
         servers.iter().filter(|it| it.address != address).map(|it| connect::member(&cluster, &servers, it));

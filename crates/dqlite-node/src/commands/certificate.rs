@@ -212,7 +212,8 @@ impl Authority {
             }
             _ => {}
         }
-        let (crt, key) = (dir.join("ca.crt"), dir.join("ca.key"));
+        let crt = dir.join("ca.crt");
+        let key = dir.join("ca.key");
         match (crt.exists(), key.exists()) {
             (true, true) => Self::read(&crt, &key),
             (false, false) => Self::make(&crt, &key),

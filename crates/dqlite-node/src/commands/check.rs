@@ -76,8 +76,11 @@ fn remedy_for_copy(directory: &Path) -> Option<String> {
 }
 
 fn as_json(result: &str, found: &[(Subject, String)]) -> Value {
-    let (mut log, mut cluster) = (None, None);
-    let (mut databases, mut members, mut findings) = (Vec::new(), Vec::new(), Vec::new());
+    let mut log = None;
+    let mut cluster = None;
+    let mut databases = Vec::new();
+    let mut members = Vec::new();
+    let mut findings = Vec::new();
     for (kind, text) in found {
         match kind {
             Subject::Log { term, index } => log = Some(json!({ "term": term.0, "index": index.0 })),

@@ -40,7 +40,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 /// Returns the damage. The list comes first, since a verification takes long.
 fn print_text(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
     archive.timelines().iter().try_for_each(list)?;
-    let (ownership, has_choice) = (archive.ownership(), archive.timelines().len() > 1);
+    let ownership = archive.ownership();
+    let has_choice = archive.timelines().len() > 1;
     // Scripts take the newest moment from the last line of the standard output.
     match ownership.owner() {
         Ok(Some(id)) if has_choice => {
@@ -112,7 +113,8 @@ fn verify(archive: Archive) -> anyhow::Result<Vec<String>> {
     let directory = scratch.path().join("databases");
     Progress::during("verifying", |progress| {
         progress.expect(archive.timelines().iter().map(Timeline::bytes).fold(0, u64::saturating_add));
-        let (progress, mut shown) = (progress.clone(), 0);
+        let progress = progress.clone();
+        let mut shown = 0;
         until_signal(move || {
             archive.verify(&mut DatabaseFiles::open(&directory)?, |done| {
                 if done > shown {

@@ -90,7 +90,9 @@ fn prepare(source: &Path, bytes: u64, progress: &Progress) -> anyhow::Result<(Fi
     let place =
         tempfile::Builder::new().prefix("dqlite-load.").permissions(Permissions::from_mode(0o700)).tempdir();
     let place = place.context("cannot make a temporary directory: set TMPDIR")?;
-    let (source, copy, progress) = (source.to_owned(), place.path().join("database"), progress.clone());
+    let source = source.to_owned();
+    let copy = place.path().join("database");
+    let progress = progress.clone();
     until_signal(move || {
         progress.stage("copying", Some(bytes));
         let import = Import::copy(&source, copy, &progress)?;

@@ -82,7 +82,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 
 /// The ID and the address that the directory's own files give its node.
 fn stored_identity(directory: &Path, given: Option<u64>) -> anyhow::Result<(u64, String)> {
-    let (content, place) = (Content::of(directory)?, directory.display());
+    let content = Content::of(directory)?;
+    let place = directory.display();
     let Some((id, address)) = content.identity() else { bail!("{place} has no node") };
     if let Some(given) = given.filter(|given| *given != id) {
         let file = if matches!(content, Content::App { .. }) { APP[0] } else { SERVER_INFO };

@@ -31,7 +31,8 @@ pub struct Options {
 
 /// Gives members new addresses in one directory. The log stays as it is: the first leader commits them.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let (directory, changes) = (&options.directory, parse(&options.changes)?);
+    let directory = &options.directory;
+    let changes = parse(&options.changes)?;
     let changes = changes.into_iter().map(|(old, new)| (old.to_owned(), new.to_owned())).collect();
     offline::check_no_unlocked_writer(directory)?;
     let mut journal = match Journal::read(directory)? {

@@ -74,7 +74,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         ),
         None => Origin::Files(databases(&options.files)?),
     };
-    let (target, place) = (&options.new, options.new.display());
+    let target = &options.new;
+    let place = options.new.display();
     check_apart(options)?;
     let made = Restoration::begin(target)?;
     // By default an id that no cluster has: nodes of an old one must not take the node for one of theirs.
@@ -88,7 +89,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     if std::fs::metadata(target)?.permissions().mode() & 0o200 == 0 {
         node_in(target)?;
     }
-    let (directory, address) = (made.unfinished().to_owned(), options.address.clone());
+    let directory = made.unfinished().to_owned();
+    let address = options.address.clone();
     let restored = Progress::during("copying", |progress| {
         let progress = progress.clone();
         until_signal(move || {

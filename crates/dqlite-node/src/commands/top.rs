@@ -85,7 +85,8 @@ impl Sampler {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let (cluster, patience) = (options.cluster.cluster()?, options.cluster.patience());
+    let cluster = options.cluster.cluster()?;
+    let patience = options.cluster.patience();
     let mut sampler = Sampler { cluster, patience, node: options.node.clone(), connection: None };
     let mut sample = sampler.sample()?;
     if !options.once && !options.json && options.limit.is_none() {

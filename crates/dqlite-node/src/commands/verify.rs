@@ -59,7 +59,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyhow::Result<()> {
     ensure!(options.from.is_some() || !options.access.is_given(), "--identity and --timeline need --from");
     ensure!(!options.cluster.is_limited()?, "a certificate without limits expected, such as that of a node");
-    let (cluster, patience) = (options.cluster.cluster()?, options.cluster.patience());
+    let cluster = options.cluster.cluster()?;
+    let patience = options.cluster.patience();
     let mut nodes = Nodes::connect(&cluster, patience, outcome)?;
     nodes.scrub(outcome, progress);
     // This record dates the run in the metrics, so a clean one waits until the run is known to be complete.
@@ -91,7 +92,8 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
             identity: options.access.identity_path(),
             patience,
         };
-        let (source, mut dispute) = (archive::Source { location, access: &options.access, owner }, None);
+        let source = archive::Source { location, access: &options.access, owner };
+        let mut dispute = None;
         let compared = comparison.context("no replica to compare it with");
         match compared.and_then(|expected| source.compare(&expected, &mut dispute, progress)) {
             Ok(findings) => {

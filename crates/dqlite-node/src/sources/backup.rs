@@ -21,7 +21,8 @@ pub const UNFINISHED: &str = ".unfinished";
 
 /// What `restore` and `load` would refuse the file for. The cluster may have no better state, so it is kept.
 pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
-    let (first, file) = (sqlite::read_header(path)?, fs::File::open(path)?);
+    let first = sqlite::read_header(path)?;
+    let file = fs::File::open(path)?;
     let size = header::page_size(&first).context("the server sent no database")?;
     let found = u32::try_from(file.metadata()?.len() / u64::from(size))?;
     let read = |no: u32| {

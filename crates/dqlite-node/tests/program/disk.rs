@@ -64,8 +64,8 @@ fn compile(source: &Path, library: &Path) {
 #[test]
 fn a_node_that_gave_up_and_cannot_even_stop_is_started_again() {
     let place = TempDir::new().unwrap();
-    let (disk, [source, stuck]) =
-        (Disk::new(place.path()), ["stuck.c", "stuck.so"].map(|name| place.path().join(name)));
+    let disk = Disk::new(place.path());
+    let [source, stuck] = ["stuck.c", "stuck.so"].map(|name| place.path().join(name));
     fs::write(&source, STUCK).unwrap();
     compile(&source, &stuck);
     let mut program = disk.program();
@@ -124,7 +124,8 @@ fn a_node_comes_back_on_a_full_disk() {
             &["--join", &first.address, "--address", &address()],
         )
     };
-    let (second, _third) = (join("2", disk.program()), join("3", program()));
+    let second = join("2", disk.program());
+    let _third = join("3", program());
     first.wait_for_roles(3, 0);
     let directory = second.directory.clone();
     second.stop();
@@ -137,7 +138,9 @@ fn a_node_comes_back_on_a_full_disk() {
 #[test]
 fn options_that_were_changed_on_a_full_disk_are_kept_when_there_is_room() {
     let place = TempDir::new().unwrap();
-    let (disk, directory, own) = (Disk::new(place.path()), place.path().join("1"), address());
+    let disk = Disk::new(place.path());
+    let directory = place.path().join("1");
+    let own = address();
     Node::start(&directory, &["--new-cluster", "--address", &own]).stop();
     disk.refuse(b'n');
     let node = Node::start_as(disk.program(), &directory, &["--pages", "read"]);
@@ -151,8 +154,11 @@ fn options_that_were_changed_on_a_full_disk_are_kept_when_there_is_room() {
 #[test]
 fn a_full_disk_gets_no_half_of_a_node() {
     let place = TempDir::new().unwrap();
-    let (disk, data, own) = (Disk::new(place.path()), place.path().join("1"), address());
-    let (database, data_text) = (place.path().join("app.db"), data.to_str().unwrap());
+    let disk = Disk::new(place.path());
+    let data = place.path().join("1");
+    let own = address();
+    let database = place.path().join("app.db");
+    let data_text = data.to_str().unwrap();
     rusqlite::Connection::open(&database).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
     let source = format!("app={}", database.display());
     disk.refuse(b'n');

@@ -49,7 +49,8 @@ fn three(place: &TempDir) -> [Node; 3] {
     let join = |name: &str| {
         Node::start(&place.path().join(name), &["--address", &address(), "--join", &first.address])
     };
-    let (second, third) = (join("2"), join("3"));
+    let second = join("2");
+    let third = join("3");
     first.wait_for_roles(3, 0);
     [first, second, third]
 }
@@ -154,7 +155,8 @@ fn a_reader_that_has_enough_changes_no_exit_status() {
     let node = first(&place);
     sql(&node, "CREATE TABLE t(a)");
     let backup = place.path().join("backup");
-    let (servers, directory) = (["--servers", &node.address], node.directory.to_str().unwrap());
+    let servers = ["--servers", &node.address];
+    let directory = node.directory.to_str().unwrap();
     for (arguments, status) in [
         ([&["status"], &servers[..]].concat(), 0),
         ([&["status", "--json"], &servers[..]].concat(), 0),
@@ -175,10 +177,12 @@ fn a_reader_that_has_enough_changes_no_exit_status() {
 #[test]
 fn a_removal_is_refused_and_a_new_node_waits_while_another_one_catches_up() {
     let place = TempDir::new().unwrap();
-    let ([one, two, three], slow) = (three(&place), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [one, two, three] = three(&place);
+    let slow = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let cluster = Cluster::new(Arc::new(Tcp { to_secure: "" }), std::slice::from_ref(&one.address));
     let leader = || cluster.leader(Duration::from_secs(60)).unwrap();
-    let (mut promoting, address) = (leader(), slow.local_addr().unwrap().to_string());
+    let mut promoting = leader();
+    let address = slow.local_addr().unwrap().to_string();
     promoting.add(7, &address).unwrap();
     std::thread::spawn(move || promoting.assign(7, Role::Voter));
     wait_for("the promotion", || {
@@ -220,7 +224,8 @@ fn leadership_moves_and_a_removed_node_is_gone() {
 fn a_node_that_was_down_when_it_was_removed_does_not_come_back() {
     let place = TempDir::new().unwrap();
     let [one, two, three] = three(&place);
-    let (directory, own) = (three.directory.clone(), three.address.clone());
+    let directory = three.directory.clone();
+    let own = three.address.clone();
     three.stop();
     stdout(&on(&one, "remove", &[&own]));
     let mut again = Node::start(&directory, &[]);
@@ -240,7 +245,8 @@ fn a_directory_is_checked_and_its_node_goes_on_alone() {
     let place = TempDir::new().unwrap();
     let [one, two, three] = three(&place);
     sql(&one, "CREATE TABLE t(a); INSERT INTO t VALUES(5)");
-    let (directory, own) = (one.directory.clone(), one.address.clone());
+    let directory = one.directory.clone();
+    let own = one.address.clone();
     let path = directory.to_str().unwrap();
     let check = || {
         let output = run(&["check", path]);

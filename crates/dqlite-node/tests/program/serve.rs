@@ -20,7 +20,8 @@ fn three_nodes_become_voters_and_come_back_with_nothing_but_their_directories() 
     let join = |name: &str| {
         Node::start(&place.path().join(name), &["--join", &first.address, "--address", &address()])
     };
-    let (second, third) = (join("2"), join("3"));
+    let second = join("2");
+    let third = join("3");
     for node in [&first, &second, &third] {
         node.wait_for_roles(3, 0);
     }
@@ -41,7 +42,8 @@ fn three_nodes_become_voters_and_come_back_with_nothing_but_their_directories() 
 
 #[test]
 fn a_node_joins_one_that_is_started_a_moment_after_it() {
-    let (place, own) = (TempDir::new().unwrap(), address());
+    let place = TempDir::new().unwrap();
+    let own = address();
     let check = TcpListener::bind(&own).unwrap();
     std::thread::scope(|scope| {
         let second =
@@ -73,7 +75,8 @@ fn a_node_joins_by_way_of_a_stand_by() {
 
 #[test]
 fn a_node_serves_although_nobody_reads_what_it_says() {
-    let (place, own) = (TempDir::new().unwrap(), address());
+    let place = TempDir::new().unwrap();
+    let own = address();
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut node = program();
@@ -111,7 +114,9 @@ fn refused(part: &str, arguments: &[&str]) {
 fn a_first_start_that_cannot_succeed_says_why_and_leaves_nothing() {
     let place = TempDir::new().unwrap();
     let data = place.path().join("new");
-    let (path, own, taken) = (data.to_str().unwrap(), address(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let path = data.to_str().unwrap();
+    let own = address();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     let other = first(place.path());
     for (part, options) in [
@@ -136,7 +141,8 @@ fn a_directory_that_is_not_the_nodes_is_refused() {
     let place = TempDir::new().unwrap();
     let node = first(place.path());
     let path = node.directory.to_str().unwrap();
-    let (elsewhere, third) = (address(), address());
+    let elsewhere = address();
+    let third = address();
     refused("is in use by process", &["--data", path, "--bind", &elsewhere]);
     refused("has a node already: start it without --new-cluster", &["--data", path, "--new-cluster"]);
     refused("to move it, remove it from the cluster", &["--data", path, "--address", &elsewhere]);
@@ -173,7 +179,8 @@ fn the_address_of_a_member_is_refused_until_that_one_is_removed() {
 #[test]
 fn options_come_from_a_file_and_are_kept() {
     let place = TempDir::new().unwrap();
-    let (config, data) = (place.path().join("node.toml"), place.path().join("data"));
+    let config = place.path().join("node.toml");
+    let data = place.path().join("data");
     let (address, bind) = (address(), address());
     fs::write(&config, format!("data = {data:?}\naddress = '{address}'\nbind = '{bind}'\n")).unwrap();
     let output = run(&["--config", config.to_str().unwrap()]);
@@ -192,7 +199,8 @@ fn options_come_from_a_file_and_are_kept() {
 
 #[test]
 fn metrics_that_were_on_can_be_switched_off() {
-    let (place, metrics) = (TempDir::new().unwrap(), address());
+    let place = TempDir::new().unwrap();
+    let metrics = address();
     let data = place.path().join("1");
     Node::start(&data, &["--new-cluster", "--address", &address(), "--metrics", &metrics]).stop();
     let on = Node::start(&data, &[]);
@@ -206,7 +214,8 @@ fn metrics_that_were_on_can_be_switched_off() {
 fn a_configuration_that_the_node_would_overwrite_is_refused() {
     let place = TempDir::new().unwrap();
     let node = first(place.path());
-    let (data, config) = (node.directory.clone(), node.directory.join("dqlite-node.toml"));
+    let data = node.directory.clone();
+    let config = node.directory.join("dqlite-node.toml");
     node.stop();
     let text = format!("data = {data:?}\n{}", fs::read_to_string(&config).unwrap());
     fs::write(&config, &text).unwrap();

@@ -79,11 +79,13 @@ fn a_founder_that_lost_its_disk_waits_for_a_majority_and_replaces_itself() {
 
 #[test]
 fn nodes_that_crash_at_random_moments_of_their_first_start_make_one_cluster() {
-    let (peers, random) = (Peers::new(), RandomState::new());
+    let peers = Peers::new();
+    let random = RandomState::new();
     let mut nodes = [0, 1, 2].map(|at| Some(peers.spawn(at)));
     for step in 0..20 {
         let number = random.hash_one(step);
-        let (at, pause) = (usize::try_from(number % 3).unwrap(), Duration::from_millis(number / 3 % 250));
+        let at = usize::try_from(number % 3).unwrap();
+        let pause = Duration::from_millis(number / 3 % 250);
         println!("node {at} is killed after {pause:?}");
         std::thread::park_timeout(pause);
         nodes[at] = None;
@@ -96,7 +98,8 @@ fn nodes_that_crash_at_random_moments_of_their_first_start_make_one_cluster() {
 fn peers_wait_while_their_lists_differ_and_end_at_a_signal() {
     let peers = Peers::new();
     let options = ["--address", &peers.addresses[1], "--peers", &peers.addresses[..2].join(",")];
-    let (first, other) = (peers.spawn(0), Node::spawn(program(), &peers.directory(1), &options));
+    let first = peers.spawn(0);
+    let other = Node::spawn(program(), &peers.directory(1), &options);
     first.wait_for_line("has other peers");
     other.wait_for_line("has other peers");
     let status = run(&["status", "--servers", &peers.addresses[0], "--timeout", "1"]);
@@ -130,7 +133,8 @@ fn a_founding_and_a_join_that_were_both_interrupted_go_on() {
     // What a node has written when it asks to be added.
     fs::create_dir(peers.directory(1)).unwrap();
     fs::write(peers.directory(1).join("server-info"), format!("v1\n{}\n7\n", peers.addresses[1])).unwrap();
-    let (second, _third) = (peers.spawn(1), peers.spawn(2));
+    let second = peers.spawn(1);
+    let _third = peers.spawn(2);
     second.wait_for_line("trying again");
     let _first = peers.spawn(0);
     assert_eq!(peers.wait_until_whole()[1], 7);
@@ -145,8 +149,10 @@ fn refusal(program: &mut Command) -> String {
 
 #[test]
 fn a_restore_into_the_volume_of_a_container_does_not_end_in_an_empty_cluster() {
-    let (place, own) = (TempDir::new().unwrap(), address());
-    let (volume, source) = (place.path().join("volume"), place.path().join("app.db"));
+    let place = TempDir::new().unwrap();
+    let own = address();
+    let volume = place.path().join("volume");
+    let source = place.path().join("app.db");
     rusqlite::Connection::open(&source).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
     let restore = |target: &Path, data: &Path| {
         let mut program = program();
@@ -175,7 +181,8 @@ fn a_restore_into_the_volume_of_a_container_does_not_end_in_an_empty_cluster() {
 
 #[test]
 fn a_list_that_could_found_a_second_cluster_or_none_is_refused() {
-    let (place, own) = (TempDir::new().unwrap(), address());
+    let place = TempDir::new().unwrap();
+    let own = address();
     for (peers, more, part) in [
         ("127.0.0.1:1".to_owned(), None, "with this one's"),
         (format!("{own},$(POD):1"), None, "--peers: HOST:PORT expected"),
@@ -190,8 +197,11 @@ fn a_list_that_could_found_a_second_cluster_or_none_is_refused() {
 
 #[test]
 fn options_come_from_the_environment_and_end_when_their_source_drops_them() {
-    let (place, own, metrics) = (TempDir::new().unwrap(), address(), address());
-    let (data, config) = (place.path().join("data"), place.path().join("node.toml"));
+    let place = TempDir::new().unwrap();
+    let own = address();
+    let metrics = address();
+    let data = place.path().join("data");
+    let config = place.path().join("node.toml");
     let spawn = |text: &str, metrics: &str| {
         fs::write(&config, format!("\u{feff}peers = '{own}'\r\n{text}")).unwrap();
         let mut node = program();

@@ -29,7 +29,8 @@ fn start(place: &Path, name: &str, pair: &[String], options: &[&str]) -> Node {
 
 /// What the program says when it cannot join.
 fn refusal(place: &Path, options: &[String], first: &Node) -> String {
-    let (data, own) = (place.join("refused"), address());
+    let data = place.join("refused");
+    let own = address();
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
     let fixed = ["--data", data.to_str().unwrap(), "--join", &first.address, "--address", &own];
     let output = run(&[&fixed, &options[..]].concat());
@@ -80,7 +81,8 @@ fn a_self_signed_pair_is_accepted_by_all_that_share_it() {
 
 #[test]
 fn a_node_joins_one_that_closes_connections_while_it_starts() {
-    let (place, own) = (TempDir::new().unwrap(), address());
+    let place = TempDir::new().unwrap();
+    let own = address();
     let pair = self_signed(place.path(), "cluster", |_| {});
     let starting = TcpListener::bind(&own).unwrap();
     std::thread::scope(|scope| {
@@ -101,7 +103,8 @@ fn a_node_joins_one_that_closes_connections_while_it_starts() {
 #[test]
 fn other_certificates_are_refused_with_the_reason() {
     let place = TempDir::new().unwrap();
-    let (certs, others) = (place.path().join("certs"), place.path().join("others"));
+    let certs = place.path().join("certs");
+    let others = place.path().join("others");
     certify(&certs, &["127.0.0.1"]);
     certify(&others, &["127.0.0.1"]);
     let first = start(place.path(), "1", &pair(&certs, "1"), &["--new-cluster"]);

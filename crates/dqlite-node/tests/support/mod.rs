@@ -42,7 +42,8 @@ pub fn address() -> String {
     let skipped = usize::from(u16::try_from(RandomState::new().hash_one(()) % 18_000).unwrap());
     let free = PORTS.cycle().skip(skipped).take(PORTS.len()).find_map(|port| {
         let name = SocketAddr::from_abstract_name(format!("dqlite-test-port-{port}")).unwrap();
-        let (reservation, address) = (UnixListener::bind_addr(&name).ok()?, format!("127.0.0.1:{port}"));
+        let reservation = UnixListener::bind_addr(&name).ok()?;
+        let address = format!("127.0.0.1:{port}");
         TcpListener::bind(&address).ok()?;
         RESERVED.lock().unwrap().push(reservation);
         Some(address)

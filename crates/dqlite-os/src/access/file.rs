@@ -89,7 +89,8 @@ pub fn open_regular(path: &Path) -> io::Result<File> {
 
 /// The text and the owner of a small file.
 pub fn read_regular(path: &Path) -> io::Result<(String, u32)> {
-    let (file, mut text) = (open_regular(path)?, String::new());
+    let file = open_regular(path)?;
+    let mut text = String::new();
     (&file).take(FILE_BYTES_MAX).read_to_string(&mut text)?;
     Ok((text, file.metadata()?.uid()))
 }

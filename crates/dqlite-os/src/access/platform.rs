@@ -43,7 +43,8 @@ pub fn send_at_once(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
 /// # Errors
 /// The system's error.
 pub fn send_descriptor(socket: BorrowedFd<'_>, byte: u8, descriptor: BorrowedFd<'_>) -> Result<()> {
-    let (descriptors, mut space) = ([descriptor], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let descriptors = [descriptor];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&descriptors));
     net::sendmsg(socket, &[IoSlice::new(&[byte])], &mut control, SEND_FLAGS).map(drop)
@@ -103,7 +104,8 @@ pub fn peer_credentials(socket: BorrowedFd<'_>) -> Result<libc::ucred> {
 
     let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
     let mut len = libc::socklen_t::try_from(size_of_val(&peer)).map_err(|_| Errno::INVAL)?;
-    let (fd, place) = (socket.as_raw_fd(), (&raw mut peer).cast());
+    let fd = socket.as_raw_fd();
+    let place = (&raw mut peer).cast();
     // SAFETY: the system writes at most `len` bytes into a local, which consists of numbers.
     let returned = unsafe { libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_PEERCRED, place, &raw mut len) };
     if returned == 0 {
@@ -119,7 +121,8 @@ pub fn peer_credentials(socket: BorrowedFd<'_>) -> Result<libc::ucred> {
 /// The system's error.
 #[cfg(not(target_os = "linux"))]
 pub fn peer_user(socket: BorrowedFd<'_>) -> io::Result<u32> {
-    let (mut user, mut group) = (u32::MAX, u32::MAX);
+    let mut user = u32::MAX;
+    let mut group = u32::MAX;
     // SAFETY: the system writes two numbers into locals.
     let returned = unsafe { libc::getpeereid(socket.as_raw_fd(), &raw mut user, &raw mut group) };
     if returned == 0 { Ok(user) } else { Err(io::Error::last_os_error()) }
@@ -130,7 +133,8 @@ pub fn peer_user(socket: BorrowedFd<'_>) -> io::Result<u32> {
 /// # Errors
 /// The system's error.
 pub fn receive_descriptor(socket: BorrowedFd<'_>) -> Result<(Option<u8>, Option<OwnedFd>)> {
-    let (mut byte, mut space) = ([0], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let mut byte = [0];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let received = net::recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::empty())?;
     let descriptor = control.drain().find_map(|message| match message {

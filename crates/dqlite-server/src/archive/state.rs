@@ -127,8 +127,8 @@ impl ArchiveState {
     }
 
     pub fn json(&self) -> Value {
-        let (known, health) =
-            (|number: u64| (number > 0).then_some(number), self.health.clone().unwrap_or_default());
+        let known = |number: u64| (number > 0).then_some(number);
+        let health = self.health.clone().unwrap_or_default();
         json!({
             "location": (!self.location.is_empty()).then_some(&self.location),
             "commit": known(self.commit),

@@ -60,8 +60,10 @@ fn find(directory: &Path) -> io::Result<LocalNode> {
 /// The cluster of the node that runs in `directory`.
 pub fn cluster(directory: &Path) -> anyhow::Result<Cluster> {
     let node = find(directory).map_err(|error| anyhow::anyhow!("--data: {error}"))?;
-    let (own, stored) = (node.address().to_owned(), node.stored_members());
-    let (connector, mut servers): (Arc<dyn Connector>, _) = (Arc::new(ThroughNode(node)), vec![own.clone()]);
+    let own = node.address().to_owned();
+    let stored = node.stored_members();
+    let connector: Arc<dyn Connector> = Arc::new(ThroughNode(node));
+    let mut servers = vec![own.clone()];
     let mut connection = Cluster::new(Arc::clone(&connector), &servers).connect(&own)?;
     // It may be a spare, whose own list of members is old or empty.
     if connection.leader()?.is_none() {

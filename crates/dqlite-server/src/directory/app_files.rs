@@ -107,7 +107,10 @@ impl<'a> Events<'a> {
             }
             _ => bail!("a node with ID, Address and Role expected, found a list"),
         }
-        let (begun, mut id, mut address, mut role) = (self.line, None, None, None);
+        let begun = self.line;
+        let mut id = None;
+        let mut address = None;
+        let mut role = None;
         loop {
             let key = match self.next()? {
                 Event::MappingEnd => break,
@@ -196,7 +199,8 @@ mod tests {
     #[test]
     fn a_node_of_go_dqlite_is_understood() {
         let place = tempfile::tempdir().unwrap();
-        let (info, cluster) = (place.path().join("info.yaml"), place.path().join("cluster.yaml"));
+        let info = place.path().join("info.yaml");
+        let cluster = place.path().join("cluster.yaml");
         std::fs::write(&info, "\u{feff}ID: 13394524248352739267\nAddress: 127.0.0.1:9002\nRole: 2\n")
             .unwrap();
         std::fs::write(&cluster, "- ID: 3297041220608546238\n  Address: 127.0.0.1:9001\n  Role: 0\n")
@@ -229,7 +233,8 @@ mod tests {
 
     #[test]
     fn anything_else_is_refused_with_the_line_and_the_cause() {
-        let (nested, deep) = ("- ".repeat(100_000), format!("a:\n {}x", "- ".repeat(100_000)));
+        let nested = "- ".repeat(100_000);
+        let deep = format!("a:\n {}x", "- ".repeat(100_000));
         for (text, reason) in [
             ("", "ID, Address and Role expected"),
             ("ID: 0", "line 1: ID: a whole number from 1"),

@@ -47,7 +47,8 @@ pub fn discard_unfinished(directory: &Path) -> anyhow::Result<()> {
 
 /// Fails if the directory has any part of a node. Other files, such as a host program's certificate, may be there.
 fn check_vacant(directory: &Path) -> anyhow::Result<()> {
-    let (place, names) = (directory.display(), names(directory)?);
+    let place = directory.display();
+    let names = names(directory)?;
     let is_of_node = |name: &&str| is_node_file(name) || PROGRAM_FILES.contains(name);
     let mut found: Vec<_> = names.iter().filter_map(|name| name.to_str()).filter(is_of_node).collect();
     found.sort_unstable();
@@ -78,7 +79,8 @@ pub struct Restoration {
 impl Restoration {
     /// Takes a directory without a node, or makes one. Removes what an interrupted restore has left.
     pub fn begin(directory: &Path) -> anyhow::Result<Self> {
-        let (restoration, place) = (Self::clear(directory)?, directory.display());
+        let restoration = Self::clear(directory)?;
+        let place = directory.display();
         check_vacant(directory)?;
         let made = DirBuilder::new().mode(0o700).create(&restoration.unfinished);
         made.with_context(|| format!("cannot write to {place}"))?;
@@ -87,7 +89,8 @@ impl Restoration {
 
     /// Locks the directory, and removes what an interrupted restore has left.
     fn clear(directory: &Path) -> anyhow::Result<Self> {
-        let (made, place) = (make(directory)?, directory.display());
+        let made = make(directory)?;
+        let place = directory.display();
         let lock = File::open(directory).with_context(|| format!("cannot use the directory {place}"))?;
         // Some file systems lock no directories.
         if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
@@ -111,9 +114,8 @@ impl Restoration {
         let names: Vec<_> =
             names.iter().map(|name| name.to_string_lossy()).filter(|name| name != LAST).collect();
         files::replace(&self.unfinished.join(MOVING), names.join("\n").as_bytes(), 0o600)?;
-        let (place, move_up) = (self.directory.display(), |name: &str| {
-            fs::rename(self.unfinished.join(name), self.directory.join(name))
-        });
+        let place = self.directory.display();
+        let move_up = |name: &str| fs::rename(self.unfinished.join(name), self.directory.join(name));
         let moved = names.iter().try_for_each(|name| move_up(name));
         // Before the last file: else a power cut can leave a node without its data.
         let moved = moved.and_then(|()| files::sync_names(&self.directory)).and_then(|()| move_up(LAST));

@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn each_encoding_gives_the_same_text() {
-        let (text, marked) = ("a\nü𝄞", "\u{feff}a\nü𝄞");
+        let text = "a\nü𝄞";
+        let marked = "\u{feff}a\nü𝄞";
         let utf16 = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect::<Vec<_>>();
         for bytes in [text.into(), marked.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
             assert_eq!(decode(&bytes).unwrap(), text);

@@ -41,8 +41,8 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
             return Some(format!("has the cluster identity {}, not {}", theirs.id, own.id));
         }
         // A spare hears nothing of the cluster; a stand-by of the C library names no leader.
-        let (role, named) =
-            (member.server.role, member.get(item::LEADER).or(view.leader).filter(|id| *id != 0));
+        let role = member.server.role;
+        let named = member.get(item::LEADER).or(view.leader).filter(|id| *id != 0);
         let is_silent = role == Role::StandBy && member.get(item::LEADER).is_none();
         match named {
             Some(id) if id == member.server.id && id != leader.server.id => {
@@ -73,10 +73,9 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
 /// Those with the ids in `heard` count although they cannot be asked.
 pub fn lost_majority(members: &[Member], heard: &[u64]) -> Option<String> {
     let voters = || members.iter().filter(|member| member.server.role == Role::Voter);
-    let (all, serving) = (
-        voters().count(),
-        voters().filter(|it| it.serves() || (it.answer.is_err() && heard.contains(&it.server.id))).count(),
-    );
+    let all = voters().count();
+    let serving =
+        voters().filter(|it| it.serves() || (it.answer.is_err() && heard.contains(&it.server.id))).count();
     (2 * serving <= all)
         .then(|| format!("{serving} of {all} voters can be reached, and more than half are needed"))
 }

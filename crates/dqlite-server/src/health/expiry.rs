@@ -24,7 +24,9 @@ pub fn problems(members: &[Member]) -> impl Iterator<Item = String> {
         |member: &&Member| time(member, item::RENEW_BY).is_some_and(|at| at.unix_timestamp() <= now());
     members.iter().filter(is_due).filter_map(|member| {
         let (at, what) = first_expiry(member)?;
-        let (date, hour, minute) = (at.date(), at.hour(), at.minute());
+        let date = at.date();
+        let hour = at.hour();
+        let minute = at.minute();
         Some(format!(
             "{} has a {what} that expires on {date} at {hour:02}:{minute:02} UTC",
             member.server.address

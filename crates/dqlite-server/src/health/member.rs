@@ -173,8 +173,10 @@ impl Member {
         let text = |item| self.get(item).unwrap_or_else(|| "-".to_owned());
         let size = |item| self.get(item).map_or_else(|| "-".to_owned(), size);
         let lag = self.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
-        let (address, role) = (self.server.address.clone(), self.server.role.name().to_owned());
-        let (version, sqlite) = (text(item::VERSION), text(item::SQLITE));
+        let address = self.server.address.clone();
+        let role = self.server.role.name().to_owned();
+        let version = text(item::VERSION);
+        let sqlite = text(item::SQLITE);
         [
             address,
             role,

@@ -34,7 +34,9 @@ pub fn ask(cluster: &Cluster, servers: &[Server], wanted: &Server) -> Member {
     });
     let Some((error, retry)) = known else { return ask_and_record(cluster, servers, wanted) };
     let answer = retry.and_then(|retry| {
-        let (cluster, servers, wanted) = (cluster.clone(), servers.to_vec(), wanted.clone());
+        let cluster = cluster.clone();
+        let servers = servers.to_vec();
+        let wanted = wanted.clone();
         let (reply, answer) = channel();
         let ask_again = move || {
             // The survey may have gone on.

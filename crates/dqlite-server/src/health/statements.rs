@@ -28,7 +28,8 @@ pub fn ask(member: &mut Connection) -> Result<Vec<ActiveConnection>, Error> {
 pub fn problems(members: &[Member]) -> Vec<String> {
     lines(members, |it| {
         let time = elapsed(it.blocking_ns.filter(|ns| *ns > LONG_NS)?);
-        let (database, state) = (escape(&it.database, &[]), it.state.name());
+        let database = escape(&it.database, &[]);
+        let state = it.state.name();
         Some(format!("({state}) has blocked writers of {database} for {time}{}", quoted(&it.lock_sql)))
     })
 }

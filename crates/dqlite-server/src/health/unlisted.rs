@@ -17,7 +17,8 @@ impl Unlisted {
     /// `None` without an answer: lists often name machines that are gone.
     pub fn ask(cluster: &Cluster, address: &str) -> Option<Self> {
         let mut connection = cluster.connect(address).ok()?;
-        let (report, leader) = (connection.node_report().ok()?, connection.leader().ok()?);
+        let report = connection.node_report().ok()?;
+        let leader = connection.leader().ok()?;
         Some(Self { address: address.to_owned(), report, leader })
     }
 
@@ -63,7 +64,8 @@ mod tests {
 
     #[test]
     fn clones_and_second_leaders_are_told_from_other_names_of_a_member() {
-        let (new, old) = (&[("id", "1"), ("instance", "7")][..], &[("id", "1")][..]);
+        let new = &[("id", "1"), ("instance", "7")][..];
+        let old = &[("id", "1")][..];
         for (first, second, named, expected) in [
             (new, new, "a", None),
             (old, old, "a", None),

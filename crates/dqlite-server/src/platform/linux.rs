@@ -65,7 +65,8 @@ pub fn raise_descriptor_limit() -> io::Result<()> {
 pub fn highest_descriptor() -> Option<RawFd> {
     let list = open(c"/proc/self/fd", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok()?;
     let mut buffer = [std::mem::MaybeUninit::uninit(); 2048];
-    let (mut entries, mut highest) = (RawDir::new(list, &mut buffer), None);
+    let mut entries = RawDir::new(list, &mut buffer);
+    let mut highest = None;
     while let Some(entry) = entries.next() {
         highest = highest.max(entry.ok()?.file_name().to_str().ok()?.parse().ok());
     }

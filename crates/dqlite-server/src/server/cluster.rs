@@ -112,7 +112,8 @@ pub fn own_view(network: &Arc<Network>, own: &str) -> Option<NodeView> {
 
 /// Whether another member accepts connections: only then can one take over.
 pub async fn others_answer(network: &Arc<Network>, own: &str) -> bool {
-    let (inward, own): (Arc<dyn Connector>, _) = (Arc::new(Inward(Arc::clone(network))), own.to_owned());
+    let inward: Arc<dyn Connector> = Arc::new(Inward(Arc::clone(network)));
+    let own = own.to_owned();
     let known = tokio::task::spawn_blocking(move || {
         let connection = Connection::connect(&inward, &own, Instant::now() + REACH_TIMEOUT);
         connection.and_then(|mut it| it.servers()).map(|members| (own, members))

@@ -23,8 +23,8 @@ const EXPECTS_DATA: &str = "expects-data";
 impl Options {
     /// Checks what needs no directory. The paths become absolute, since the node may start much later.
     pub fn embedded(settings: Settings, config: Option<&Path>) -> anyhow::Result<Self> {
-        let (settings, config) =
-            (absolute(settings.checked()?)?, config.map(std::path::absolute).transpose()?);
+        let settings = absolute(settings.checked()?)?;
+        let config = config.map(std::path::absolute).transpose()?;
         let options = Self { new_cluster: false, config, settings, is_embedded: true };
         options.given()?.options.check()?;
         Ok(options)
@@ -119,7 +119,8 @@ impl Drop for EarlyOptions {
 
 /// Only a warning: root in a container often gets a mounted directory of another user.
 pub(super) fn warn_root(directory: &Path) -> anyhow::Result<()> {
-    let (place, owner) = (directory.display(), directory.metadata()?.uid());
+    let place = directory.display();
+    let owner = directory.metadata()?.uid();
     if owner != 0 && rustix::process::geteuid().is_root() {
         log::warn(format_args!("{place} belongs to user {owner}, who cannot open a node that root creates"));
     }

@@ -134,7 +134,8 @@ impl Extension {
         let file = [given, &suffixed].into_iter().find(|it| Path::new(it).is_file()).unwrap_or(given);
         ensure!(fs::metadata(file)?.is_file(), "a regular file expected");
         let name = file.rsplit('/').next().and_then(|name| name.split('.').next()).unwrap_or_default();
-        let (path, symbols) = (CString::new(file)?, entry_point_names(name));
+        let path = CString::new(file)?;
+        let symbols = entry_point_names(name);
         // SAFETY: the operator vouches that the file is an extension, whose entry point has this type. After a failure,
         // `dlerror` returns a NUL-terminated text.
         let entry_point = unsafe {

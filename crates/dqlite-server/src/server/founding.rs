@@ -109,7 +109,8 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     }
     let keys = options.text(&RESTORE_IDENTITY).map(Path::new).map(optional::read_identities).transpose()?;
     discard_first_start(&plan.directory)?;
-    let (store, restoration) = (location.patient_store()?, Restoration::begin(&plan.directory)?);
+    let store = location.patient_store()?;
+    let restoration = Restoration::begin(&plan.directory)?;
     let identity = restore_source::identity_path(options);
     let found = ownership::to_continue(&store, keys.as_ref(), identity.as_deref(), restoration.unfinished())?;
     let Some(archive) = found else {

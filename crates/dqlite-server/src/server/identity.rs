@@ -34,7 +34,8 @@ pub fn read_view(directory: &Path) -> Option<NodeView> {
 pub fn ask_all(cluster: &Cluster, addresses: &[String], timeout: Duration) -> Vec<NodeView> {
     let (report, reports) = channel();
     for (at, address) in addresses.iter().take(ASKED_MAX).cloned().enumerate() {
-        let (cluster, report) = (cluster.clone(), report.clone());
+        let cluster = cluster.clone();
+        let report = report.clone();
         let ask = move || cluster.connect(&address).and_then(|mut connection| NodeView::ask(&mut connection));
         // Without a thread, or after the timeout, the server counts as silent.
         let _ = std::thread::Builder::new().spawn(move || report.send((at, ask())).is_ok());

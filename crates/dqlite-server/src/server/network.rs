@@ -96,7 +96,8 @@ pub struct Network {
 
 impl Network {
     pub fn new(runtime: Handle, identity: Option<Arc<Identity>>, own: String, inside: Inside) -> Self {
-        let (closing, failures) = (watch::Sender::new(false), Mutex::default());
+        let closing = watch::Sender::new(false);
+        let failures = Mutex::default();
         Self { runtime, identity, own, inside, closing, failures }
     }
 
@@ -110,7 +111,8 @@ impl Network {
     /// A failure is told when it is another one than the last.
     pub fn connect(self: &Arc<Self>, address: &str) -> io::Result<OwnedFd> {
         let (report, result) = sync_channel(1);
-        let (network, target) = (Arc::clone(self), address.to_owned());
+        let network = Arc::clone(self);
+        let target = address.to_owned();
         self.runtime.spawn(async move {
             let mut closing = network.closing.subscribe();
             let dialed = tokio::select! {
@@ -195,8 +197,8 @@ pub async fn connect_tcp(place: String) -> io::Result<TcpStream> {
 /// The next address is tried too when one has been silent for a moment.
 async fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut addresses = addresses.peekable();
-    let (mut tries, mut failure) =
-        (JoinSet::new(), io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    let mut tries = JoinSet::new();
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     loop {
         if let Some(address) = addresses.next() {
             tries.spawn(TcpStream::connect(address));
@@ -218,7 +220,8 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
-    let (refusals, revocations) = (Arc::new(Refusals::default()), Revocations::watch(Arc::clone(&identity)));
+    let refusals = Arc::new(Refusals::default());
+    let revocations = Revocations::watch(Arc::clone(&identity));
     loop {
         let accepted = listener.accept().await;
         handshakes.retain(|handshake| !handshake.is_finished());
@@ -234,7 +237,9 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             continue;
         };
         let acceptor = TlsAcceptor::from(Arc::clone(&identity.current().server));
-        let (inside, refusals, revocations) = (inside.clone(), Arc::clone(&refusals), revocations.clone());
+        let inside = inside.clone();
+        let refusals = Arc::clone(&refusals);
+        let revocations = revocations.clone();
         let handshake = tokio::spawn(async move {
             if prepare(&tcp).is_err() {
                 return;
@@ -410,7 +415,8 @@ mod tests {
     #[test]
     fn a_client_that_reads_nothing_is_given_up_when_the_library_closes_its_connection() {
         Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-            let ((mut library, near), (outside, _client)) = (UnixStream::pair().unwrap(), duplex(1));
+            let (mut library, near) = UnixStream::pair().unwrap();
+            let (outside, _client) = duplex(1);
             library.write_all(&[7; 100_000]).await.unwrap();
             let has_backlog = std::cell::Cell::new(false);
             let mut relayed =

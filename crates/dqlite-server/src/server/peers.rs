@@ -58,7 +58,8 @@ pub fn wait(
         survey.own().clone(),
     )?;
     let connector = tls::connector(plan.identity.clone());
-    let (begun, mut told) = (Instant::now(), (String::new(), Instant::now()));
+    let begun = Instant::now();
+    let mut told = (String::new(), Instant::now());
     let mut founding = Founding::new(plan);
     let mut replacement = Replacement::new(&plan.address, Duration::ZERO);
     loop {

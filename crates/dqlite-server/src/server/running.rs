@@ -230,7 +230,8 @@ fn serve(
     host: &dyn Host,
     mut kept: bool,
 ) -> anyhow::Result<()> {
-    let (mut expiry, mut peers) = (ExpiryWatch::default(), PeerWatch::default());
+    let mut expiry = ExpiryWatch::default();
+    let mut peers = PeerWatch::default();
     loop {
         peers.check(plan, server, || cluster::own_view(network, &plan.address));
         if host.wait_for_stop(CHECK) {
@@ -280,8 +281,8 @@ fn end(
 ) {
     let gate = server.write_gate();
     let (done, ended) = channel();
-    let (closing, others) =
-        (Arc::clone(network), hand_over && runtime.block_on(cluster::others_answer(network, &plan.address)));
+    let closing = Arc::clone(network);
+    let others = hand_over && runtime.block_on(cluster::others_answer(network, &plan.address));
     let stopping = std::thread::Builder::new().name("dqlite-end".to_owned()).spawn(move || {
         // The host may have ceased to wait.
         let _ = done.send(stopping::stop(server, archiver, &closing, others));
@@ -298,7 +299,8 @@ mod tests {
     #[test]
     fn each_certificate_is_reported_once_a_month_before_it_expires() {
         const DAY: i64 = 24 * 3600;
-        let (mut watch, mut reported) = (ExpiryWatch::default(), Vec::new());
+        let mut watch = ExpiryWatch::default();
+        let mut reported = Vec::new();
         for day in 0..1000 {
             // It lasts a year, and is renewed five days before its end.
             let expires = (day / 360 * 360 + 365) * DAY;

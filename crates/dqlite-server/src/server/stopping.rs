@@ -39,7 +39,9 @@ pub fn stop(
     network: &Network,
     hands_over: bool,
 ) -> anyhow::Result<()> {
-    let (begun, gate, (handing_over, handed_over)) = (Instant::now(), server.write_gate(), channel::<()>());
+    let begun = Instant::now();
+    let gate = server.write_gate();
+    let (handing_over, handed_over) = channel::<()>();
     let failure = OnceLock::new();
     let fail = |error| drop(failure.set(report_unarchived(error)));
     thread::scope(|scope| {

@@ -44,7 +44,8 @@ impl NamedOptions {
     }
 
     pub fn parse(&self) -> anyhow::Result<Settings> {
-        let (known, mut table) = (Settings::keys(), Table::new());
+        let known = Settings::keys();
+        let mut table = Table::new();
         for (key, (name, value)) in &self.0 {
             ensure!(known.contains(key), "one of the options {} expected, found {name:?}", known.join(", "));
             ensure!(key != "data", "data: the directory is an argument of its own");
@@ -65,7 +66,8 @@ impl NamedOptions {
 
     /// A message about an invalid option, with each `--option` as the caller spells it. A clause with a command keeps its flags.
     pub fn respell(&self, message: &str) -> String {
-        let (known, mut parts) = (Settings::keys(), message.split("--"));
+        let known = Settings::keys();
+        let mut parts = message.split("--");
         let mut text = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let key = part.split(|it: char| !it.is_ascii_lowercase() && it != '-').next().unwrap_or_default();

@@ -80,7 +80,8 @@ impl Sources<'_> {
     /// Completes the given options with the kept ones, except those that their source has dropped. Also returns lines
     /// for the log, about each option that ends, or stays although this start's sources lack it.
     pub fn merge(&self, kept: &Settings) -> anyhow::Result<(Settings, Vec<String>)> {
-        let (line, given) = (Table::try_from(self.command_line)?, Table::try_from(self.given())?);
+        let line = Table::try_from(self.command_line)?;
+        let given = Table::try_from(self.given())?;
         let defaults = Table::try_from(self.defaults)?;
         let has_environment =
             Settings::keys().iter().any(|key| (self.in_environment)(key)) || (self.in_environment)("config");
@@ -88,7 +89,8 @@ impl Sources<'_> {
             Origin::File => self.file.is_some(),
             Origin::Environment => has_environment,
         };
-        let (mut inherited, mut notes) = (Table::new(), Vec::new());
+        let mut inherited = Table::new();
+        let mut notes = Vec::new();
         for (key, value) in Table::try_from(kept)?.into_iter().filter(|(key, _)| !given.contains_key(key)) {
             match kept.origins.0.get(&key) {
                 Some(origin) if is_read(*origin) => {
@@ -163,7 +165,8 @@ mod tests {
 
     #[test]
     fn an_option_that_is_taken_out_of_the_file_ends_even_after_a_start_without_the_file() {
-        let (place, pages) = (tempfile::tempdir().unwrap(), "pages = 'write'");
+        let place = tempfile::tempdir().unwrap();
+        let pages = "pages = 'write'";
         assert_eq!(start(&place, "", Some(pages), ""), expect(pages, ""));
         assert_eq!(
             start(&place, "", None, ""),
@@ -184,7 +187,8 @@ mod tests {
 
     #[test]
     fn an_option_of_the_command_line_or_an_earlier_release_stays_and_a_start_with_a_file_says_so() {
-        let (place, insecure) = (tempfile::tempdir().unwrap(), "insecure = true");
+        let place = tempfile::tempdir().unwrap();
+        let insecure = "insecure = true";
         start(&place, insecure, None, "");
         assert_eq!(start(&place, "", None, ""), expect(insecure, ""));
         let kept = "insecure = true is kept from an earlier start";
@@ -194,7 +198,8 @@ mod tests {
     #[test]
     fn options_of_later_releases_stay_stored_with_their_origins() {
         let place = tempfile::tempdir().unwrap();
-        let (path, head) = (place.path().join(KEPT), super::super::HEAD);
+        let path = place.path().join(KEPT);
+        let head = super::super::HEAD;
         let later = "#++ a = true\n#+++ b = \"\"\"\n#+++ x\n#+++ voters = 7\"\"\"\n#+++ c = { d = [1] }\n\
                      #++++ e = [\n#++++ 1]\n";
         let text = |voters| format!("{head}# From the environment: b\n#+ voters = {voters}\n{later}");

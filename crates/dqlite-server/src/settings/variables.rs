@@ -25,7 +25,8 @@ pub fn check_data_directory(target: &Path) -> anyhow::Result<()> {
             path.ancestors().find_map(|it| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?)));
         std::io::Result::Ok(known.unwrap_or(path))
     };
-    let (data, new) = (resolved(Path::new(&data))?, resolved(target)?);
+    let data = resolved(Path::new(&data))?;
+    let new = resolved(target)?;
     if data != new {
         let text =
             format!("{name} is {}, so a node would not start with {}", data.display(), target.display());

@@ -150,7 +150,8 @@ pub(super) fn finish_replay(
         .for_each(|damage| progress.note(format_args!("warning: {damage}; an older copy was used")));
     replay.doubts().iter().for_each(|doubt| progress.note(format_args!("warning: {doubt}")));
     let moment = replay.moment().context("the archive has no copy")?;
-    let (count, id) = (archive.timelines().len(), replay.timeline());
+    let count = archive.timelines().len();
+    let id = replay.timeline();
     let others: Vec<String> =
         archive.alternatives(target, id).iter().map(|id| format!("{id:016x}")).collect();
     if !others.is_empty() {

@@ -98,8 +98,9 @@ pub fn replay_any(
         files.verify()?;
         moment = replay.moment().context("the archive has no copy")?;
     }
-    let (location, timeline, is_plain) =
-        (Location::name(location), replay.timeline(), archive.is_plain(target));
+    let location = Location::name(location);
+    let timeline = replay.timeline();
+    let is_plain = archive.is_plain(target);
     let databases: Vec<_> =
         files.paths().map(|(name, path)| DatabaseFile { name: name.to_vec(), path }).collect();
     Ok((databases, Some(Replayed { location, timeline, moment, is_plain })))

@@ -9,7 +9,8 @@ const STACK_BYTES: usize = 256 << 10;
 
 /// Starts a thread that gets no signals: programs expect them on their own threads. `None` if the system refuses.
 pub fn spawn(body: impl FnOnce() + Send + 'static) -> Option<Thread> {
-    let (mut all, mut before) = (MaybeUninit::uninit(), MaybeUninit::uninit());
+    let mut all = MaybeUninit::uninit();
+    let mut before = MaybeUninit::uninit();
     // SAFETY: each call fills the set that the next one reads. The new thread inherits the mask.
     unsafe {
         libc::sigfillset(all.as_mut_ptr());

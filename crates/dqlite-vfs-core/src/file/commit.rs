@@ -38,7 +38,8 @@ impl MainFile {
         // After a restore from a file in WAL mode: with that page 1 in its cache SQLite would look for a WAL.
         let is_as_shown = first.get(header::FORMATS..header::RESERVED) == Some(&[1, 1]);
         // SQLite cuts the file after the commit: its new size is in page 1.
-        let (counter, n_pages) = (field(first, header::COUNTER), field(first, header::PAGE_COUNT));
+        let counter = field(first, header::COUNTER);
+        let n_pages = field(first, header::PAGE_COUNT);
         if writes.is_deletion()? {
             writes.truncate(0);
         } else if let Some((converted, notice)) = converted {
@@ -48,7 +49,8 @@ impl MainFile {
         } else if n_pages > 0 {
             writes.truncate(n_pages);
         }
-        let (n_pages, mut pages) = (writes.n_pages(), std::mem::take(writes).into_pages());
+        let n_pages = writes.n_pages();
+        let mut pages = std::mem::take(writes).into_pages();
         self.shown.note_written(counter, pages.get_mut(&1).map(|first| &mut **first));
         // The leader ends the transaction, whatever comes of it.
         self.transaction = Transaction::Unreadable;

@@ -33,7 +33,8 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
     );
     let read = |page| read(writes, page_size, size, page);
     let source = Pages { count: header::page_count(first).unwrap_or(0), size, read: &read };
-    let (mut pages, mut code) = (BTreeMap::new(), code::IOERR);
+    let mut pages = BTreeMap::new();
+    let mut code = code::IOERR;
     let mut write = |page, image: &[u8]| {
         pages.insert(page, Box::from(image));
         check_size(&pages, image.len()).map_err(|error| {
@@ -51,7 +52,8 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
 
 /// A page of `size` bytes out of the file that `writes` has in parts of `part_size` bytes.
 fn read(writes: &Writes, part_size: u32, size: u32, page: u32) -> Checked<Arc<[u8]>> {
-    let (start, part_size) = (u64::from(page.saturating_sub(1)) * u64::from(size), u64::from(part_size));
+    let start = u64::from(page.saturating_sub(1)) * u64::from(size);
+    let part_size = u64::from(part_size);
     let bytes_at = |offset: u64| {
         let part = writes.get(u32::try_from(offset / part_size + 1).ok()?)?;
         let rest = part.get(usize::try_from(offset % part_size).ok()?..)?;

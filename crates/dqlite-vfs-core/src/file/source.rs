@@ -182,8 +182,8 @@ impl Source {
 
     /// The answer to `PRAGMA dqlite_status`. `failure` is the file's last one, or empty.
     pub fn status(&mut self, failure: &str) -> String {
-        let (session, Counts { connects, begins, reads, commits }) =
-            (self.leader.session(), self.leader.counts());
+        let session = self.leader.session();
+        let Counts { connects, begins, reads, commits } = self.leader.counts();
         let (leader, local) = self.local.status(session.target()).unwrap_or_default();
         let reason = if failure.is_empty() { session.last_error() } else { failure };
         let turns = match self.leader.turns() {

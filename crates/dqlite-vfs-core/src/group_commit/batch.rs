@@ -165,7 +165,8 @@ impl<T: Transaction> Batch<T> {
         if self.pages.is_empty() || has_bug(SeededBug::NoFlush) {
             return;
         }
-        let (pages, statements) = (std::mem::take(&mut self.pages), std::mem::take(&mut self.statements));
+        let pages = std::mem::take(&mut self.pages);
+        let statements = std::mem::take(&mut self.statements);
         let checked = self.check();
         // Also if the commit panics.
         self.has_failed = true;

@@ -89,7 +89,8 @@ impl GroupMember {
     }
 
     pub fn counts(&self) -> Counts {
-        let (own, Counts { begins, reads, commits, .. }) = (self.session.counts(), self.counts);
+        let own = self.session.counts();
+        let Counts { begins, reads, commits, .. } = self.counts;
         Counts {
             begins: own.begins + begins,
             reads: own.reads + reads,
@@ -201,7 +202,9 @@ impl GroupMember {
         };
         let Some(group) = group else { return Ok(false) };
         let version = group.base.changed_in_group(lock(&group.batch).as_ref().ok_or_else(left)?.n_pages());
-        let (writers, since, image) = (Arc::clone(writers), Instant::now(), Vec::new());
+        let writers = Arc::clone(writers);
+        let since = Instant::now();
+        let image = Vec::new();
         self.role = Role::Running(Statement {
             writers,
             group,
@@ -279,8 +282,8 @@ impl GroupMember {
             std::mem::forget(statement);
             return changes.map_or(Ok(()), |_| self.session.check_own());
         }
-        let (Statement { writers, group, reads_on, holds_queue, .. }, commits) =
-            (statement, changes.is_some());
+        let Statement { writers, group, reads_on, holds_queue, .. } = statement;
+        let commits = changes.is_some();
         // With `stale`, a later read must not go back behind what a statement without changes has found.
         let reads_on = reads_on || (!commits && !self.session.releases());
         let added = lock(&group.batch).as_mut().map(|batch| (batch.add(changes), batch.takes_more()));

@@ -55,7 +55,8 @@ pub struct Queue<W, T> {
 
 impl<W, T> Queue<W, T> {
     pub fn new(now: Instant) -> Self {
-        let (waiting, orders) = (VecDeque::new(), VecDeque::new());
+        let waiting = VecDeque::new();
+        let orders = VecDeque::new();
         Self { stage: Stage::Free, waiting, committing: 0, advanced: now, paused_until: now, orders }
     }
 

@@ -264,7 +264,8 @@ impl World {
         cluster.last_id += 1;
         cluster.holder = Some(cluster.last_id);
         queue.handle_opened(self.now);
-        let (id, pages) = (cluster.last_id, cluster.pages.clone());
+        let id = cluster.last_id;
+        let pages = cluster.pages.clone();
         let n_pages = u32::try_from(pages.len()).unwrap();
         let remote = Remote { cluster: Rc::clone(&self.cluster), id, pages, is_open: true, since: self.now };
         Step::Ordered(Order::Run(Rc::new(RefCell::new(Some(Batch::new(remote, n_pages))))))
@@ -274,7 +275,8 @@ impl World {
     fn change(&self, mut state: Pages, n_pages: usize) -> (u32, Pages) {
         let (mut cluster, n_pages) = (self.cluster.borrow_mut(), u32::try_from(n_pages).unwrap());
         cluster.last_id += 1;
-        let (before, name) = (name_of(&state), cluster.last_id);
+        let before = name_of(&state);
+        let name = cluster.last_id;
         let changes = |page: &u32| *page == 1 || !state.contains_key(page) || cluster.below(3) == 0;
         let pages: Pages = (1..=n_pages).filter(changes).map(|page| (page, image(name))).collect();
         state.retain(|page, _| *page <= n_pages);
@@ -286,7 +288,8 @@ impl World {
     /// Reads one more page, or ends the statement.
     fn run(&mut self, thread: usize, group: Group, mut read: Pages) -> Step {
         let mut guard = group.borrow_mut();
-        let (batch, next) = (guard.as_mut().unwrap(), u32::try_from(read.len()).unwrap() + 1);
+        let batch = guard.as_mut().unwrap();
+        let next = u32::try_from(read.len()).unwrap() + 1;
         let is_complete = next > batch.n_pages();
         if !is_complete && let Ok(image) = batch.page(next) {
             read.insert(next, image.into());
@@ -332,8 +335,10 @@ impl World {
 
 /// Returns the faults that have happened, or the first violation.
 fn simulate(seed: u64) -> Result<BTreeSet<&'static str>, &'static str> {
-    let (pages, now) = (Pages::from([(1, image(0))]), Instant::now());
-    let (states, committed) = ([(0, (0, pages.clone()))].into(), [0].into());
+    let pages = Pages::from([(1, image(0))]);
+    let now = Instant::now();
+    let states = [(0, (0, pages.clone()))].into();
+    let committed = [0].into();
     let cluster =
         Rc::new(RefCell::new(Cluster { random: seed, pages, states, committed, ..Cluster::default() }));
     let mut world = World {
@@ -364,7 +369,8 @@ fn simulate(seed: u64) -> Result<BTreeSet<&'static str>, &'static str> {
 #[test]
 fn statements_in_groups_are_serialisable_and_told_the_truth() {
     let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (first, seeds) = (number("DQLITE_TEST_GROUP_FROM", 0), number("DQLITE_TEST_GROUP_SEEDS", 200));
+    let first = number("DQLITE_TEST_GROUP_FROM", 0);
+    let seeds = number("DQLITE_TEST_GROUP_SEEDS", 200);
     let run = |seed| simulate(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     let seen: BTreeSet<_> = (first..first + seeds).flat_map(run).collect();
     assert_eq!(seen.len(), 9, "{seen:?}");

@@ -73,7 +73,8 @@ impl Writers {
         let fits = |it: &Arc<Self>| it.is_of(pid, leadership) && it.target == *target;
         let found = all.iter().filter_map(Weak::upgrade).find(fits);
         found.or_else(|| {
-            let (target, queue) = (target.clone(), Mutex::new(Queue::new(Instant::now())));
+            let target = target.clone();
+            let queue = Mutex::new(Queue::new(Instant::now()));
             let new = Arc::new(Self {
                 pid,
                 target,

@@ -53,7 +53,8 @@ impl LocalNode {
     /// `None` if the system cannot report forks.
     pub fn new(replica: impl Replica + 'static) -> Option<Arc<Self>> {
         let [last_commit, unplaced, placed, awaited, overdue] = Default::default();
-        let (replica, since) = (Box::new(replica), Uptime::now());
+        let replica = Box::new(replica);
+        let since = Uptime::now();
         let fork_generation = process::fork_generation()?;
         Some(Arc::new(Self {
             replica,

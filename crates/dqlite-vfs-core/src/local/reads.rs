@@ -165,10 +165,12 @@ impl LocalReads {
     /// The node's leader, and further facts for `PRAGMA dqlite_status`. `None` without a local node.
     pub fn status(&mut self, target: &Target) -> Option<(Option<String>, String)> {
         let (node, _) = self.node.attach(target)?;
-        let (replica, confirmed) = (node.replica(), self.freshness.confirmed.filter(|at| node.ran_at(*at)));
+        let replica = node.replica();
+        let confirmed = self.freshness.confirmed.filter(|at| node.ran_at(*at));
         let age = replica.age().into_iter().chain(confirmed.map(Uptime::elapsed)).min();
         let age = age.map_or("unknown".to_owned(), |age| format!("{} ms", age.as_millis()));
-        let (begins, requests) = (self.begins, self.freshness.requests);
+        let begins = self.begins;
+        let requests = self.freshness.requests;
         Some((
             replica.leader(),
             format!(", {begins} local transactions, {requests} position requests, age {age}"),

@@ -85,7 +85,9 @@ fn inherit_commits(own: &Entry, parents_node: Option<&LocalNode>) {
 
 fn entry(directory: &Path, fork_generation: u64) -> &'static Entry {
     let new = || {
-        let (directory, state, next) = (directory.to_owned(), Mutex::default(), OnceLock::new());
+        let directory = directory.to_owned();
+        let state = Mutex::default();
+        let next = OnceLock::new();
         Box::new(Entry { fork_generation, directory, state, next })
     };
     let mut entry = FIRST.get_or_init(new);

@@ -74,7 +74,9 @@ impl Cache {
     }
 
     fn in_pool(pool: &Arc<Pool>, bytes_max: usize) -> Self {
-        let (pool, pages, order) = (Arc::clone(pool), HashMap::new(), VecDeque::new());
+        let pool = Arc::clone(pool);
+        let pages = HashMap::new();
+        let order = VecDeque::new();
         Self { pool, pages, order, first: None, last_used: None, entries: 0, bytes: 0, bytes_max }
     }
 
@@ -103,7 +105,8 @@ impl Cache {
 
     pub fn insert(&mut self, page: u32, image: Box<[u8]>) {
         self.remove(page);
-        let (bytes, (kept, image)) = (image.len(), self.pool.add(image));
+        let bytes = image.len();
+        let (kept, image) = self.pool.add(image);
         *if page == 1 { &mut self.first } else { &mut self.last_used } = Some(kept);
         self.entries += 1;
         self.bytes += bytes;

@@ -69,7 +69,8 @@ mod tests {
     use crate::ReplicaVersion;
 
     fn version(node: u64, entry: u64, digest: u64) -> Version {
-        let (id, entries) = ((node, entry), (entry, entry));
+        let id = (node, entry);
+        let entries = (entry, entry);
         ReplicaVersion { id, entries, digest, n_pages: 9, page_size: 512, schema_epoch: 0 }.into()
     }
 

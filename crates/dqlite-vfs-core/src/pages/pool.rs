@@ -75,7 +75,8 @@ impl Pool {
 
     /// Returns the image, and the reference for [`Self::release`].
     pub fn add(&self, bytes: Box<[u8]>) -> (Arc<Image>, Weak<Image>) {
-        let (hash, mut images) = (XxHash3_64::oneshot(&bytes), self.images());
+        let hash = XxHash3_64::oneshot(&bytes);
+        let mut images = self.images();
         let known = images.numbers.get(&hash).and_then(|number| images.all.get(number));
         let image = known.filter(|it| it.bytes == bytes).cloned().unwrap_or_else(|| {
             let image = Arc::new(Image { bytes, hash, number: images.last_number + 1 });

@@ -95,7 +95,9 @@ mod tests {
 
     /// Requests and fetched pages for these reads, with a cache that starts with so much room.
     fn cost(reads: impl IntoIterator<Item = u32>, capacity: usize, room: usize) -> (usize, usize) {
-        let (mut ahead, mut cached, mut requests) = (ReadAhead::default(), BTreeSet::new(), 0);
+        let mut ahead = ReadAhead::default();
+        let mut cached = BTreeSet::new();
+        let mut requests = 0;
         for page in reads {
             if !cached.contains(&page) {
                 let limits = Limits { page_size: 4096, capacity, room: room.saturating_sub(cached.len()) };

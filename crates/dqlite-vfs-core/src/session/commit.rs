@@ -75,7 +75,8 @@ impl LeaderSession {
         self.access = Access::Read;
         let images = pages.iter().map(|(page, image)| (*page, &**image));
         let next = self.expects_next().then(|| self.write_access());
-        let (mut is_next_due, sent) = (false, Instant::now());
+        let mut is_next_due = false;
+        let sent = Instant::now();
         let keeps_lock = keeps_lock && self.leader.offers_flush;
         let answer = self.connection.ask(|leader| {
             if keeps_lock {

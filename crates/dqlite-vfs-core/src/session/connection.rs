@@ -315,8 +315,8 @@ impl State {
         });
         if let (Some(Err(error)), Some(connection)) = (ended, &self.connection) {
             // As after a broken connection, the session makes a new one, and the leader ends what the old one had.
-            let (address, error) =
-                (connection.address().to_owned(), std::io::Error::other(error.to_string()));
+            let address = connection.address().to_owned();
+            let error = std::io::Error::other(error.to_string());
             self.failure = Some(Error::Io { address, error });
         }
     }

@@ -56,7 +56,8 @@ impl LeaderSession {
     /// Takes the write lock for a transaction that may only read. The leader rolls an idle holder back for those in its
     /// queue, so this queues only where the lock is known to change hands.
     fn reserve(&mut self) -> Result<(), VfsError> {
-        let (access, since) = (EXACT, Instant::now());
+        let access = EXACT;
+        let since = Instant::now();
         if self.forecast.has_recent_conflict(since) {
             return self.begin(access, RESERVATION_WAIT);
         }

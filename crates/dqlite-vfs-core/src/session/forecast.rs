@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn after_a_conflict_writes_are_expected_over_pauses_until_transactions_only_read() {
-        let (mut forecast, mut now) = (Forecast::default(), Instant::now());
+        let mut forecast = Forecast::default();
+        let mut now = Instant::now();
         assert_eq!(after_pauses(&mut forecast, &mut now, &[true; 3]), [false; 3], "no conflict so far");
         forecast.handle_conflict(now);
         assert_eq!(after_pauses(&mut forecast, &mut now, &[true, true, false].repeat(9)), [true; 27]);

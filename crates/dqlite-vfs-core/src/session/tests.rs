@@ -62,7 +62,8 @@ fn the_pool_is_bounded_but_keeps_the_connections_that_open_databases_rely_on() {
 
 #[test]
 fn databases_that_were_closed_keep_no_more_pages_than_one_that_is_open() {
-    let (target, mut idle) = (target("a:1"), Vec::new());
+    let target = target("a:1");
+    let mut idle = Vec::new();
     for _ in 0..IDLE_MAX + 2 {
         let mut session = LeaderSession::new(&target, "db").unwrap();
         let mut cache = Cache::new(1000);
@@ -125,7 +126,8 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
         let mut body = vec![0; u32::from_le_bytes([a, b, c, d]) as usize * 8];
         client.read_exact(&mut body)?;
         let plan = plan();
-        let (entry, applied) = (plan.entry, APPLIED.max(plan.entry));
+        let entry = plan.entry;
+        let applied = APPLIED.max(plan.entry);
         let words = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>();
         let (kind, mut answer) = match (kind, body[0]) {
             (0, _) => {
@@ -170,7 +172,8 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
 pub fn leader(plan: impl Fn(usize) -> Plan + Send + 'static) -> (Target, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (target, ended) = (target(&address), Arc::new(AtomicUsize::new(0)));
+    let target = target(&address);
+    let ended = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&ended);
     std::thread::spawn(move || {
         for (number, client) in listener.incoming().enumerate() {

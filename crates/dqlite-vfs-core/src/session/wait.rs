@@ -14,7 +14,8 @@ pub struct WaitConnection(Option<(u32, Connection)>);
 impl WaitConnection {
     /// The position of the database after the wait. `None` from a leader of an earlier release. `limit` is for finding a leader.
     pub fn wait(&mut self, dialer: &Dialer, limit: Duration, argument: &str) -> Result<Option<i64>, Error> {
-        let (mut argument, mut deadline) = (argument, None);
+        let mut argument = argument;
+        let mut deadline = None;
         loop {
             match self.ask(dialer, limit, argument) {
                 Err(error)

@@ -39,7 +39,8 @@ impl EmbeddedStub {
 
     /// Writes the stub into the folder of this data directory, unless it is there. Returns its path.
     pub fn write(&self, data: &Path) -> io::Result<PathBuf> {
-        let (text, mut path) = (self.text(), PathBuf::new());
+        let text = self.text();
+        let mut path = PathBuf::new();
         for name in self.file_names() {
             path = data.join(folder::NAME).join(name);
             write_file(&path, &text)
@@ -177,7 +178,8 @@ mod tests {
         for database in ["app", "App", "a.b", "=41", "../é ?#"] {
             for options in ["", "mode=ro", "stale=0.5s&connect=forever"] {
                 let stub = EmbeddedStub::new(database, options);
-                let (names, text) = (stub.file_names(), stub.text());
+                let names = stub.file_names();
+                let text = stub.text();
                 assert!(names.iter().all(|name| original_of(name, &text).is_none()), "{names:?}");
                 assert_eq!(original_of("app.trial.db", &text).unwrap(), database);
                 assert_eq!(EmbeddedStub::of_name(names.last().unwrap()), Some(stub));

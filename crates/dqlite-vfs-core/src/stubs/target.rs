@@ -55,7 +55,8 @@ impl Target {
         let rest = rest.ok_or_else(|| expected("found something else"))?;
         let (servers, database, options) = split(rest).ok_or_else(|| expected("no database"))?;
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
-        let (servers, database) = (servers.map(str::to_owned).collect::<Vec<_>>(), unescape(database.trim()));
+        let servers = servers.map(str::to_owned).collect::<Vec<_>>();
+        let database = unescape(database.trim());
         if servers.is_empty() {
             return Err(expected("no server"));
         }

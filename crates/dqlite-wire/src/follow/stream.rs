@@ -94,7 +94,8 @@ impl RecordStream {
             self.buffer.copy_within(self.start..self.end, 0);
             (self.start, self.end) = (0, self.end - self.start);
         }
-        let (begun, given_up_at) = (Instant::now(), self.heard_at + SILENCE_MAX);
+        let begun = Instant::now();
+        let given_up_at = self.heard_at + SILENCE_MAX;
         // After a pause of the caller, the server gets time to refill the socket.
         let given_up_at = given_up_at.max(begun + Duration::from_millis(HEARTBEAT_MS));
         self.connection.set_deadline(deadline.min(given_up_at).max(begun + WAIT_MIN));

@@ -67,7 +67,8 @@ pub(super) enum Holder {
 impl Configs {
     pub(super) fn load(files: &Files, holder: Holder, now: i64) -> anyhow::Result<Self> {
         let provider = Arc::new(provider());
-        let (chain, list) = (pem::certificates(&files.cert)?, pem::certificates(&files.ca)?);
+        let chain = pem::certificates(&files.cert)?;
+        let list = pem::certificates(&files.ca)?;
         let (own, intermediates) = chain.split_first().context("a certificate expected")?;
         let place = || files.cert.display().to_string();
         let own = Leaf::parse(own)
@@ -95,7 +96,8 @@ impl Configs {
             ServerName::try_from(name.trim_start_matches("*.")).or_else(|_| "dqlite".try_into())?.to_owned();
         let expires = expiry.ca.map_or(expiry.certificate, |ca| ca.min(expiry.certificate));
         let is_read_only = own.limits.as_ref().is_some_and(Limits::is_read_only);
-        let (server, client) = (Arc::new(server), Arc::new(client));
+        let server = Arc::new(server);
+        let client = Arc::new(client);
         Ok(Self {
             server,
             client,
@@ -174,8 +176,8 @@ fn expiry(
         }
         verified => verified.ok().filter(|_| !is_self_issued(&own.parsed)),
     };
-    let (from, certificate) =
-        (own.parsed.validity().not_before.timestamp(), own.parsed.validity().not_after.timestamp());
+    let from = own.parsed.validity().not_before.timestamp();
+    let certificate = own.parsed.validity().not_after.timestamp();
     let own_turn = certificate - ((certificate - from) / 10).min(URGENT_MAX);
     let renew_by = ca.filter(|ca| *ca < certificate).map_or(own_turn, |ca| ca - (certificate - own_turn));
     Ok(Expiry { certificate, ca, renew_by })

@@ -24,7 +24,8 @@ pub struct Found {
 
 /// All lists of the file, whatever its indentation and line ends.
 pub fn find(file: &[u8]) -> anyhow::Result<Found> {
-    let (mut found, mut block) = (Found::default(), Block::None);
+    let mut found = Found::default();
+    let mut block = Block::None;
     // The tags of DER's basic types, which no text has.
     if file.iter().any(|byte| (1..=6).contains(byte)) {
         ensure!(

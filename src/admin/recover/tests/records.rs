@@ -98,7 +98,8 @@ fn start(disk: &mut SimulatedDisk) -> Result<Records, String> {
 
 /// Another survivor after the published steps: it has lost entries, and gets a shorter log that was recovered.
 fn with_copied_log(term: u64) -> SimulatedDisk {
-    let (mut source, mut disk) = (member(6, term), damaged_member(20, term));
+    let mut source = member(6, term);
+    let mut disk = damaged_member(20, term);
     recover_two(&mut source).unwrap();
     assert_eq!(start(&mut disk).unwrap().lacks, Some(20));
     delete(&mut disk, |name| matches!(name, FileName::Closed(..) | FileName::Metadata(_)));
@@ -147,7 +148,8 @@ fn a_copied_log_voids_all_records_wherever_its_first_start_is_interrupted() {
 #[test]
 fn a_copied_log_admits_only_members_whatever_identity_its_directory_had() {
     for origin in [Some(Origin::Founded), Some(Origin::Assigned), None] {
-        let (mut disk, old) = (with_copied_log(4), origin.map(|it| ClusterIdentity::new(ClusterId(20), it)));
+        let mut disk = with_copied_log(4);
+        let old = origin.map(|it| ClusterIdentity::new(ClusterId(20), it));
         match &old {
             Some(old) => crate::storage::identity::write(&mut disk, old).unwrap(),
             None => disk.unlink(CLUSTER_ID).unwrap(),
@@ -256,7 +258,8 @@ fn a_recovery_that_is_repeated_on_the_old_log_begins_another_history() {
 fn moves_that_were_made_after_a_recovery_or_by_release_3_stay() {
     let mut disk = member(6, 4);
     recover_two(&mut disk).unwrap();
-    let (recovery, earlier) = (load(&mut disk).unwrap().recovery, disk.fork(0));
+    let recovery = load(&mut disk).unwrap().recovery;
+    let earlier = disk.fork(0);
     put_moves(&disk, recovery);
     earlier.put(MOVED_MEMBERS, b"1\t1\telsewhere\n");
     for mut disk in [disk, earlier] {

@@ -67,7 +67,8 @@ impl Line {
 
 #[test]
 fn a_page_costs_what_has_changed_since_it_was_last_sent() {
-    let (mut line, mut page) = (Line::new(), random(&mut Prng::for_commit(1), PAGE_BYTES));
+    let mut line = Line::new();
+    let mut page = random(&mut Prng::for_commit(1), PAGE_BYTES);
     let whole = line.carry(vec![frames(b"a", &[(7, &page)])]);
     let unchanged = line.carry(vec![frames(b"a", &[(7, &page)])]);
     assert_eq!((unchanged, whole), (152, 152 + PAGE_BYTES));
@@ -84,7 +85,8 @@ fn a_page_costs_what_has_changed_since_it_was_last_sent() {
 
 #[test]
 fn pages_that_are_written_often_stay_while_many_others_pass() {
-    let (mut line, hot) = (Line::new(), random(&mut Prng::for_commit(1), PAGE_BYTES));
+    let mut line = Line::new();
+    let hot = random(&mut Prng::for_commit(1), PAGE_BYTES);
     line.carry(vec![frames(b"a", &[(1, &hot)])]);
     let mut cold = [0; PAGE_BYTES];
     cold[0] = 1;
@@ -104,7 +106,8 @@ fn filled(pages: u32, page_bytes: usize, byte: u8) -> Payload {
 
 #[test]
 fn erased_pages_cost_ten_bytes_each_and_evict_no_image() {
-    let (mut line, page) = (Line::new(), random(&mut Prng::for_commit(1), PAGE_BYTES));
+    let mut line = Line::new();
+    let page = random(&mut Prng::for_commit(1), PAGE_BYTES);
     line.carry(vec![frames(b"a", &[(7, &page)])]);
     assert_eq!(line.carry(vec![filled(4096, PAGE_BYTES, 0)]), 136 + 4096 * 10);
     assert_eq!(line.carry(vec![frames(b"a", &[(7, &page)])]), 152);
@@ -120,7 +123,9 @@ fn only_erased_pages_of_the_usual_size_let_a_large_append_have_deltas() {
 
 #[test]
 fn a_decoded_page_keeps_nothing_of_a_reused_buffer() {
-    let (mut page, mut runs, mut buffer) = ([0; PAGE_BYTES], Writer::new(), [0xff; PAGE_BYTES]);
+    let mut page = [0; PAGE_BYTES];
+    let mut runs = Writer::new();
+    let mut buffer = [0xff; PAGE_BYTES];
     page[2000] = 1;
     encode_runs(None, &page, &mut runs);
     decode_runs(&[], &mut Reader::new(runs.as_slice()), &mut buffer).unwrap();
@@ -129,18 +134,21 @@ fn a_decoded_page_keeps_nothing_of_a_reused_buffer() {
 
 #[test]
 fn entries_of_any_shape_arrive_whole() {
-    let (mut line, mut prng) = (Line::new(), Prng::for_commit(2));
+    let mut line = Line::new();
+    let mut prng = Prng::for_commit(2);
     let mut pages = vec![vec![0; PAGE_BYTES]; 8];
     for _ in 0..200 {
         let mut payloads = Vec::new();
         for _ in 0..=below(&mut prng, 3) {
-            let (number, from) = (below(&mut prng, pages.len()), below(&mut prng, PAGE_BYTES));
+            let number = below(&mut prng, pages.len());
+            let from = below(&mut prng, PAGE_BYTES);
             let changed = &mut pages[number][from..=from + below(&mut prng, PAGE_BYTES - from)];
             match below(&mut prng, 3) {
                 0 => changed.fill(0),
                 _ => changed.copy_from_slice(&random(&mut prng, changed.len())),
             }
-            let (page, number) = (&pages[number][..], u32::try_from(number).unwrap() + 1);
+            let page = &pages[number][..];
+            let number = u32::try_from(number).unwrap() + 1;
             payloads.push(match below(&mut prng, 6) {
                 0 => Payload::from_bytes(&page[..from / 8 * 8]),
                 1 => frames(b"small", &[(number, &page[..512])]),
@@ -182,7 +190,8 @@ fn a_message_that_is_missed_or_changed_never_gives_other_pages() {
 #[test]
 fn deltas_are_refused_without_an_offer_and_beyond_their_limits() {
     let zeros = |pages| append(vec![filled(pages, PAGE_BYTES, 0)]);
-    let (small, large) = (zeros(1), zeros(8192));
+    let small = zeros(1);
+    let large = zeros(8192);
     assert_eq!([&small, &large, &append(Vec::new())].map(DeltaEncoder::suits), [true, false, false]);
     let mut bytes = DeltaEncoder::default().encode(&small).unwrap();
     let mut plain = PeerReader::new();

@@ -108,7 +108,8 @@ impl Known {
             self.commit,
             log.committed
         );
-        let (applied, last) = (server.consensus.applied_index().0, log.last_index());
+        let applied = server.consensus.applied_index().0;
+        let last = log.last_index();
         must!(
             applied <= log.committed.max(self.led_to.0) && log.committed <= last,
             "applied {applied}, {}",
@@ -166,7 +167,8 @@ impl Known {
     /// Checks a message that leaves the node.
     pub(super) fn says(&mut self, to: u64, message: &Message, server: &Ours) -> Verdict {
         let stored = &server.disk.stored;
-        let (durable, vote) = (stored.term.0, stored.vote.0);
+        let durable = stored.term.0;
+        let vote = stored.vote.0;
         let term = match message {
             Message::AppendEntries(it) => {
                 let label = it.prev_index.0 >= READ_PROBES_FROM;

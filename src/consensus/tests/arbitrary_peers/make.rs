@@ -35,7 +35,8 @@ impl Near {
     pub(super) fn of(consensus: &Consensus, label: u64) -> Self {
         let raft = &consensus.replica().raw().unwrap().raft;
         let log = &raft.raft_log;
-        let (first, last) = (consensus.first_index().0, log.last_index());
+        let first = consensus.first_index().0;
+        let last = log.last_index();
         let mut indexes = vec![0, last, log.committed, log.persisted, log.applied, first];
         indexes.extend(consensus.snapshot().map(|it| it.index.0));
         for (_, progress) in raft.prs().iter() {
@@ -119,7 +120,8 @@ impl Near {
             }),
             _ => {
                 let (last_index, last_term) = self.place(prng);
-                let (last_index, last_term) = (Index(last_index), Term(last_term));
+                let last_index = Index(last_index);
+                let last_term = Term(last_term);
                 Message::TimeoutNow(TimeoutNow { term: Term(self.term(prng)), last_index, last_term })
             }
         }

@@ -50,7 +50,9 @@ impl CNode {
 
     /// Voters, stand-bys and the node that is being promoted are replicated to.
     fn know_peers(&mut self) {
-        let (now, next, me) = (self.now, self.last() + 1, self.id);
+        let now = self.now;
+        let next = self.last() + 1;
+        let me = self.id;
         let known = self.in_force.configuration.servers.iter();
         let mut wanted: Vec<u64> =
             known.filter(|it| it.role != MemberRole::Spare && it.id.0 != me).map(|it| it.id.0).collect();
@@ -65,7 +67,8 @@ impl CNode {
     }
 
     fn append(&mut self, kind: EntryKind, payload: Payload) -> (Index, Term) {
-        let (index, term) = (Index(self.last() + 1), Term(self.term()));
+        let index = Index(self.last() + 1);
+        let term = Term(self.term());
         if kind == EntryKind::Change {
             let configuration = Configuration::decode(&payload.contiguous()).unwrap();
             self.in_force = Placed { configuration, index };
@@ -125,7 +128,8 @@ impl CNode {
     }
 
     fn hand_over(&mut self) {
-        let (last, term) = (self.last(), Term(self.term()));
+        let last = self.last();
+        let term = Term(self.term());
         let last_term = Term(self.term_at(last).unwrap());
         let Role::Leader(lead) = &mut self.role else { return };
         let Some((to, _, sent)) = &mut lead.transfer else { return };
@@ -144,7 +148,8 @@ impl CNode {
     }
 
     fn replicate(&mut self, to: u64) {
-        let (now, last) = (self.now, self.last());
+        let now = self.now;
+        let last = self.last();
         let peer = self.leading().peers[&to].clone();
         let idle = now.since(peer.last_send) >= HEARTBEAT;
         let (prev, send_entries) = match peer.mode {
@@ -185,7 +190,8 @@ impl CNode {
     }
 
     fn send_snapshot(&mut self, to: u64) {
-        let (now, term) = (self.now, Term(self.term()));
+        let now = self.now;
+        let term = Term(self.term());
         let meta = self.disk.stored.snapshot.clone().unwrap();
         let head =
             InstallSnapshot { term, meta: meta.clone(), configuration_bytes: Vec::new(), data_bytes: 8 };
@@ -215,7 +221,8 @@ impl CNode {
         let last = self.last();
         let Some(peer) = self.leading().peers.get_mut(&from) else { return };
         peer.heard = true;
-        let (rejected, told) = (result.rejected, result.last_index.0);
+        let rejected = result.rejected;
+        let told = result.last_index.0;
         if rejected != 0 {
             match peer.mode {
                 Mode::Snapshot { index, .. } if index == rejected => peer.mode = Mode::Probe,
@@ -253,7 +260,9 @@ impl CNode {
 
     /// Counts one more node that stores `index`, and commits it if these are enough.
     pub(super) fn count(&mut self, index: u64) {
-        let (term, me, persisted) = (self.term(), self.id, self.persisted);
+        let term = self.term();
+        let me = self.id;
+        let persisted = self.persisted;
         let Role::Leader(lead) = &self.role else { return };
         let has = |id: u64| match id == me {
             true => persisted >= index,
@@ -267,7 +276,8 @@ impl CNode {
     }
 
     pub(super) fn lead_tick(&mut self) {
-        let (now, me) = (self.now, self.id);
+        let now = self.now;
+        let me = self.id;
         let voters: Vec<u64> = self.in_force.configuration.voters().map(|it| it.id.0).collect();
         let lead = self.leading();
         if now >= lead.check_at {

@@ -15,7 +15,8 @@ pub(super) fn recovered(mut stored: Stored, ids: &[u64], entries: &[(u64, u64)])
 impl Node {
     /// Node 2 leads with this log, and reacts to refusals as raft-rs does. If deposed, it is elected again.
     fn meet(&mut self, cluster: &mut Stored, time: Duration, is_release_6: bool) {
-        let (end, mut prev) = (self.now.after(time), cluster.last());
+        let end = self.now.after(time);
+        let mut prev = cluster.last();
         while self.now < end {
             let mut append = from_log(cluster, usize::try_from(prev).unwrap());
             append.summary.as_mut().unwrap().write_digests.take_if(|_| is_release_6);
@@ -81,7 +82,8 @@ fn a_write_before_equal_barriers_is_found_and_kept() {
 #[test]
 fn committed_barriers_of_higher_terms_go_only_for_a_leader_that_lasts() {
     for ids in [ALL, &[2]] {
-        let (own, mut cluster) = (log(ids, &[(1, 7), (2, 0), (3, 0)]), log(ids, &[(1, 7), (2, 0), (2, 8)]));
+        let own = log(ids, &[(1, 7), (2, 0), (3, 0)]);
+        let mut cluster = log(ids, &[(1, 7), (2, 0), (2, 8)]);
         let mut node = started(own.clone());
         node.hear(2, &from_log(&own, 4));
         node.take_sent();
@@ -95,7 +97,8 @@ fn committed_barriers_of_higher_terms_go_only_for_a_leader_that_lasts() {
 #[test]
 fn a_first_node_that_has_restarted_more_often_than_its_cluster_has_voted_catches_up() {
     for image in [log(&[1], &[(1, 7), (5, 0)]), log(&[1], &[(5, 0)])] {
-        let (mut node, (_, mut cluster)) = (started(image), image_and_cluster(2));
+        let mut node = started(image);
+        let (_, mut cluster) = image_and_cluster(2);
         node.meet(&mut cluster, 2 * ELECTION, false);
         assert_eq!((node.applied_numbers(), node.stored.entries), (vec![7, 8], cluster.entries));
     }
@@ -103,7 +106,8 @@ fn a_first_node_that_has_restarted_more_often_than_its_cluster_has_voted_catches
 
 #[test]
 fn a_snapshot_in_place_of_the_entries_in_question_overwrites_nothing() {
-    let (mut node, (_, cluster)) = (started(log(&[1], &[(1, 9), (5, 0)])), image_and_cluster(2));
+    let mut node = started(log(&[1], &[(1, 9), (5, 0)]));
+    let (_, cluster) = image_and_cluster(2);
     node.hear(2, &from_log(&cluster, 5));
     assert!(node.has_answered(2));
     let meta = SnapshotMeta {

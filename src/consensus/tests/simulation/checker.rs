@@ -146,7 +146,8 @@ impl Referee {
         message: &Message,
         disk: &Disk,
     ) -> Verdict {
-        let (durable, vote) = (disk.stored.term.0, disk.stored.vote.0);
+        let durable = disk.stored.term.0;
+        let vote = disk.stored.vote.0;
         let term = match message {
             Message::AppendEntries(it) => {
                 self.leads(id, it.term.0)?;

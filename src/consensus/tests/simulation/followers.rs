@@ -26,7 +26,8 @@ impl Simulation {
         let Some(fresh_at) = it.consensus.up_to_date_at().filter(|_| !it.consensus.is_leader()) else {
             return Ok(());
         };
-        let (fresh_at, applied) = (self.moment(id, fresh_at), it.machine.index.0);
+        let fresh_at = self.moment(id, fresh_at);
+        let applied = it.machine.index.0;
         let missed = self.acknowledgements.partition_point(|it| it.1 <= applied);
         let Some(&(since, index)) = self.acknowledgements.get(missed) else { return Ok(()) };
         let late = fresh_at.saturating_sub(since);

@@ -52,7 +52,9 @@ impl Simulation {
     }
 
     pub(super) fn read(&mut self, id: u64) -> Verdict {
-        let (acknowledged, at, now) = (self.acknowledged, self.now, self.clock(id, self.now));
+        let acknowledged = self.acknowledged;
+        let at = self.now;
+        let now = self.clock(id, self.now);
         let place = self.place(id);
         let Server::Ours(it) = &mut place.server else { return Ok(()) };
         it.now = now;

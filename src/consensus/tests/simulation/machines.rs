@@ -156,7 +156,8 @@ impl Simulation {
     fn strike(&mut self, accident: Accident, image: &[Disk], members: &Configuration) -> Verdict {
         let disk = |id: u64| Some(image[usize::try_from(id - 1).unwrap()].clone());
         // The first node is special: its early images have no other voter.
-        let (stray, original) = (if self.prng.below(2) == 0 { 1 } else { self.any() }, self.any());
+        let stray = if self.prng.below(2) == 0 { 1 } else { self.any() };
+        let original = self.any();
         self.histories.may_fork = true;
         match accident {
             Accident::Emptied => {
@@ -268,7 +269,8 @@ fn has_own_majority(stray: u64, own: &Configuration, members: &Configuration) ->
 fn run(seed: u64, bug: Option<SeededBug>) -> Result<(Accident, Outcome), String> {
     let accidents = [Accident::Emptied, Accident::RolledBack, Accident::Cloned, Accident::OthersRolledBack];
     let accident = accidents[usize::try_from(seed % 4).unwrap()];
-    let (voters, usual) = (if seed % 8 < 4 { 1 } else { 3 }, Scenario::of(seed));
+    let voters = if seed % 8 < 4 { 1 } else { 3 };
+    let usual = Scenario::of(seed);
     let scenario = Scenario {
         voters,
         extra: 5 - voters,
@@ -294,8 +296,10 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<(Accident, Outcome), String>
 
 #[test]
 fn stray_machines_mix_no_histories_and_leave_a_working_majority_alone() {
-    let (from, seeds) = (number("DQLITE_TEST_CLUSTERS_FROM", 0), number("DQLITE_TEST_CLUSTERS_SEEDS", 32));
-    let (mut outcomes, mut wrong) = (BTreeMap::<_, u64>::new(), Vec::new());
+    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
+    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 32);
+    let mut outcomes = BTreeMap::<_, u64>::new();
+    let mut wrong = Vec::new();
     for seed in from..from + seeds {
         match run(seed, None) {
             Ok(outcome) => *outcomes.entry(outcome).or_default() += 1,

@@ -14,7 +14,8 @@ use crate::consensus::{Consensus, ReadLease, SeededBug};
 impl Simulation {
     /// A program reads at some node. Now and then that is quarantined instead, and gives its lease up.
     pub(super) fn read_locally(&mut self) -> Verdict {
-        let (id, moment) = (self.any(), self.now);
+        let id = self.any();
+        let moment = self.now;
         let seconds = if !self.calm && self.prng.below(40) == 0 { 0 } else { 3 };
         let now = self.clock(id, moment);
         let place = self.place(id);
@@ -133,7 +134,8 @@ fn scenario(seed: u64) -> Scenario {
 
 #[test]
 fn no_read_by_a_lease_is_stale_whatever_happens() {
-    let (from, seeds) = (number("DQLITE_TEST_CLUSTERS_FROM", 0), number("DQLITE_TEST_CLUSTERS_SEEDS", 16));
+    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
+    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 16);
     let mut counts = [0; 3];
     for seed in from..from + seeds {
         let done =

@@ -153,7 +153,8 @@ impl Simulation {
             let hasty = match &mut self.place(id).server {
                 Server::Ours(it) => {
                     it.propose(payload);
-                    let (term, applied) = (it.consensus.term(), it.consensus.applied_index());
+                    let term = it.consensus.term();
+                    let applied = it.consensus.applied_index();
                     (it.consensus.is_leader() && it.consensus.term_at(applied) != Some(term))
                         .then_some(term.0)
                 }
@@ -219,7 +220,8 @@ impl Simulation {
         if self.scenario.hits_ahead && self.prng.below(8) > 0 {
             return self.hit_leader_ahead();
         }
-        let (id, other) = (self.any(), self.any());
+        let id = self.any();
+        let other = self.any();
         let total: u64 = self.scenario.faults.iter().sum();
         let mut which = self.prng.below(total);
         let place = self.scenario.faults.iter().position(|weight| {

@@ -125,7 +125,8 @@ fn against_leaders_ahead(scenario: Scenario) -> Scenario {
 
 #[test]
 fn a_leader_that_is_ahead_of_its_disk_loses_nothing_when_it_dies_or_the_disk_fails_or_fills() {
-    let (from, seeds) = (number("DQLITE_TEST_CLUSTERS_FROM", 0), number("DQLITE_TEST_CLUSTERS_SEEDS", 20));
+    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
+    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 20);
     let mut faults = [0; 3];
     for seed in from..from + seeds {
         let done = run(seed, None, against_leaders_ahead(Scenario::of(seed)), 8000);
@@ -204,10 +205,12 @@ fn directed_tests_find_what_random_runs_hardly_do() {
 
 #[test]
 fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_is_stale() {
-    let (from, seeds) = (number("DQLITE_TEST_CLUSTERS_FROM", 0), number("DQLITE_TEST_CLUSTERS_SEEDS", 40));
+    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
+    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 40);
     let steps = number("DQLITE_TEST_CLUSTERS_STEPS", 4000);
     let slow_disk = number("DQLITE_TEST_CLUSTERS_DISK_MS", SLOW_DISK);
-    let (mut all, mut wrong) = (Done::default(), Vec::new());
+    let mut all = Done::default();
+    let mut wrong = Vec::new();
     for seed in from..from + seeds {
         let done = match run(seed, None, Scenario { slow_disk, ..Scenario::of(seed) }, steps) {
             Ok(done) => done,

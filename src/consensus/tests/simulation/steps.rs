@@ -86,9 +86,12 @@ impl Simulation {
         if self.histories.is_off(id) {
             return;
         }
-        let (seed, seeded_bugs, now) = (self.prng.next_u64(), self.seeded_bugs, self.clock(id, self.now));
+        let seed = self.prng.next_u64();
+        let seeded_bugs = self.seeded_bugs;
+        let now = self.clock(id, self.now);
         let swapped = self.scenario.swaps.then(|| self.scenario.kind(&mut self.prng));
-        let (config, moment) = (self.scenario.config(id, seed), self.now);
+        let config = self.scenario.config(id, seed);
+        let moment = self.now;
         let place = self.place(id);
         let swapped = swapped.filter(|_| moment >= place.downgrade_from);
         let Server::Down(disk) = &mut place.server else { return };
@@ -104,7 +107,8 @@ impl Simulation {
 
     /// The power of a node fails, or its process is killed.
     pub(super) fn kill(&mut self, id: u64) {
-        let (mut prng, now) = (self.prng.clone(), self.now);
+        let mut prng = self.prng.clone();
+        let now = self.now;
         let place = self.place(id);
         let disk = match &mut place.server {
             Server::Ours(it) => std::mem::take(&mut it.disk),
@@ -167,7 +171,8 @@ impl Simulation {
             return;
         }
         self.trace("sent", way, &packet);
-        let (now, calm) = (self.now, self.calm);
+        let now = self.now;
+        let calm = self.calm;
         if self.scenario.restless && !calm && matches!(packet, Packet::Snapshot(..)) {
             let soon = now + self.prng.below(2000 * MS);
             self.at(soon, Event::Break { way });
@@ -226,7 +231,8 @@ impl Simulation {
 
     /// Carries out a node's effects, and checks the state.
     pub(super) fn settle(&mut self, id: u64) -> Verdict {
-        let (threshold, trailing) = (self.scenario.threshold, self.scenario.trailing);
+        let threshold = self.scenario.threshold;
+        let trailing = self.scenario.trailing;
         let mut installed = false;
         let mut wanted = Vec::new();
         let (sent, applied) = match &mut self.place(id).server {
@@ -274,7 +280,8 @@ impl Simulation {
 
     fn dispatch(&mut self, id: u64, to: u64, packet: Packet) -> Verdict {
         let place = &self.places[usize::try_from(id - 1).unwrap()];
-        let (ours, disk) = (place.kind == Kind::Ours, place.server.disk());
+        let ours = place.kind == Kind::Ours;
+        let disk = place.server.disk();
         let message = match &packet {
             Packet::Message(message) => message.clone(),
             Packet::Snapshot(head, image) => {
@@ -305,7 +312,8 @@ impl Simulation {
 
     fn schedule(&mut self, id: u64) {
         let place = self.place(id);
-        let (life, slow) = (place.life, place.slow_disk);
+        let life = place.life;
+        let slow = place.slow_disk;
         let (jobs, tick) = match &place.server {
             Server::Ours(it) => (it.disk.jobs.front(), it.consensus.poll_timeout()),
             Server::CNode(it) => (it.disk.jobs.front(), Some(it.next_tick())),
@@ -465,7 +473,8 @@ impl Simulation {
         let now = self.now;
         let place = self.place(id);
         let Server::Ours(it) = &mut place.server else { return Ok(()) };
-        let (lost, ready) = (std::mem::take(&mut it.lost_leadership), std::mem::take(&mut it.ready));
+        let lost = std::mem::take(&mut it.lost_leadership);
+        let ready = std::mem::take(&mut it.ready);
         let applied = it.machine.index.0;
         let voters: Vec<u64> = it.consensus.configuration().voters().map(|it| it.id.0).collect();
         let Some(up_to) = ready.into_iter().max() else {

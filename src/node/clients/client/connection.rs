@@ -158,7 +158,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
             return;
         };
         (self.client.database, self.client.sql) = (Some(db), SqlState::Opening);
-        let (detail, access) = (self.client.options.detail, self.client.session.access());
+        let detail = self.client.options.detail;
+        let access = self.client.session.access();
         self.node.outbox.push(Effect::OpenSql { conn: self.conn, database, detail, access });
     }
 
@@ -201,7 +202,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     /// Rolls back and closes the SQLite connection, if there is one. A request that runs there is interrupted first.
     pub(super) fn close_sql(&mut self) {
         self.trace_wait();
-        let (conn, client) = (self.conn, &mut *self.client);
+        let conn = self.conn;
+        let client = &mut *self.client;
         match client.sql {
             SqlState::None | SqlState::Closing => return,
             SqlState::Opening | SqlState::Running | SqlState::CleaningUp | SqlState::Cancelled { .. } => {

@@ -17,8 +17,9 @@ impl ActiveClient<'_, '_> {
     /// Begins the trace of a request, and returns the class of the statement that it runs, if any. A prepared text is
     /// classified once.
     fn classify(&mut self, db: DatabaseId, request: &Sql) -> Option<StatementClass> {
-        let (statements, monitor, node) =
-            (&mut self.client.statements, &mut self.counters.activity, &*self.node);
+        let statements = &mut self.client.statements;
+        let monitor = &mut self.counters.activity;
+        let node = &*self.node;
         let (class, text) = match request {
             Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => statements.prepared.get(stmt)?.clone(),
             Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } | Sql::Prepare { sql, .. } => {
@@ -51,7 +52,8 @@ impl ActiveClient<'_, '_> {
 
     /// The request no longer waits for the write lock or for its client, if it did.
     pub(super) fn trace_wait(&mut self) {
-        let (trace, log) = (&mut self.client.trace, &mut self.counters.activity.slow_log);
+        let trace = &mut self.client.trace;
+        let log = &mut self.counters.activity.slow_log;
         match self.client.sql {
             SqlState::AwaitsLock { since, .. } => trace.handle_waited(since, log, self.node.now),
             SqlState::SendsRows => trace.handle_resumed(log, self.node.now),
@@ -60,7 +62,9 @@ impl ActiveClient<'_, '_> {
     }
 
     fn trace_progress(&mut self, db: DatabaseId, progress: &Progress) {
-        let (trace, monitor, now) = (&mut self.client.trace, &mut self.counters.activity, self.node.now);
+        let trace = &mut self.client.trace;
+        let monitor = &mut self.counters.activity;
+        let now = self.node.now;
         match progress {
             Progress::Done(outcome) => trace.handle_outcome(outcome, monitor, now),
             Progress::Batch { .. } | Progress::NeedsLock { .. } => {
@@ -80,7 +84,8 @@ impl ActiveClient<'_, '_> {
         access: PagesAccess,
         is_draining: bool,
     ) -> Result<Option<u64>, Failure> {
-        let (conn, leads) = (self.conn, self.node.replica.is_leading());
+        let conn = self.conn;
+        let leads = self.node.replica.is_leading();
         if let Sql::Pages(request) = &sql {
             access.check(request, leads)?;
         }

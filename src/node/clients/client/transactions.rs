@@ -25,7 +25,8 @@ impl ActiveClient<'_, '_> {
     /// Runs a statement that does not look like a write. The first read of a transaction may wait for a reservation
     /// before.
     pub(super) fn run_read(&mut self, db: DatabaseId, sql: Sql) {
-        let (conn, now) = (self.conn, self.node.now);
+        let conn = self.conn;
+        let now = self.node.now;
         let first = self.first_read(&sql).filter(|_| self.node.replica.is_leading());
         let Some(state) = self.node.databases.get_mut(db) else { return };
         if let Some(first) = first.filter(|_| state.queue.may_reserve(conn))
@@ -86,7 +87,8 @@ impl ActiveClient<'_, '_> {
 
     /// A request has ended: forecasts learn what became of the transaction.
     pub(super) fn follow_transaction(&mut self, db: DatabaseId, outcome: &Outcome) {
-        let (conn, now) = (self.conn, self.node.now);
+        let conn = self.conn;
+        let now = self.node.now;
         let before = std::mem::replace(&mut self.client.transaction.stage, outcome.stage);
         self.counters.refreshed += u64::from(outcome.refreshed);
         let Some(state) = self.node.databases.get_mut(db).filter(|_| before != Stage::None) else { return };

@@ -84,7 +84,8 @@ impl InitialCopy {
         if let Some((_, free)) = self.free.as_mut().filter(|(_, free)| free.wanted().is_some()) {
             free.read_wanted(pages.first().map(|(_, page)| page.as_slice()));
         } else if exists {
-            let (name, page_size) = (run.name.as_slice(), run.page_size);
+            let name = run.name.as_slice();
+            let page_size = run.page_size;
             Record::Database { name, page_size, page_count: Some(run.page_count) }.encode(out);
             if !pages.is_empty() {
                 Record::encode_pages_head(out, pages.iter().map(|(no, _)| no.0), page_size as usize);
@@ -118,7 +119,8 @@ impl InitialCopy {
             (self.taken, self.free) = (0, None);
             return;
         };
-        let (page_size, page_count) = (version.page_size(), version.n_pages());
+        let page_size = version.page_size();
+        let page_count = version.n_pages();
         let numbers = self.next_pages(name, &version);
         let pages = if numbers.iter().any(|no| version.address(*no).is_some()) {
             let version = Arc::clone(&version);

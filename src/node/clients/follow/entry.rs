@@ -102,7 +102,8 @@ impl OutgoingEntry {
         let mut pages: Vec<(u32, usize)> = layout.numbers.iter().map(|no| no.0).zip(offsets).rev().collect();
         pages.sort_by_key(|(no, _)| *no);
         pages.dedup_by_key(|(no, _)| *no);
-        let (name, page_size) = (Some(layout.filename.to_vec()), layout.page_size);
+        let name = Some(layout.filename.to_vec());
+        let page_size = layout.page_size;
         let fingerprint = fingerprint_of(bytes, length);
         Ok(Loaded::Ready(Some(Self { index, fingerprint, name, page_size, pages, sent: 0 })))
     }

@@ -46,7 +46,8 @@ impl EntryBytes {
 
     /// The page image at this range of the entry.
     pub fn page(&self, range: &Range<usize>) -> Option<&[u8]> {
-        let (mut parts, at) = (self.payload.shared_parts(), range.start.checked_sub(self.start)?);
+        let mut parts = self.payload.shared_parts();
+        let at = range.start.checked_sub(self.start)?;
         let first = parts.next()?;
         match at.checked_sub(first.len()) {
             None => first.get(at..at + range.len()),

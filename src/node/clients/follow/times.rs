@@ -110,7 +110,9 @@ mod tests {
 
     #[test]
     fn bounds_enclose_each_commit_and_stay_close_in_a_full_table() {
-        let (mut times, mut random, mut now) = (CommitTimes::default(), Prng::for_commit(1), 1_000_000);
+        let mut times = CommitTimes::default();
+        let mut random = Prng::for_commit(1);
+        let mut now = 1_000_000;
         let mut commits = Vec::new();
         for index in 1..=50_000 {
             now += random.next_u64() % 3000 + if index % 1000 == 0 { 5_000_000 } else { 0 };
@@ -138,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_time_that_merging_or_catching_up_makes_late_has_only_an_upper_bound() {
-        let (mut times, minute) = (CommitTimes::default(), 60_000_000);
+        let mut times = CommitTimes::default();
+        let minute = 60_000_000;
         for index in 1..=20_000 {
             times.note_current(index * minute - 1);
             times.note(Index(index), index * minute, Index(1));

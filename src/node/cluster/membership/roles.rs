@@ -68,7 +68,8 @@ impl Membership {
         consensus: &Consensus,
         now: Time,
     ) {
-        let (members, heard) = (consensus.configuration(), Vec::from_iter(consensus.in_contact()));
+        let members = consensus.configuration();
+        let heard = Vec::from_iter(consensus.in_contact());
         self.manager
             .set_unheard(members.servers.iter().map(|it| it.id).filter(|id| !heard.contains(id)).collect());
         self.manager.set_lagging(heard.into_iter().filter(|id| consensus.lags(*id)).collect());

@@ -79,7 +79,9 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
 fn lead(core: &mut Core, id: u64, identity: &ClusterIdentity) {
     let mut bytes = PROTOCOL_VERSION.to_le_bytes().to_vec();
     bytes.extend(crate::codec::identity::encode_connect(identity, NodeId(id), &format!("host{id}")));
-    let (prev_index, prev_term, commit) = (Index(1), Term(1), Index(1));
+    let prev_index = Index(1);
+    let prev_term = Term(1);
+    let commit = Index(1);
     let append = AppendEntries {
         term: Term(id),
         prev_index,
@@ -142,8 +144,9 @@ fn an_unknown_node_is_admitted_once_another_member_lists_it() {
 #[test]
 fn a_follower_takes_its_leaders_identity_until_it_has_a_binding_one() {
     let mut core = node(&[1, 2, 3, 4, 5], None);
-    let (first, second, binding) =
-        (identity(7, Origin::Assigned), identity(8, Origin::Assigned), identity(9, Origin::Founded));
+    let first = identity(7, Origin::Assigned);
+    let second = identity(8, Origin::Assigned);
+    let binding = identity(9, Origin::Founded);
     for (id, theirs, expected) in
         [(2, &first, &first), (3, &second, &second), (4, &binding, &binding), (5, &first, &binding)]
     {

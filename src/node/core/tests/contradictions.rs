@@ -41,8 +41,8 @@ fn in_consensus() {
 #[test]
 fn in_the_engine() {
     let (text, told) = after(|world| {
-        let (index, payload) =
-            (Index(world.core.replica.applied_index().0 + 1), Payload::from_bytes(&[9; 16]));
+        let index = Index(world.core.replica.applied_index().0 + 1);
+        let payload = Payload::from_bytes(&[9; 16]);
         let bad = Entry { index, term: Term(1), kind: EntryKind::Command, payload };
         world.core.apply(&[bad], world.now);
     });

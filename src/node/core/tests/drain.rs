@@ -133,7 +133,8 @@ fn a_former_leader_tells_why_it_has_transferred() {
 
 #[test]
 fn a_queued_request_that_is_cancelled_fails_at_once_and_never_runs() {
-    let (mut world, admin) = (World::draining(), ConnectionId(9));
+    let mut world = World::draining();
+    let admin = ConnectionId(9);
     world.ask_to_begin(B, Access::Write { shows_no_row: false });
     world.connect(admin);
     world.send(admin, &Request::Client { id: extension::ASK });
@@ -159,7 +160,8 @@ fn a_queued_request_that_is_cancelled_fails_at_once_and_never_runs() {
 
 #[test]
 fn new_readers_run_beside_an_earlier_transaction_and_are_waited_for_too() {
-    let (mut world, last) = (World::draining(), ConnectionId(9));
+    let mut world = World::draining();
+    let last = ConnectionId(9);
     world.open(last);
     world.ask_to_begin(B, Access::Read);
     assert_eq!(world.jobs.pop_front().map(|(conn, _)| conn), Some(B));
@@ -184,7 +186,8 @@ fn a_transfer_to_no_voter_is_refused_without_a_drain() {
 #[test]
 fn a_transfer_waits_two_seconds_for_a_silent_transaction_and_five_for_one_that_works() {
     for (works, expected) in [(false, 20), (true, 50)] {
-        let (mut world, mut steps) = (World::draining(), 0);
+        let mut world = World::draining();
+        let mut steps = 0;
         while !world.transfers() {
             assert!(steps < 100);
             if works {

@@ -86,7 +86,8 @@ impl World {
     fn stay_alone(&mut self, last: (u64, u64)) {
         let servers = vec![Server { id: NodeId(1), address: "127.0.0.1:9001".to_owned(), role: Role::Voter }];
         let payload = Payload::from_bytes(&Configuration { servers }.encode());
-        let (index, term) = (Index(last.0 + 1), Term(last.1));
+        let index = Index(last.0 + 1);
+        let term = Term(last.1);
         let change = Entry { index, term, kind: EntryKind::Change, payload };
         self.leader_says(last.1, last, vec![change], index.0);
     }
@@ -308,7 +309,8 @@ fn a_write_that_ends_in_the_next_leadership_of_its_node_is_not_said_to_be_refuse
     world.sync();
     world.open(A);
     world.exec(A, "UPDATE t SET a = 1");
-    let (last, term) = (world.core.consensus.last_index(), world.core.consensus.term());
+    let last = world.core.consensus.last_index();
+    let term = world.core.consensus.term();
     world.leader_says(9, (last.0, term.0), vec![], last.0);
     assert!(!world.core.is_leading());
     world.wait_for_leadership();
@@ -337,7 +339,8 @@ fn a_leader_that_is_replaced_closes_what_was_opened_on_it_and_opens_it_anew_for_
     world.sync();
     world.open_anywhere(B);
     world.exec(B, "SELECT 1");
-    let (last, term) = (world.core.consensus.last_index(), world.core.consensus.term());
+    let last = world.core.consensus.last_index();
+    let term = world.core.consensus.term();
     world.leader_says(9, (last.0, term.0), vec![], last.0);
     assert!(!world.core.is_leading());
     world.run_read();

@@ -14,7 +14,8 @@ const PAGES: u32 = 3000;
 fn rewrite(world: &mut World, n_pages: u32) {
     world.exec(A, "UPDATE t SET a = 1");
     let (conn, _) = world.jobs.pop_front().unwrap();
-    let (database, who) = (Arc::clone(&world.databases[&conn]), WriterId(conn.0));
+    let database = Arc::clone(&world.databases[&conn]);
+    let who = WriterId(conn.0);
     let pinned = database.pin(View::Head);
     database.reserve(who, &pinned).unwrap();
     let mut first = pinned.held(PageNo(1)).unwrap().as_slice().to_vec();

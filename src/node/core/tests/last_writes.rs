@@ -31,7 +31,8 @@ fn a_full_disk_still_has_the_writes_that_it_took() {
     let index = write(&mut world, B);
     world.sync();
     write(&mut world, A);
-    let (ticket, lacks) = (world.disk.pop_front().unwrap(), crate::base::Resource::DiskSpace);
+    let ticket = world.disk.pop_front().unwrap();
+    let lacks = crate::base::Resource::DiskSpace;
     world.core.handle_persist_failed(ticket, Some(lacks), "no space left", world.now);
     assert_eq!(world.core.last_writes(), LastWrites { index, is_final: true, is_durable: true });
 }

@@ -288,7 +288,8 @@ fn only_a_confirmed_leader_answers_with_anything_that_depends_on_data() {
         let mut world = World::with_two_voters();
         request(&mut world);
         assert_eq!(world.answers(B), NOTHING);
-        let (label, last) = (world.labels()[0], world.core.consensus.last_index());
+        let label = world.labels()[0];
+        let last = world.core.consensus.last_index();
         if is_replaced {
             world.leads(2);
         } else {

@@ -13,7 +13,8 @@ use crate::pages::{FailedRead, MemoryBudget, MemoryFile, PageDamage, PageError, 
 impl World {
     /// Sets a budget, and a database whose pages exceed it.
     fn exceed_budget(&mut self, file: &MemoryFile) -> (Arc<PageStore>, Arc<Database>) {
-        let (store, database) = (Arc::new(file.store(8)), Database::new(b"large", PAGE, 3_040_001));
+        let store = Arc::new(file.store(8));
+        let database = Database::new(b"large", PAGE, 3_040_001);
         self.core.set_page_store(Arc::clone(&store));
         store.attach(&database);
         drop(database.apply_pages((2..50).map(|no| (PageNo(no), Page::zeroed(PAGE))).collect()).unwrap());
@@ -24,7 +25,8 @@ impl World {
 #[test]
 fn a_leader_with_a_full_page_file_hands_over_and_tries_again_less_and_less_often() {
     let event = PageEvent::Full("no room".to_owned());
-    let (mut world, file) = (World::with_two_voters(), MemoryFile::default());
+    let mut world = World::with_two_voters();
+    let file = MemoryFile::default();
     let (store, _database) = world.exceed_budget(&file);
     file.writes_left.store(1, Ordering::Relaxed);
     store.spill().unwrap_err();
@@ -46,7 +48,8 @@ fn failed_read(address: PageAddress) -> PageEvent {
 
 #[test]
 fn failed_reads_start_one_repair_unless_their_page_was_replaced() {
-    let (mut world, store) = (World::new(), Arc::new(MemoryFile::default().store(8)));
+    let mut world = World::new();
+    let store = Arc::new(MemoryFile::default().store(8));
     world.core.set_page_store(Arc::clone(&store));
     let db = world.core.databases.open(b"test");
     let database = Arc::clone(&world.core.databases.get(db).unwrap().database);
@@ -84,7 +87,8 @@ fn answer(world: &mut World, voters: &[u64], lagging: Index) {
     for &id in voters {
         let last_index = if id == 2 { lagging } else { world.core.consensus.last_index() };
         let result = AppendResult { term: Term(1), rejected: 0, last_index, features: Some(0) };
-        let (address, message) = (format!("127.0.0.1:900{id}"), Message::AppendResult(result));
+        let address = format!("127.0.0.1:900{id}");
+        let message = Message::AppendResult(result);
         world.core.consensus.handle_peer(NodeId(id), &address, message, world.now);
     }
     world.core.run_until_idle(world.now);
@@ -141,14 +145,17 @@ fn a_replay_of_the_log_waits_for_the_spill() {
 
 #[test]
 fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
-    let (mut world, file) = (World::following(Role::Voter), MemoryFile::default());
+    let mut world = World::following(Role::Voter);
+    let file = MemoryFile::default();
     let (store, _database) = world.exceed_budget(&file);
     file.writes_left.store(1, Ordering::Relaxed);
     store.spill().unwrap_err();
     let prev_index = world.core.consensus.last_index();
     let prev_term = world.core.consensus.term_at(prev_index).unwrap();
     let mut takes = |term, prev_term, commit, entries: &[Entry]| {
-        let (term, commit, entries) = (Term(term), Index(prev_index.0 + commit), entries.to_vec());
+        let term = Term(term);
+        let commit = Index(prev_index.0 + commit);
+        let entries = entries.to_vec();
         let append = AppendEntries { term, prev_index, prev_term, commit, entries, tag: None, summary: None };
         !world.core.has_no_space_for(&Message::AppendEntries(append))
     };
@@ -166,7 +173,8 @@ fn a_follower_without_room_takes_only_what_a_new_leader_needs_to_serve_reads() {
 
 #[test]
 fn a_page_table_with_a_damaged_page_is_replaced_for_a_peer_if_anything_has_changed() {
-    let (mut world, budget) = (World::new(), MemoryBudget { bytes: 1 << 20, table_above: 0 });
+    let mut world = World::new();
+    let budget = MemoryBudget { bytes: 1 << 20, table_above: 0 };
     world.core.set_page_store(Arc::new(PageStore::new(Arc::new(MemoryFile::default()), budget)));
     world.open(A);
     world.exec(A, "INSERT");

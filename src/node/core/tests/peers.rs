@@ -200,7 +200,9 @@ fn connections_of_servers_are_limited_and_the_silent_ones_go_first() {
 
 #[test]
 fn an_id_belongs_to_who_uses_it_at_the_address_that_the_members_know() {
-    let (member, other, moved) = (ConnectionId(11), ConnectionId(12), ConnectionId(13));
+    let member = ConnectionId(11);
+    let other = ConnectionId(12);
+    let moved = ConnectionId(13);
     let claim = |address| opening_from(2, address);
     let mut world = World::new();
     world.connect(A);
@@ -223,7 +225,8 @@ fn an_id_belongs_to_who_uses_it_at_the_address_that_the_members_know() {
     // The member is silent: its machine may have failed, and it may run at another address now. An address
     // that was refused before stays refused.
     world.pass(Duration::from_secs(60));
-    let (later, again) = (ConnectionId(14), ConnectionId(15));
+    let later = ConnectionId(14);
+    let again = ConnectionId(15);
     world.core.handle_connected(later);
     world.bytes(later, &[claim("127.0.0.1:7002"), vote()].concat());
     world.core.handle_connected(again);
@@ -240,7 +243,9 @@ fn a_server_that_was_removed_and_added_again_may_come_from_where_another_one_was
     world.send(A, &add);
     world.sync();
     assert_eq!(world.answers(A), ["empty"]);
-    let (member, other, later) = (ConnectionId(11), ConnectionId(12), ConnectionId(13));
+    let member = ConnectionId(11);
+    let other = ConnectionId(12);
+    let later = ConnectionId(13);
     for conn in [member, other, later] {
         world.core.handle_connected(conn);
     }
@@ -263,7 +268,9 @@ fn a_server_that_was_removed_and_added_again_may_come_from_where_another_one_was
 fn who_was_turned_away_is_judged_anew_after_a_leaders_snapshot() {
     let mut world = World::following(Role::Voter);
     let elsewhere = [opening_from(2, "127.0.0.1:7000"), vote()].concat();
-    let (member, other, later) = (ConnectionId(11), ConnectionId(12), ConnectionId(13));
+    let member = ConnectionId(11);
+    let other = ConnectionId(12);
+    let later = ConnectionId(13);
     for conn in [member, other, later] {
         world.core.handle_connected(conn);
     }
@@ -288,7 +295,9 @@ fn a_server_that_moves_at_once_is_let_in_when_its_old_connection_has_been_silent
     world.connect(A);
     world.send(A, &Request::Add { id: NodeId(2), address: b"127.0.0.1:9002" });
     world.sync();
-    let (old, early, later) = (ConnectionId(11), ConnectionId(12), ConnectionId(13));
+    let old = ConnectionId(11);
+    let early = ConnectionId(12);
+    let later = ConnectionId(13);
     world.core.handle_connected(old);
     world.bytes(old, &[opening(2), vote()].concat());
     // Its machine failed without closing the connection, and the node runs on another one.

@@ -11,7 +11,8 @@ const PAGES: u32 = 100;
 
 /// Another client's transaction, which writes every page.
 fn write_all(database: &Database) {
-    let (who, pinned) = (WriterId(99), database.pin(View::Head));
+    let who = WriterId(99);
+    let pinned = database.pin(View::Head);
     let mut first = pinned.held(PageNo(1)).unwrap().as_slice().to_vec();
     first[200] += 1;
     let page = |no| (PageNo(no), Page::from_slice(&[first[200]; PAGE as usize]));
@@ -42,10 +43,12 @@ impl World {
         assert_eq!(self.answers(conn), ["db 0"]);
         let database = Arc::clone(&self.databases[&conn]);
         write_all(&database);
-        let (access, wait) = (Access::Read, Duration::ZERO);
+        let access = Access::Read;
+        let wait = Duration::ZERO;
         let begin = PagesRequest::Begin { access, known: None, wait, images_max: 0, releases, deltas: false };
         self.send(conn, &Request::Pages { body: &begin.encode() });
-        let (place, version) = (database.note_pins_of(WriterId(conn.0)), database.pin(View::Committed));
+        let place = database.note_pins_of(WriterId(conn.0));
+        let version = database.pin(View::Committed);
         place.pin().set(&version);
         place.pin().keep(Some(version));
         let reply = Some(Reply::Pages {

@@ -8,7 +8,8 @@ use crate::pages::{Pinned, Version, evicting};
 
 /// Another client's transaction.
 fn write(database: &Database, pages: BTreeMap<PageNo, Page>) {
-    let (who, pinned) = (WriterId(99), database.pin(View::Head));
+    let who = WriterId(99);
+    let pinned = database.pin(View::Head);
     database.reserve(who, &pinned).unwrap();
     let seq = database.publish(who, pinned, Changes { pages, n_pages: PAGES }).seq();
     database.release(who);
@@ -235,7 +236,8 @@ fn a_dump_in_parts_sends_replaced_pages_first_and_each_page_once() {
 
 #[test]
 fn a_small_database_does_not_wait_for_the_dump_of_a_large_one() {
-    let (mut world, other) = (World::with_limits(u64::MAX), ConnectionId(77));
+    let mut world = World::with_limits(u64::MAX);
+    let other = ConnectionId(77);
     world.connect(other);
     world.send(other, &Request::Open { filename: b"tiny", flags: 0, vfs: b"" });
     world.answers(other);
@@ -296,7 +298,8 @@ fn a_client_is_told_why_its_dump_in_parts_breaks_off() {
 fn a_dump_of_a_database_that_was_deleted_meanwhile_has_the_same_limits() {
     let mut world = World::with_limits(20 * u64::from(PAGE));
     world.dump_untaken(B);
-    let (database, who) = (Arc::clone(&world.databases[&A]), WriterId(A.0));
+    let database = Arc::clone(&world.databases[&A]);
+    let who = WriterId(A.0);
     let pinned = database.pin(View::Head);
     database.reserve(who, &pinned).unwrap();
     let deleted = database.publish_delete(who, pinned).seq();

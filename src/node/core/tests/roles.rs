@@ -49,7 +49,9 @@ fn the_leader_asks_the_others_and_changes_one_role_at_a_time() {
     assert_eq!(world.to_describe, [(1, vec![NodeId(2), NodeId(3)])]);
     world.described(1, &[(2, 9), (3, 1)]);
     // The server with the lower weight comes first; the other when that change is durable.
-    let (v, s, p) = (Role::Voter, Role::StandBy, Role::Spare);
+    let v = Role::Voter;
+    let s = Role::StandBy;
+    let p = Role::Spare;
     assert_eq!(world.roles(), [(1, v), (2, p), (3, s)]);
     world.sync();
     assert_eq!(world.roles(), [(1, v), (2, s), (3, s)]);
@@ -71,7 +73,9 @@ fn a_refused_change_is_dropped_and_the_next_one_is_made() {
     world.described(1, &[(2, 0), (3, 0)]);
     world.sync();
     assert_eq!(world.answers(A), ["empty"]);
-    let (v, s, p) = (Role::Voter, Role::StandBy, Role::Spare);
+    let v = Role::Voter;
+    let s = Role::StandBy;
+    let p = Role::Spare;
     assert_eq!(world.roles(), [(1, v), (2, s), (3, p)], "the cluster is not the one that was asked");
     world.pass(2 * SECOND);
     world.described(2, &[(2, 0), (3, 0)]);

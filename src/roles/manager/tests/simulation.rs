@@ -80,7 +80,8 @@ impl World {
         let role = |id| if id <= 3 { Role::Voter } else { Role::Spare };
         let members =
             (1..).zip(preferences).map(|(id, it)| (id, Machine::start(id, role(id), *it, 0))).collect();
-        let (last_id, prng) = (preferences.len() as u64, Prng::new(0));
+        let last_id = preferences.len() as u64;
+        let prng = Prng::new(0);
         let mut world =
             Self { members, last_id, leader: None, term: 0, now: 0, moves: 0, forgotten: 0, prng, seed: 0 };
         world.elect(Some(1));
@@ -112,7 +113,8 @@ impl World {
     }
 
     fn set(&mut self, id: u64, condition: Condition) {
-        let (now, machine) = (self.now, self.machine(id));
+        let now = self.now;
+        let machine = self.machine(id);
         if machine.condition == condition {
             return;
         }
@@ -139,7 +141,8 @@ impl World {
     }
 
     fn transfer(&mut self, to: u64, cause: TransferCause) {
-        let (next, now) = ((NodeId(to), Term(self.term + 1)), at(self.now));
+        let next = (NodeId(to), Term(self.term + 1));
+        let now = at(self.now);
         self.machine(self.leader.unwrap()).lead.handle_transferred(cause, next, now);
         self.elect(Some(to));
     }
@@ -190,7 +193,9 @@ impl World {
     }
 
     fn answer(&mut self, round: u64) {
-        let (now, mut servers, mut reports) = (at(self.now), Vec::new(), BTreeMap::new());
+        let now = at(self.now);
+        let mut servers = Vec::new();
+        let mut reports = BTreeMap::new();
         for (&id, it) in &self.members {
             let leads = self.leader == Some(id);
             servers.push(NodeView {
@@ -207,7 +212,8 @@ impl World {
             }
         }
         let unheard = self.ids(|it| !it.runs() || it.role == Role::Spare);
-        let (lagging, manager) = (self.ids(|it| it.condition == Lagging), self.manager());
+        let lagging = self.ids(|it| it.condition == Lagging);
+        let manager = self.manager();
         manager.set_unheard(unheard.into_iter().map(NodeId).collect());
         manager.set_lagging(lagging.into_iter().map(NodeId).collect());
         if manager.wants_reports(now) {
@@ -230,7 +236,8 @@ impl World {
     }
 
     fn move_lead(&mut self, id: u64) {
-        let (from, to) = (&self.members[&self.leader.unwrap()], &self.members[&id]);
+        let from = &self.members[&self.leader.unwrap()];
+        let to = &self.members[&id];
         assert_eq!((to.role, to.condition), (Role::Voter, Healthy), "seed {}", self.seed);
         assert!(
             to.preference > from.preference && self.now - to.since >= 60,
@@ -248,7 +255,8 @@ impl World {
 
 #[test]
 fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_good() {
-    let (mut moves, mut forgotten) = (0, 0);
+    let mut moves = 0;
+    let mut forgotten = 0;
     let first: u64 = std::env::var("DQLITE_TEST_ROLES_FROM").map_or(0, |seed| seed.parse().unwrap());
     for seed in first..first + 16 {
         let mut world = World { prng: Prng::new(seed), seed, ..World::new(&[Avoid, Any, Prefer, Any]) };

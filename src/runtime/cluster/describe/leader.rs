@@ -50,7 +50,9 @@ impl DescribeClient {
         // Addresses with a running or a planned request.
         let mut asked: BTreeSet<String> = queue.iter().cloned().collect();
         let (report, reports) = unbounded();
-        let (mut running, mut answered, mut hanging) = (0, false, VecDeque::new());
+        let mut running = 0;
+        let mut answered = false;
+        let mut hanging = VecDeque::new();
         let mut last = "a server to ask expected, none is known".to_owned();
         let mut foreign = None;
         loop {
@@ -99,7 +101,9 @@ impl DescribeClient {
         report: Sender<Answer>,
         budget: Budget,
     ) -> Result<(), String> {
-        let (address, hints, is_wanted) = (request.address.clone(), report.clone(), self.is_wanted.clone());
+        let address = request.address.clone();
+        let hints = report.clone();
+        let is_wanted = self.is_wanted.clone();
         let question = move |client, budget: &Budget, request| {
             // Only a connect function that hangs holds back further requests.
             drop(request);

@@ -16,7 +16,8 @@ use crate::runtime::cluster::client::Client;
 impl DescribeClient {
     /// The reports that arrive in time. Those of the C library and of releases before 7 are left out. Blocks meanwhile.
     pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
-        let (budget, (sender, reports)) = (self.budget(timeout), unbounded());
+        let budget = self.budget(timeout);
+        let (sender, reports) = unbounded();
         let start = |voter: &Server| {
             let request = self.begin(&voter.address)?;
             let id = voter.id;

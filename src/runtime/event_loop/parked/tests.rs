@@ -53,7 +53,8 @@ fn a_panic_in_a_step_closes_the_slot_for_everybody() {
 
 /// Results of a blocking call: whether it ran, and whether the loop was still parked after it.
 fn block(parked: &Numbers, work: impl FnOnce(u64)) -> (Option<i32>, bool, bool) {
-    let (mut ran, mut kept) = (false, false);
+    let mut ran = false;
+    let mut kept = false;
     let back = parked.block_in_place(
         Box::new(1),
         Box::new("poller"),
@@ -159,7 +160,8 @@ fn no_more_threads_stand_by_than_needed() {
 #[test]
 fn the_end_waits_for_the_crew_but_not_for_who_is_away() {
     let parked = Numbers::default();
-    let (stuck, home) = (parked.join(), parked.join());
+    let stuck = parked.join();
+    let home = parked.join();
     thread::scope(|scope| {
         scope.spawn(|| parked.wait_for_takeover());
         until_standing_by(&parked, 1);

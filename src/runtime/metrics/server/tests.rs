@@ -40,7 +40,8 @@ fn where_the_thread_has_ended_the_next_node_exposes_the_metrics_of_all_again() {
         client.read_to_string(&mut answer).unwrap();
         answer
     };
-    let (metrics, readiness) = (ask("/metrics"), ask("/readyz"));
+    let metrics = ask("/metrics");
+    let readiness = ask("/readyz");
     assert!(readiness.starts_with("HTTP/1.0 503 Service Unavailable\r\n"), "{readiness}");
     for id in [1, 2] {
         assert!(metrics.contains(&format!("dqlite_up{{node=\"{id}\"}} 0")), "{metrics}");
@@ -104,7 +105,8 @@ fn nodes_of_two_clusters_with_one_id_have_different_series_and_a_stopped_one_is_
         client.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).unwrap();
         std::io::read_to_string(client).unwrap()
     };
-    let (metrics, live) = (ask("/metrics"), ask("/livez"));
+    let metrics = ask("/metrics");
+    let live = ask("/livez");
     assert!(metrics.contains("dqlite_up{node=\"1\"} 0\ndqlite_up{node=\"1#2\"} 0\n"), "{metrics}");
     assert!(live.starts_with("HTTP/1.0 503 ") && live.ends_with("node 1#2: it does not answer\n"), "{live}");
 }

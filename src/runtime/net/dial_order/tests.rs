@@ -42,7 +42,8 @@ fn commands_dial_one_at_a_time_the_most_promising_first_and_the_node_at_once() {
 #[test]
 fn a_command_takes_the_outcome_of_a_running_call_to_a_machine_that_has_gone_silent() {
     let mut order = informed();
-    let (own, command) = (begin(&mut order, "up", Peer, 11), order.add("up", VOTER, at(11)));
+    let own = begin(&mut order, "up", Peer, 11);
+    let command = order.add("up", VOTER, at(11));
     assert_eq!(order.poll(command, at(15)), Wait);
     order.remove(own, None, at(16));
     assert_eq!(order.poll(command, at(16)), Refuse);

@@ -115,7 +115,8 @@ fn waits(channel: &mut Channel, attempt: u64, now: &mut Time) -> u64 {
 
 #[test]
 fn the_pause_between_failed_dials_grows_to_a_bound_and_begins_anew_when_a_connection_has_worked() {
-    let (mut channel, mut now) = (channel(), Time(7));
+    let mut channel = channel();
+    let mut now = Time(7);
     send(&mut channel, b"one");
     assert_eq!(drain(&mut channel), [dial(1)]);
     let mut pauses = Vec::new();
@@ -345,7 +346,8 @@ fn of_too_many_messages_the_oldest_go_but_never_one_that_was_begun() {
 fn a_peer_that_is_gone_is_not_dialed_for_ever_for_a_message_that_nobody_needs_any_more() {
     let mut channel = channel();
     let dials_until_idle = |channel: &mut Channel, begin: Time| {
-        let (mut now, mut dials) = (begin, 0);
+        let mut now = begin;
+        let mut dials = 0;
         while let Some(Action::Dial { attempt, .. }) = channel.poll_action() {
             dials += 1;
             assert!(now.since(begin) < 2 * PEER_MESSAGE_AGE_MAX, "it goes on");
@@ -367,7 +369,8 @@ fn a_peer_that_is_gone_is_not_dialed_for_ever_for_a_message_that_nobody_needs_an
 #[test]
 fn a_peer_that_takes_a_message_and_then_closes_is_not_dialed_at_the_pace_of_the_messages() {
     for (ms_between_messages, has_queue) in [(5, false), (5, true), (130, false)] {
-        let (mut channel, mut dials) = (channel(), 0);
+        let mut channel = channel();
+        let mut dials = 0;
         for ms in 0..15_000 {
             let now = Time(ms * 1_000_000);
             channel.handle_time(now);
@@ -393,9 +396,11 @@ fn a_peer_that_takes_a_message_and_then_closes_is_not_dialed_at_the_pace_of_the_
 fn page_append(number: u8, term: u64) -> Message {
     let mut page = [7; 4096];
     page[0] = number;
-    let (term, payload) = (Term(term), encode_frames(b"db", 4096, vec![(PageNo(2), page.into())]));
+    let term = Term(term);
+    let payload = encode_frames(b"db", 4096, vec![(PageNo(2), page.into())]);
     let entries = vec![Entry { index: Index(2), term, kind: EntryKind::Command, payload }];
-    let (prev_index, commit) = (Index(1), Index(1));
+    let prev_index = Index(1);
+    let commit = Index(1);
     Message::AppendEntries(AppendEntries {
         term,
         prev_index,

@@ -9,7 +9,8 @@ use crate::pages::View;
 
 /// The response as a client decodes it, and its length.
 fn begin(conn: &mut SqlConn, known: Option<(u64, u64)>, images_max: u64, deltas: bool) -> (PageSet, usize) {
-    let (access, wait) = (Access::Read, Duration::ZERO);
+    let access = Access::Read;
+    let wait = Duration::ZERO;
     let begin = PagesRequest::Begin { access, known, wait, images_max, releases: false, deltas };
     assert_eq!(PagesRequest::decode(&begin.encode()), Ok(begin.clone()));
     let reply = done(start(conn, Sql::Pages(begin))).reply;
@@ -25,7 +26,8 @@ fn small_changes_of_many_pages_come_as_deltas_if_the_client_takes_them_and_has_r
     let rows = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 4000)";
     exec(&mut writer, &format!("{rows} INSERT INTO t SELECT i, zeroblob(40) FROM n"));
     database.commit_to(database.head_seq());
-    let (mut conn, old) = (open(&database, 2), database.pin(View::Committed));
+    let mut conn = open(&database, 2);
+    let old = database.pin(View::Committed);
     let (first, _) = begin(&mut conn, None, 16, true);
     let known = Some((first.instance, first.version));
     // The first transaction with a known version starts the record.
@@ -35,7 +37,8 @@ fn small_changes_of_many_pages_come_as_deltas_if_the_client_takes_them_and_has_r
     }
     database.commit_to(database.head_seq());
 
-    let ((set, bytes), new) = (begin(&mut conn, known, 16, true), database.pin(View::Committed));
+    let (set, bytes) = begin(&mut conn, known, 16, true);
+    let new = database.pin(View::Committed);
     assert_eq!((set.deltas.len(), set.images.len()), (30, 0));
     assert!(bytes < 4 * set.page_size as usize, "{bytes}");
     for delta in &set.deltas {

@@ -218,7 +218,8 @@ fn pages_that_are_erased_beyond_the_limit_are_restored_reused_and_committed_as_i
         ]
         .map(|script| (vacuum, script))
     }) {
-        let (database, plain) = (database(), rusqlite::Connection::open_in_memory().unwrap());
+        let database = database();
+        let plain = rusqlite::Connection::open_in_memory().unwrap();
         let mut conn = open(&database, 1);
         // As if SQLite were built with it: a client's PRAGMA would lift the limit.
         conn.conn.run_cached(b"PRAGMA secure_delete = ON").unwrap();

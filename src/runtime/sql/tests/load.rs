@@ -38,7 +38,8 @@ fn an_open_connection_sees_the_loaded_schema_although_the_cookies_are_equal() {
 fn what_cannot_be_loaded_is_refused_and_changes_nothing() {
     let (database, mut conn) = with_table();
     database.limit_transactions(1 << 20);
-    let (good, head) = (file("CREATE TABLE t(a); INSERT INTO t VALUES(1)"), database.head_seq());
+    let good = file("CREATE TABLE t(a); INSERT INTO t VALUES(1)");
+    let head = database.head_seq();
     let changed = |at: usize, byte: u8| {
         let mut bytes = good.clone();
         bytes[at] = byte;

@@ -56,7 +56,8 @@ fn a_write_that_cannot_begin_since_a_page_is_unreadable_keeps_no_lock() {
     store.attach(&database);
     assert!(store.spill().unwrap() > 0);
     lock(&file.bytes).clear();
-    let (access, wait) = (HIDDEN, Duration::ZERO);
+    let access = HIDDEN;
+    let wait = Duration::ZERO;
     let begin =
         PagesRequest::Begin { access, known: None, wait, images_max: 100, releases: false, deltas: false };
     let outcome = done(start(&mut conn, Sql::Pages(begin)));
@@ -77,7 +78,8 @@ fn a_client_that_goes_on_with_sql_keeps_no_version_whose_pages_it_has_read() {
 fn page_1_comes_along_with_a_transaction_even_if_too_many_pages_have_changed() {
     let (database, mut conn) = with_table();
     let mut images = |known, images_max| {
-        let (access, wait) = (Access::Read, Duration::ZERO);
+        let access = Access::Read;
+        let wait = Duration::ZERO;
         let begin = PagesRequest::Begin { access, known, wait, images_max, releases: false, deltas: false };
         let reply = done(start(&mut conn, Sql::Pages(begin))).reply;
         let Some(Reply::Pages { images, .. }) = reply else { panic!("{reply:?}") };

@@ -5,7 +5,8 @@ use crate::codec::client::RowDetail;
 
 /// All messages of a query, and how many batches they came in.
 fn all_messages(conn: &mut SqlConn, sql: &str) -> (Vec<(Message, usize)>, usize) {
-    let (mut bytes, mut batches) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut batches = 0;
     let mut progress = start(conn, query_sql(sql, &[]));
     loop {
         match progress {
@@ -64,7 +65,8 @@ fn declared_types_make_dates_and_booleans_and_odd_values_stay_as_they_are() {
     exec(&mut conn, "INSERT INTO d(n) VALUES(2)");
     exec(&mut conn, "INSERT INTO d VALUES(3, 1.5, x'00', 'text', 1, 2)");
     database.commit_to(database.head_seq());
-    let (int, null) = (Value::Integer, || (5, Value::Null));
+    let int = Value::Integer;
+    let null = || (5, Value::Null);
     assert_eq!(
         query(&mut conn, "SELECT x, y AS other, z, w, v, x + 0 FROM d ORDER BY n"),
         [
@@ -103,7 +105,8 @@ fn null_is_null_in_every_column_for_those_who_asked_for_it() {
     exec(&mut conn, "INSERT INTO d VALUES(7, '', 0, NULL)");
     database.commit_to(database.head_seq());
     let mut conn = open(&database, 2).with_detail(RowDetail { nulls: true, cuts: false });
-    let (int, null) = (Value::Integer, || (5, Value::Null));
+    let int = Value::Integer;
+    let null = || (5, Value::Null);
     assert_eq!(
         query(&mut conn, "SELECT * FROM d"),
         [

@@ -166,7 +166,8 @@ fn a_refreshed_transaction_is_on_the_newest_version_and_waits_for_it() {
 fn after_a_conflict_the_transaction_keeps_its_version_and_its_savepoints() {
     let mut race = Race::new();
     exec(&mut race.first, "SAVEPOINT outer; SAVEPOINT inner");
-    let (sum, old) = ("SELECT sum(b) FROM t", race.database.head_seq());
+    let sum = "SELECT sum(b) FROM t";
+    let old = race.database.head_seq();
     race.value(sum);
     exec(&mut race.other, SAME_PAGE);
     let outcome = run(&mut race.first, WRITE);
@@ -313,7 +314,9 @@ fn without_a_busy_timeout_each_overtaken_reader_is_refused() {
 /// A transaction may write exactly if a new one would have read the same.
 #[test]
 fn random_reads_hold_exactly_if_their_rows_are_unchanged() {
-    let (mut race, mut prng, mut outcomes) = (Race::new(), Prng::for_commit(7), [0; 2]);
+    let mut race = Race::new();
+    let mut prng = Prng::for_commit(7);
+    let mut outcomes = [0; 2];
     race.overtake("CREATE INDEX by_b ON t(b); ALTER TABLE t ADD pad");
     let is_enough = |outcomes: [i32; 2]| outcomes.iter().all(|count| *count > 40);
     for round in 0..1000 {

@@ -38,7 +38,9 @@ fn a_reader_on_a_follower_sees_the_tables_of_a_database_that_was_deleted_and_mad
             follower.apply_pages(leader.take_group(usize::MAX, usize::MAX).unwrap().pages).unwrap();
             leader.commit_to(leader.head_seq());
         };
-        let (old, new, mut reader) = (database(), database(), open(&follower, 2));
+        let old = database();
+        let new = database();
+        let mut reader = open(&follower, 2);
         replicate(&old, "CREATE TABLE t(a)");
         assert_eq!(count(&mut reader), 0);
         replicate(&old, "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT");

@@ -92,7 +92,8 @@ fn a_connection_that_ends_early_or_brings_nonsense_leaves_nothing() {
 
 #[test]
 fn what_the_judge_refuses_leaves_nothing() {
-    let (disk, bytes) = (SimulatedDisk::new(1), payload(3, &[5]));
+    let disk = SimulatedDisk::new(1);
+    let bytes = payload(3, &[5]);
     let judge = |databases: Vec<SnapshotDatabase>| Err::<(), _>(format!("{} is wrong", databases[0].n_pages));
     let len = bytes.len() as u64;
     let refused = receive_snapshot(&mut disk.clone(), &header(), bytes.as_slice(), len, true, Ok, judge);

@@ -48,7 +48,8 @@ fn read(mut source: SnapshotSource<SimulatedDisk>) -> std::io::Result<Vec<u8>> {
 fn the_bytes_are_the_uncompressed_ones_whatever_the_file_is() {
     for len in [16, 17, 4096, 65_536, 65_537, 300_001] {
         for compress in [false, true] {
-            let (disk, content) = (SimulatedDisk::new(1), content(5, len));
+            let disk = SimulatedDisk::new(1);
+            let content = content(5, len);
             put(&disk, (2, 9, 4), &content, compress);
             let source = open(&disk, 2, 9).unwrap();
             assert_eq!(source.data_bytes, len as u64);
@@ -60,7 +61,8 @@ fn the_bytes_are_the_uncompressed_ones_whatever_the_file_is() {
 
 #[test]
 fn a_file_that_is_deleted_while_it_is_read_is_read_to_its_end() {
-    let (mut disk, content) = (SimulatedDisk::new(1), content(5, 200_000));
+    let mut disk = SimulatedDisk::new(1);
+    let content = content(5, 200_000);
     let name = put(&disk, (2, 9, 4), &content, true);
     let mut source = open(&disk, 2, 9).unwrap();
     let mut begin = vec![0; 1000];
@@ -85,7 +87,8 @@ fn the_one_that_is_wanted_comes_before_a_newer_one_and_an_older_one_never_does()
 
 #[test]
 fn damage_is_an_error_in_the_middle_that_names_the_file() {
-    let (disk, content) = (SimulatedDisk::new(1), content(5, 200_000));
+    let disk = SimulatedDisk::new(1);
+    let content = content(5, 200_000);
     let name = put(&disk, (2, 9, 4), &content, true);
     let good = disk.content(&name).unwrap();
     let mut flipped = good.clone();
@@ -107,7 +110,8 @@ fn damage_is_an_error_in_the_middle_that_names_the_file() {
 /// What a peer would install: it takes a snapshot as soon as it has the announced number of bytes.
 fn installed(disk: &SimulatedDisk, loaded_checksum: Option<u32>) -> Option<(Index, Vec<u8>)> {
     let mut source = SnapshotSource::open(disk, None, (Term(2), Index(9)), loaded_checksum).ok()?;
-    let (mut bytes, announced) = (Vec::new(), source.data_bytes);
+    let mut bytes = Vec::new();
+    let announced = source.data_bytes;
     if source.by_ref().take(announced).read_to_end(&mut bytes).is_err() {
         assert!((bytes.len() as u64) < announced && source.read(&mut [0]).is_err());
         return None;
@@ -125,7 +129,8 @@ fn no_flipped_bit_in_either_file_gives_a_peer_all_bytes_of_another_snapshot() {
         if is_of_c {
             disk.put(&meta, &snapshot::encode_meta(Index(8), &Configuration::default().encode()));
         }
-        let (loaded, right) = (is_of_c.then(|| checksum(0, &content)), (Index(8), content.clone()));
+        let loaded = is_of_c.then(|| checksum(0, &content));
+        let right = (Index(8), content.clone());
         for name in [data, meta] {
             assert_eq!(installed(&disk, loaded).as_ref(), Some(&right));
             let good = disk.content(&name).unwrap();

@@ -45,7 +45,8 @@ pub(super) fn start(disk: &mut SimulatedDisk) -> Result<Started, String> {
     let listing = disk.list().unwrap();
     let snapshot = load_snapshot(disk, &listing)?;
     let s = snapshot.map_or(0, |of| of.index.0);
-    let (mut closed, mut open) = (Vec::new(), Vec::new());
+    let mut closed = Vec::new();
+    let mut open = Vec::new();
     for (name, _) in &listing {
         match FileName::parse(name) {
             FileName::Closed(first, last) => closed.push((first.0, last.0, name.clone())),

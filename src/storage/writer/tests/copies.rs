@@ -50,7 +50,8 @@ fn check(files: &Files, place: &str) -> bool {
 
 #[test]
 fn a_copy_of_a_directory_in_use_starts_as_it_was_at_some_moment_or_not_at_all() {
-    let (mut started, mut refused) = (0, 0);
+    let mut started = 0;
+    let mut refused = 0;
     for seed in 0..12 {
         let moments = history(seed);
         let mut prng = Prng::new(seed);

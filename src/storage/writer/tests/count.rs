@@ -27,7 +27,9 @@ fn barriers_snapshots_and_appends_that_fail_take_no_files_of_their_own() {
         let disk = SimulatedDisk::new(1);
         let state = WriterState { next_index: Index(1), ..WriterState::default() };
         let mut writer = DirectoryWriter::new(disk.clone(), state, small(prewrite));
-        let (mut index, mut bytes, mut refused) = (1, 0, 0);
+        let mut index = 1;
+        let mut bytes = 0;
+        let mut refused = 0;
         let mut append = |writer: &mut DirectoryWriter<SimulatedDisk>, batch: Vec<Entry>| {
             let size = bytes_of(&batch);
             let done = writer.append(&[batch]);
@@ -44,14 +46,16 @@ fn barriers_snapshots_and_appends_that_fail_take_no_files_of_their_own() {
                 Ok(()) => index += 1,
                 Err(error) => panic!("round {round}: {error}"),
             }
-            let (kind, payload) = (EntryKind::Barrier, Payload::from_bytes(&[0; 8]));
+            let kind = EntryKind::Barrier;
+            let payload = Payload::from_bytes(&[0; 8]);
             let barrier = Entry { index: Index(index + 1), term: Term(1), kind, payload };
             let (done, bytes) = append(&mut writer, vec![barrier]);
             done.unwrap();
             index += 1;
             writer.install_snapshot_files(snapshot(&disk, index, 1), u64::MAX).unwrap();
             prepare(&mut writer, &disk).unwrap();
-            let (found, most) = (segments(&disk), bytes.div_ceil(4096) + 3);
+            let found = segments(&disk);
+            let most = bytes.div_ceil(4096) + 3;
             assert!(found <= most, "round {round}: {found} files for {bytes} bytes, {most} at most expected");
         }
         assert!(refused > 100, "{refused} appends had no room");

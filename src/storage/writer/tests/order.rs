@@ -99,7 +99,8 @@ fn zeroing_ahead_goes_in_steps_and_an_append_need_not_wait_for_its_end() {
     writer.give_back(preparation, Ok(())).unwrap();
     writer.append(&[entries(1, 1, 1, 64)]).unwrap();
     assert_eq!(disk.take_trace(), ["write open-1 8+96", "sync open-1"]);
-    let (mut preparation, mut steps) = (writer.take_preparation().unwrap().unwrap(), 0);
+    let mut preparation = writer.take_preparation().unwrap().unwrap();
+    let mut steps = 0;
     while preparation.step_on(disk.clone()).unwrap() {
         steps += 1;
     }
@@ -188,7 +189,8 @@ fn a_truncation_makes_the_kept_part_first_and_deletes_from_the_end_backwards() {
     writer.append(&[entries(7, 1, 1, 1600)]).unwrap();
     disk.take_trace();
     writer.truncate(Index(4)).unwrap();
-    let (one, two) = ("0000000000000001-0000000000000004", "0000000000000005-0000000000000006");
+    let one = "0000000000000001-0000000000000004";
+    let two = "0000000000000005-0000000000000006";
     let kept = "0000000000000001-0000000000000003";
     assert_eq!(
         disk.take_trace(),
@@ -228,7 +230,8 @@ fn a_snapshot_takes_its_name_before_anything_goes_and_one_older_snapshot_stays()
         writer.install_snapshot_files(snapshot(&disk, first + 2, term), 2).unwrap();
         prepare(&mut writer, &disk).unwrap();
     }
-    let (third, fourth) = ("snapshot-2-11-7", "snapshot-2-15-7");
+    let third = "snapshot-2-11-7";
+    let fourth = "snapshot-2-15-7";
     assert_eq!(
         names(&disk),
         [

@@ -116,7 +116,8 @@ impl World {
     fn append(&mut self) -> Result<(), StorageError> {
         self.term += u64::from(self.below(5) == 0);
         let mut next = self.log.last() + 1;
-        let (mut batches, mut after) = (Vec::new(), self.log.clone());
+        let mut batches = Vec::new();
+        let mut after = self.log.clone();
         let mut states = Vec::new();
         for _ in 0..=self.below(3) {
             let count = 1 + self.below(3);
@@ -170,7 +171,8 @@ impl World {
     fn set_metadata(&mut self) -> Result<(), StorageError> {
         self.term += self.below(2);
         // A vote is never taken back within its term.
-        let (term, vote) = (self.term, self.below(3).max((self.term <= self.metadata.1).into()));
+        let term = self.term;
+        let vote = self.below(3).max((self.term <= self.metadata.1).into());
         self.told.push(format!("metadata {term} {vote}"));
         let done = self.writer.set_metadata(Term(term), NodeId(vote));
         let after = (self.metadata.0 + 1, term, vote);
@@ -187,7 +189,8 @@ impl World {
         if above == 0 {
             return Ok(());
         }
-        let (index, trailing) = (self.log.snapshot.1 + 1 + self.below(above), self.below(6));
+        let index = self.log.snapshot.1 + 1 + self.below(above);
+        let trailing = self.below(6);
         let term = self.log.term_at(index).unwrap();
         self.told.push(format!("snapshot {term} {index} with {trailing} trailing"));
         let after = Log { snapshot: (term, index), ..self.log.clone() };
@@ -269,7 +272,8 @@ impl World {
             format!("{:?} {:?}", log.snapshot, terms.collect::<Vec<_>>())
         };
         let doubts: Vec<String> = self.doubts.iter().map(said).collect();
-        let (told, files) = (self.told.join("\n  "), names(&self.disk));
+        let told = self.told.join("\n  ");
+        let files = names(&self.disk);
         format!("{told}\n{files:?}\nexpected {}\nor {}", said(&self.log), doubts.join("\nor "))
     }
 

@@ -376,7 +376,8 @@ fn the_log_gives_back_its_reserve_and_takes_none_until_the_next_request() {
     let mut run = Run::new(&disk, true);
     run.step(&Step::Append { term: 1, sizes: &[(1, 64)] }).unwrap();
     run.step(&Step::Ahead).unwrap();
-    let (used, reserved) = (disk.used_bytes(), run.writer.free_space(request(0, false)).unwrap().reserved);
+    let used = disk.used_bytes();
+    let reserved = run.writer.free_space(request(0, false)).unwrap().reserved;
     assert!(reserved > 4096);
     assert_eq!(run.writer.free_space(request(0, true)).unwrap().reserved, 0);
     assert_eq!(disk.used_bytes(), used - reserved);

@@ -54,7 +54,8 @@ pub(super) struct View {
 
 impl View {
     pub fn empty() -> Self {
-        let (log, below) = (BTreeMap::new(), BTreeMap::new());
+        let log = BTreeMap::new();
+        let below = BTreeMap::new();
         Self { metadata: (0, 0, 0), snapshot: (0, 0), log, below, closed: false }
     }
 

@@ -17,7 +17,8 @@ const COUNT: &str = "SELECT count(author) FROM notes";
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let (first, second) = (Node::builder("sqlx").start()?, Node::builder("diesel").start()?);
+    let first = Node::builder("sqlx").start()?;
+    let second = Node::builder("diesel").start()?;
     println!("sqlx {}, Diesel {}", with_sqlx(&first).await?, with_diesel(&second)?);
     Ok(())
 }

@@ -48,7 +48,9 @@ fn start(directory: &str, n: u8) -> Result<Node> {
 }
 
 fn grow() -> Result<()> {
-    let (first, _second, third) = (start("data", 1)?, start("data2", 2)?, start("data3", 3)?);
+    let first = start("data", 1)?;
+    let _second = start("data2", 2)?;
+    let third = start("data3", 3)?;
     while first.members()?.iter().filter(|member| member.role == Role::Voter).count() < 3 {
         thread::sleep(Duration::from_millis(100));
     }

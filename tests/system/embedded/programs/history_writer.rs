@@ -93,10 +93,8 @@ fn main() {
     for thread in own {
         // A commit is in doubt after one second without a leader, not fifteen.
         let options = if thread == THREADS - 1 { "connect=1s&stale=2s" } else { "connect=1s" };
-        let (path, history) = (
-            node.database_with("app", &format!("{options}&provisional={is_provisional}")).unwrap(),
-            File::options().read(true).append(true).open(&history).unwrap(),
-        );
+        let path = node.database_with("app", &format!("{options}&provisional={is_provisional}")).unwrap();
+        let history = File::options().read(true).append(true).open(&history).unwrap();
         thread::spawn(move || work(&path, &history, run, thread));
     }
     io::copy(&mut io::stdin(), &mut io::sink()).unwrap();
@@ -127,7 +125,8 @@ fn work(path: &Path, history: &File, run: i64, thread: i64) {
         |fields: String| file.write_all(format!("\n{{\"run\": {run}, {fields}}}").as_bytes()).unwrap();
     for id in (run * THREADS + thread) * 1_000_000.. {
         let first_key = i64::try_from(history.metadata().unwrap().len() / HISTORY_BYTES_PER_KEY).unwrap();
-        let (read, written) = (first_key + draw(id, "read", 3), first_key + draw(id, "write", 3));
+        let read = first_key + draw(id, "read", 3);
+        let written = first_key + draw(id, "write", 3);
         let kind = if thread < WRITERS { Kind::of(id) } else { Kind::Read };
         let appends = if matches!(kind, Kind::Read | Kind::Probe(_)) { vec![] } else { vec![written] };
         record(format!(r#""id": {id}, "appends": {appends:?}, "stale": {}"#, thread == THREADS - 1));
@@ -214,7 +213,8 @@ fn list(db: &Connection, key: i64) -> rusqlite::Result<String> {
 fn describe(db: &Connection, error: &rusqlite::Error) -> String {
     let code = error.sqlite_error().unwrap().extended_code;
     let last: String = db.query_row("PRAGMA dqlite_last_code", [], |row| row.get(0)).unwrap();
-    let (outcome, by_pragma) = (Outcome::of(code), Outcome::of(last.parse().unwrap()));
+    let outcome = Outcome::of(code);
+    let by_pragma = Outcome::of(last.parse().unwrap());
     format!(r#""outcome": "{outcome:?}", "by_pragma": "{by_pragma:?}", "code": {code}"#)
 }
 

@@ -124,7 +124,8 @@ impl SourceCheck {
     }
 
     fn has_changed(&self) -> anyhow::Result<bool> {
-        let (Log { store, timeline }, known) = (&self.source, &self.ownership);
+        let Log { store, timeline } = &self.source;
+        let known = &self.ownership;
         Ok(ownership::has_changed(store, known, *timeline)?
             || (self.is_current() && self.source.has_record(known.end(*timeline).next_record)?))
     }
@@ -146,7 +147,8 @@ impl SourceCheck {
     }
 
     fn standing(&self) -> anyhow::Result<Standing> {
-        let (Lineage { cluster, source, position, .. }, found) = (&self.lineage, &self.ownership);
+        let Lineage { cluster, source, position, .. } = &self.lineage;
+        let found = &self.ownership;
         match (found.successor_of(*source), found.owner()) {
             _ if found.knows(*cluster) => return Ok(Standing::Insufficient),
             (Some(other), _) | (_, Err(Ambiguity::BothAlive { other, .. })) => {
@@ -216,8 +218,8 @@ impl SourceCheck {
 
     /// Returns false if an object is damaged.
     fn read_back(&mut self, last: &RecordHeader) -> anyhow::Result<bool> {
-        let (pass, now) =
-            (self.read_back.get_or_insert_with(|| ReadBack::new(last)), self.context.world.now());
+        let pass = self.read_back.get_or_insert_with(|| ReadBack::new(last));
+        let now = self.context.world.now();
         match (pass.advance(&self.source, last)?, pass.cost()) {
             (ReadOutcome::More, _) => self.schedule.handle_read(now),
             (ReadOutcome::Done, (objects, bytes)) => {

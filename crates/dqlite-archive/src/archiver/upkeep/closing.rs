@@ -103,7 +103,8 @@ impl Upkeep {
 
     /// In this order, the record of the base announces what has expired.
     fn expire_before_base(&mut self, last: &RecordHeader) -> Closing {
-        let (context, journal) = (&self.context, self.context.journal());
+        let context = &self.context;
+        let journal = self.context.journal();
         let is_due = |time| !is_recent(time, context.world.wall(), PAUSE.min(context.options.keep_for));
         let is_needed = self.needs_repair() || context.health(|it| it.needs_new_keys());
         let makes_base = is_needed || (self.wants_base(last) && is_due(journal.base));

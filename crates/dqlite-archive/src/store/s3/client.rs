@@ -96,7 +96,8 @@ impl Client {
     }
 
     fn exchange(&self, head: &request::Parts, body: &[u8]) -> Result<HttpResponse, Failure> {
-        let (host, (usual, mut others)) = (proxy::host_and_port(&head.uri), self.proxies.routes(&head.uri));
+        let host = proxy::host_and_port(&head.uri);
+        let (usual, mut others) = self.proxies.routes(&head.uri);
         // An issuer of credentials without TLS is local. Through a proxy, the answer would be for the proxy's machine.
         if !self.is_for_bucket && head.uri.scheme_str() != Some("https") {
             others.clear();
@@ -131,7 +132,8 @@ impl Client {
         failure: impl Fn(ureq::Error) -> Failure,
     ) -> Result<Answer, Failure> {
         let (head, mut body) = response.into_parts();
-        let (mut reader, mut bytes) = (body.with_config().limit(RESPONSE_BYTES_MAX).reader(), Vec::new());
+        let mut reader = body.with_config().limit(RESPONSE_BYTES_MAX).reader();
+        let mut bytes = Vec::new();
         let is_range = head.status == StatusCode::PARTIAL_CONTENT;
         loop {
             match reader.by_ref().take(PROGRESS_BYTES).read_to_end(&mut bytes) {

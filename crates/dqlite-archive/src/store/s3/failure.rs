@@ -67,7 +67,8 @@ impl Failure {
     /// For an answer other than 2xx.
     pub fn of_answer(server: &str, head: &Parts, body: &str) -> Self {
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
-        let (status, code) = (head.status.as_u16(), element(body, "Code").unwrap_or_default());
+        let status = head.status.as_u16();
+        let code = element(body, "Code").unwrap_or_default();
         let kind = match (status, code) {
             (_, "NoSuchBucket") => Kind::Refused,
             (501, _) | (_, "NotImplemented") => Kind::Unsupported,

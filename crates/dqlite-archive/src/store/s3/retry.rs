@@ -38,7 +38,9 @@ impl Retries {
 
     /// Repeats `attempt` while it fails for a reason that may pass: at least once, and then up to the time limit.
     pub fn run<T>(&self, attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
-        let (mut begun, mut pause, mut progress) = (Instant::now(), PAUSE_MIN, self.downloads.progress());
+        let mut begun = Instant::now();
+        let mut pause = PAUSE_MIN;
+        let mut progress = self.downloads.progress();
         loop {
             let outcome = attempt();
             let is_answer = !outcome

@@ -182,13 +182,16 @@ fn trim(text: &str) -> &str {
 
 /// The values in a section of an INI file. A key that is indented below `s3 =` is `s3.KEY`.
 fn section(text: &str, title: &str) -> Values {
-    let (mut values, mut is_inside, mut parent) = (Values::new(), false, None::<(usize, String)>);
+    let mut values = Values::new();
+    let mut is_inside = false;
+    let mut parent = None::<(usize, String)>;
     for line in text.lines().filter(|line| !trim(line).starts_with(['#', ';'])) {
         if let Some((found, _)) = trim(line).strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             (is_inside, parent) = (found.split_whitespace().eq(title.split_whitespace()), None);
         } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
             let indent = key.len() - key.trim_start().len();
-            let (key, value) = (trim(key).to_ascii_lowercase(), trim(value).to_owned());
+            let key = trim(key).to_ascii_lowercase();
+            let value = trim(value).to_owned();
             parent = parent.filter(|(above, _)| indent > *above);
             if value.is_empty() {
                 parent.get_or_insert((indent, format!("{key}.")));

@@ -28,7 +28,8 @@ struct Server {
 impl Server {
     /// The last answer is repeated. With `tls` it also takes CONNECT, as a proxy to itself.
     fn start(answers: &[String], tls: Option<Arc<ServerConfig>>) -> Self {
-        let (listener, (seen, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (seen, requests) = channel();
         let address = listener.local_addr().unwrap().to_string();
         let script = Script { answers: Arc::new(Mutex::new(answers.to_vec().into())), seen, tls };
         std::thread::spawn(move || {
@@ -66,7 +67,8 @@ struct Script {
 
 impl Script {
     fn accept(&self, mut socket: TcpStream) -> io::Result<()> {
-        let (port, mut first) = (socket.peer_addr()?.port(), [0]);
+        let port = socket.peer_addr()?.port();
+        let mut first = [0];
         let Some(tls) = self.tls.clone() else { return self.serve(port, socket) };
         if socket.peek(&mut first)? == 1 && first == *b"C" {
             self.read(port, &mut socket)?;
@@ -91,7 +93,8 @@ impl Script {
     }
 
     fn read(&self, port: u16, stream: &mut impl Read) -> io::Result<()> {
-        let (mut request, mut byte) = (String::new(), [0]);
+        let mut request = String::new();
+        let mut byte = [0];
         while !request.ends_with("\r\n\r\n") {
             stream.read_exact(&mut byte)?;
             request.push(byte[0].into());
@@ -244,7 +247,8 @@ fn plain_http_goes_only_through_its_own_proxy_and_without_a_tunnel() {
         let store = server.store(&[(name, url)]);
         for _ in 0..2 {
             store.create("x", body.as_bytes()).unwrap();
-            let (request, address) = (proxy.requests().concat(), &server.address);
+            let request = proxy.requests().concat();
+            let address = &server.address;
             let head = request.strip_suffix(&body).unwrap();
             assert!(head.starts_with(&format!("PUT http://{address}/bucket/x HTTP/1.1\r\n")), "{head}");
             assert!(head.contains(&format!("host: {address}")) && head.contains("Basic dTpw"), "{head}");
@@ -270,8 +274,8 @@ fn only_the_store_can_say_that_an_object_is_missing() {
 fn a_pasted_character_fails_requests_by_the_name_of_its_variable() {
     let server = serve(&[page("", None)]);
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"] {
-        let (store, expected) =
-            (server.store(&[(name, "ab\u{200b}")]), format!("{name}: only ASCII expected"));
+        let store = server.store(&[(name, "ab\u{200b}")]);
+        let expected = format!("{name}: only ASCII expected");
         assert_fails(store.create("x", b""), &expected);
         assert_fails(store.read("x", 1), "found U+200B as character 3");
     }
@@ -298,7 +302,8 @@ fn the_other_proxy_is_used_with_a_warning_if_the_store_cannot_be_reached() {
     static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let patience = Patience { warn: |text| WARNINGS.lock().unwrap().push(text.to_owned()), ..PATIENT };
     for (tunnel, line) in [(200, "PUT /bucket/x"), (403, "PUT http://")] {
-        let (server, proxy) = (serve(&[CLOSE.to_owned()]), serve(&[answer(tunnel, ""), answer(200, "")]));
+        let server = serve(&[CLOSE.to_owned()]);
+        let proxy = serve(&[answer(tunnel, ""), answer(200, "")]);
         let store = server.open("bucket", &[("HTTPS_PROXY", &proxy.address)], patience).unwrap();
         assert_eq!([(); 2].map(|()| store.create("x", b"").unwrap()), [true; 2]);
         assert_eq!(server.requests().len(), 1);
@@ -310,7 +315,8 @@ fn the_other_proxy_is_used_with_a_warning_if_the_store_cannot_be_reached() {
 
 #[test]
 fn an_outage_does_not_move_a_direct_store_to_the_other_proxy() {
-    let (proxy, done) = (serve(&[answer(403, "")]), || answer(200, ""));
+    let proxy = serve(&[answer(403, "")]);
+    let done = || answer(200, "");
     for (no_proxy, asked) in [("", 2), ("127.0.0.1", 0)] {
         let server = serve(&[CLOSE.to_owned(), done(), CLOSE.to_owned(), done()]);
         let store = server.store(&[("https_proxy", &proxy.address), ("no_proxy", no_proxy)]);
@@ -347,8 +353,10 @@ fn write_with_tls(
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![own.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
-    let (server, folder) = (Server::start(&[answer(200, "")], Some(Arc::new(config))), tempfile::tempdir()?);
-    let (file, endpoint) = (folder.path().join("ca"), format!("https://{}", server.address));
+    let server = Server::start(&[answer(200, "")], Some(Arc::new(config)));
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("ca");
+    let endpoint = format!("https://{}", server.address);
     std::fs::write(&file, bundle)?;
     let path = if variable.ends_with("DIR") { folder.path() } else { &file }.to_str().unwrap();
     let closed = format!("https://{}", closing_address());

@@ -43,7 +43,8 @@ pub struct TlsConnector(Arc<ClientConfig>);
 impl TlsConnector {
     #[expect(deprecated, reason = "the provider with post-quantum algorithms is aws-lc-rs")]
     pub fn new(environment: &Environment, warn: fn(&str)) -> anyhow::Result<Self> {
-        let (provider, listed) = (rustls::crypto::ring::default_provider(), trusted(environment, warn)?);
+        let provider = rustls::crypto::ring::default_provider();
+        let listed = trusted(environment, warn)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(listed.iter().cloned());
         let bundle = Bundle { listed, roots, algorithms: provider.signature_verification_algorithms };

@@ -59,7 +59,8 @@ impl Process {
     }
 
     pub fn tick(&mut self, nodes: &Shared<Nodes>, random: &mut Rng) {
-        let (now, index) = (self.context.world.now(), nodes.get().position().index);
+        let now = self.context.world.now();
+        let index = nodes.get().position().index;
         for _ in 0..random.usize(1..5) {
             if self.check.as_mut().is_some_and(|check| as_upkeep(|| check.step()).is_none()) {
                 self.check = None;

@@ -47,7 +47,8 @@ pub struct Site {
 
 impl Site {
     pub fn new(seed: u64) -> Self {
-        let (random, volumes) = (Rng::with_seed(seed), Default::default());
+        let random = Rng::with_seed(seed);
+        let volumes = Default::default();
         let mut site =
             Self { random, clusters: Vec::new(), volumes, key: 0, keep_for: KEEP_FOR, now: Duration::ZERO };
         site.found(None);
@@ -87,7 +88,8 @@ impl Site {
         let first = run(archive.replay(Target::Newest, None)?)?;
         meanwhile(self);
         let replay = archive.catch_up(&first)?.map_or(Ok(first), run)?;
-        let (cluster, position) = (self.random.u64(..), replay.moment().unwrap().position);
+        let cluster = self.random.u64(..);
+        let position = replay.moment().unwrap().position;
         let mut model = Model::new(self.random.u64(..), cluster, (EPOCH + self.now).as_micros() as u64);
         model.commits[0].state = state_of(&files);
         let lineage =
@@ -188,7 +190,8 @@ impl Site {
 
     /// Fails unless a plain restore gives the cluster's newest state.
     pub fn check_restore(&self, cluster: usize, location: usize) -> anyhow::Result<()> {
-        let ((moment, state), nodes) = (self.restore(location)?, self.clusters[cluster].nodes.get());
+        let (moment, state) = self.restore(location)?;
+        let nodes = self.clusters[cluster].nodes.get();
         let unchanged =
             nodes.lineage.as_ref().filter(|_| nodes.model.commits.len() == 1).map(|it| it.position);
         let is_right = (moment.position == nodes.position() || Some(moment.position) == unchanged)

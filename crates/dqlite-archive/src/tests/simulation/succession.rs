@@ -254,8 +254,9 @@ fn restores_in_a_row(fleet: &mut Fleet) -> anyhow::Result<()> {
     let counts = || (*store.lookups.lock().unwrap(), store.objects.lock().unwrap().len());
     let mut writers = 0;
     for life in 0..40 {
-        let ((lookups, objects), cluster, writes) =
-            (counts(), fleet.restore()?, fleet.site.random.u8(..4) > 0);
+        let (lookups, objects) = counts();
+        let cluster = fleet.restore()?;
+        let writes = fleet.site.random.u8(..4) > 0;
         fleet.linger();
         if writes {
             fleet.commit(cluster);
@@ -275,7 +276,8 @@ fn restores_in_a_row(fleet: &mut Fleet) -> anyhow::Result<()> {
 
 /// The old container commits during the download, and perhaps before or after the new one's first change.
 fn overlapping_deploy(fleet: &mut Fleet) -> anyhow::Result<()> {
-    let (old, late) = (fleet.established()?, fleet.site.random.u8(..3));
+    let old = fleet.established()?;
+    let late = fleet.site.random.u8(..3);
     let nodes = fleet.site.restored(|site| {
         let mut nodes = site.clusters[old].nodes.get();
         nodes.commit();
@@ -358,7 +360,8 @@ fn old_machine_returns(fleet: &mut Fleet) -> anyhow::Result<()> {
 
 /// A member is recovered, which may have missed a commit. Then the others boot again.
 fn recovery(fleet: &mut Fleet) -> anyhow::Result<()> {
-    let (old, missed) = (fleet.established()?, fleet.site.random.usize(..2));
+    let old = fleet.established()?;
+    let missed = fleet.site.random.usize(..2);
     fleet.archive_a_commit(old);
     fleet.kill(old);
     let nodes = fleet.site.clusters[old].nodes.get().recovered(missed, &mut fleet.site.random);
@@ -381,7 +384,8 @@ fn damage_under_short_lives(fleet: &mut Fleet) -> anyhow::Result<()> {
     let job = fleet.established()?;
     (0..2).for_each(|_| fleet.archive_a_commit(job));
     fleet.stop(job);
-    let (name, store) = (fleet.log(job).record_name(1), Arc::clone(&fleet.site.volumes[0].get().store));
+    let name = fleet.log(job).record_name(1);
+    let store = Arc::clone(&fleet.site.volumes[0].get().store);
     if fleet.site.random.bool() {
         store.objects.lock().unwrap().remove(&name);
     } else {
@@ -426,7 +430,8 @@ fn copied_store(fleet: &mut Fleet) -> anyhow::Result<()> {
 }
 
 fn simulate(seed: u64, episodes: &[Episode]) -> anyhow::Result<()> {
-    let (mut fleet, mut order) = (Fleet::new(seed), Vec::from_iter(episodes.iter().enumerate()));
+    let mut fleet = Fleet::new(seed);
+    let mut order = Vec::from_iter(episodes.iter().enumerate());
     fleet.site.random.shuffle(&mut order);
     order.into_iter().try_for_each(|(number, episode)| {
         episode(&mut fleet).and_then(|()| fleet.check()).with_context(|| format!("episode {number}"))
@@ -454,13 +459,15 @@ fn short_lives_under_a_clock_that_is_ahead_delete_nothing_early() {
 #[test]
 fn a_reader_repairs_damage_after_a_claimant_has_died_without_records() {
     let mut fleet = Fleet::new(0);
-    let (source, store) = (fleet.established().unwrap(), Arc::clone(&fleet.site.volumes[0].get().store));
+    let source = fleet.established().unwrap();
+    let store = Arc::clone(&fleet.site.volumes[0].get().store);
     fleet.kill(source);
     let dead = fleet.established().unwrap();
     fleet.kill(dead);
     let folder = format!("{:016x}/", fleet.position(dead).history);
     store.objects.lock().unwrap().retain(|name, _| !name.starts_with(&folder));
-    let (reader, name) = (fleet.restore().unwrap(), fleet.log(source).record_name(0));
+    let reader = fleet.restore().unwrap();
+    let name = fleet.log(source).record_name(0);
     fleet.site.run(NOTICE_TICKS);
     assert!(fleet.last_record(reader).is_none());
     *store.objects.lock().unwrap().get_mut(&name).unwrap().last_mut().unwrap() ^= 1;
@@ -471,7 +478,8 @@ fn a_reader_repairs_damage_after_a_claimant_has_died_without_records() {
 #[test]
 fn a_first_record_that_arrives_after_the_next_claim_is_noticed() {
     let mut fleet = Fleet::new(0);
-    let (killed, store) = (fleet.established().unwrap(), Arc::clone(&fleet.site.volumes[0].get().store));
+    let killed = fleet.established().unwrap();
+    let store = Arc::clone(&fleet.site.volumes[0].get().store);
     fleet.kill(killed);
     let (name, record) =
         store.objects.lock().unwrap().remove_entry(&fleet.log(killed).record_name(0)).unwrap();

@@ -71,13 +71,15 @@ impl Nodes {
     pub fn copy(&self, random: &mut fastrand::Rng) -> Self {
         let model =
             Model { random: random.fork(), commits: self.model.commits.clone(), check: random.u32(1..) };
-        let (lineage, journals) = (self.lineage.clone(), self.journals.clone());
+        let lineage = self.lineage.clone();
+        let journals = self.journals.clone();
         Self { model, expected: self.remembered(), lineage, journals, stranger: None, ..*self }
     }
 
     /// What `recover` makes of a member that has missed so many commits.
     pub fn recovered(&self, missed: usize, random: &mut fastrand::Rng) -> Self {
-        let (mut nodes, history) = (self.copy(random), random.u64(..));
+        let mut nodes = self.copy(random);
+        let history = random.u64(..);
         nodes.model.commits.truncate(self.model.commits.len().saturating_sub(missed).max(1));
         for commit in &mut nodes.model.commits {
             commit.moment.position.history = history;
@@ -187,7 +189,8 @@ struct Stream {
 impl Stream {
     fn refill(&mut self) {
         let nodes = self.nodes.get();
-        let (commits, position) = (&nodes.model.commits, nodes.position());
+        let commits = &nodes.model.commits;
+        let position = nodes.position();
         let is_at = |it: Position| {
             self.after.is_some_and(|after| after == it && [0, it.check].contains(&after.check))
         };

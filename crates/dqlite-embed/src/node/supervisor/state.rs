@@ -23,7 +23,8 @@ pub struct Shared {
 
 impl Shared {
     pub fn new(directory: &Path) -> anyhow::Result<Self> {
-        let (anchor, (state, changed)) = (Anchor::open(directory)?, Default::default());
+        let anchor = Anchor::open(directory)?;
+        let (state, changed) = Default::default();
         Ok(Self { directory: directory.to_owned(), anchor, process: std::process::id(), state, changed })
     }
 

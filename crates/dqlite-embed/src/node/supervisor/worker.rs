@@ -84,8 +84,9 @@ impl Worker {
         let Some(lock) = self.lock_if_free()?.filter(|_| self.shared.change(|it| it.claim(id))) else {
             return Ok(());
         };
-        let (shared, registration, (marks, has_failed)) =
-            (&*self.shared, &self.registration, Default::default());
+        let shared = &*self.shared;
+        let registration = &self.registration;
+        let (marks, has_failed) = Default::default();
         let turns = TurnService::new(shared.directory());
         let run =
             Run { shared, registration, id, transition: Cell::new(Some(lock)), marks, has_failed, turns };

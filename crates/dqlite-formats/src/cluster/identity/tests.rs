@@ -11,7 +11,8 @@ fn recovered(before: Option<&ClusterIdentity>, members: &[u64], id: u64) -> Clus
 
 /// The relation as the first node sees it, after a check that the second agrees.
 fn relation((ours, me): (&ClusterIdentity, u64), (theirs, them): (&ClusterIdentity, u64)) -> Relation {
-    let (own, other) = ((Some(ours), NodeId(me)), (Some(theirs), NodeId(them)));
+    let own = (Some(ours), NodeId(me));
+    let other = (Some(theirs), NodeId(them));
     let found = ClusterIdentity::relation(own, other);
     let mirrored = match found {
         Relation::Successor => Relation::Predecessor,
@@ -40,7 +41,8 @@ fn a_line_is_read_again_and_never_with_a_flipped_bit() {
 
 #[test]
 fn only_binding_identities_make_nodes_foreign() {
-    let (founded, assigned) = (new(1, Origin::Founded), new(2, Origin::Assigned));
+    let founded = new(1, Origin::Founded);
+    let assigned = new(2, Origin::Assigned);
     assert_eq!(relation((&founded, 1), (&new(1, Origin::Assigned), 2)), Relation::Same);
     assert_eq!(relation((&founded, 1), (&new(3, Origin::Restored), 2)), Relation::Foreign);
     assert_eq!(relation((&founded, 1), (&assigned, 2)), Relation::Unknown);

@@ -86,7 +86,8 @@ fn admission(own: &ClusterView, peer: &ClusterView, is_only_voter: bool) -> Opti
 fn nodes_servers_and_clients_give_these_answers() {
     for line in ANSWERS.trim().lines() {
         let columns: Vec<&str> = line.split_whitespace().collect();
-        let (own, other) = (view(3, columns[0], "23"), view(2, columns[1], columns[2]));
+        let own = view(3, columns[0], "23");
+        let other = view(2, columns[1], columns[2]);
         let found: [&str; 4] = [
             &format!("{:?}", own.relation(&other)),
             &admission(&own, &other, false).map_or("-".to_owned(), |it| format!("{it:?}")),
@@ -116,7 +117,8 @@ fn an_only_voter_admits_only_members_without_its_identity() {
 
 #[test]
 fn the_first_node_of_another_cluster_is_told_by_its_address() {
-    let (own, leader) = (view(1, "-", "1"), view(2, "b/f", "12"));
+    let own = view(1, "-", "1");
+    let leader = view(2, "b/f", "12");
     assert!(own.is_led_by(b"host", &leader));
     assert!(!own.is_led_by(b"elsewhere", &leader));
 }

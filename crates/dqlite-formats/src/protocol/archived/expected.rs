@@ -158,7 +158,8 @@ mod tests {
     use crate::protocol::report::Report;
 
     fn tell(all: &mut ExpectedArchives, location: &str, writer: u64, seconds_left: u64, now: u64) {
-        let (location, branch) = (location.to_owned(), Some(Branch { history: 7, number: writer }));
+        let location = location.to_owned();
+        let branch = Some(Branch { history: 7, number: writer });
         let health = ArchiveHealth { writer, seconds_left, location, branch, ..ArchiveHealth::default() };
         let times = Archived { due: u64::MAX, ..Archived::default() };
         all.handle_archived(times, Some(health), Duration::from_secs(now));

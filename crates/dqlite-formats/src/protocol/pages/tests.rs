@@ -85,7 +85,9 @@ fn the_bytes_are_those_of_the_documentation() {
 
 #[test]
 fn fields_that_earlier_releases_lack_follow_all_that_those_know() {
-    let (access, wait, id) = (Access::Read, Duration::ZERO, [6; 16]);
+    let access = Access::Read;
+    let wait = Duration::ZERO;
+    let id = [6; 16];
     let begin =
         |releases| PagesRequest::Begin { access, known: None, wait, images_max: 1, releases, deltas: false };
     let outcome = |leader| PagesRequest::Outcome { id, entry: 77, leader };
@@ -93,8 +95,8 @@ fn fields_that_earlier_releases_lack_follow_all_that_those_know() {
         (begin(false), begin(true), &[1_u64][..]),
         (outcome(None), outcome(Some(Leadership { term: 2, run: 3 })), &[2, 3]),
     ] {
-        let (bytes, added): (_, Vec<u8>) =
-            (long.encode(), added.iter().flat_map(|it| it.to_le_bytes()).collect());
+        let bytes = long.encode();
+        let added: Vec<u8> = added.iter().flat_map(|it| it.to_le_bytes()).collect();
         assert_eq!(PagesRequest::decode(bytes.strip_suffix(&added[..]).unwrap()), Ok(short));
         assert_eq!(PagesRequest::decode(&bytes), Ok(long));
     }

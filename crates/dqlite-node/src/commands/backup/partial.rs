@@ -44,7 +44,9 @@ impl Partial {
     pub fn new(path: &Path, progress: &Progress) -> anyhow::Result<Self> {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let file = file.with_context(|| format!("{}: cannot write there", path.display()))?;
-        let (path, step, progress) = (path.to_owned(), (0, Instant::now()), progress.clone());
+        let path = path.to_owned();
+        let step = (0, Instant::now());
+        let progress = progress.clone();
         Ok(Self { path, file, position: 0, received: Received::default(), written_back: 0, step, progress })
     }
 
@@ -77,7 +79,8 @@ impl Partial {
         while self.received.whole_to - self.written_back > STEP_BYTES {
             self.end_step();
         }
-        let (first, found) = (sqlite::read_header(&self.path)?, self.file.metadata()?.len());
+        let first = sqlite::read_header(&self.path)?;
+        let found = self.file.metadata()?.len();
         let size = header::page_size(&first).context("the server sent no database")?;
         let expected = u64::from(size) * u64::from(header::page_count(&first).unwrap_or(1));
         ensure!(found >= expected, "the server sent no database: {expected} bytes expected, found {found}");

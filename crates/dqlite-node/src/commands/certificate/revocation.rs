@@ -41,14 +41,16 @@ pub fn keep_replaced(dir: &Path, client: &str) -> anyhow::Result<()> {
 /// Revokes all certificates of this client that the directory has.
 pub fn revoke(dir: &Path, client: &str) -> anyhow::Result<()> {
     check_client_name(client, "--revoke")?;
-    let (ca_path, path) = (dir.join("ca.crt"), dir.join(format!("{client}.crt")));
+    let ca_path = dir.join("ca.crt");
+    let path = dir.join(format!("{client}.crt"));
     let authority = Authority::read(&ca_path, &dir.join("ca.key"))?;
     let ca_der = CertificateDer::from_pem_slice(authority.certificate.as_bytes())?;
     let ca = X509Certificate::from_der(&ca_der)?.1;
     let texts = [read_if_present(&dir.join(format!("{client}.old")))?, read_if_present(&path)?].join("\n");
     let (mut revoked, number) =
         listed(&authority.certificate, &ca).with_context(|| ca_path.display().to_string())?;
-    let (now, mut expiries) = (OffsetDateTime::now_utc(), Vec::new());
+    let now = OffsetDateTime::now_utc();
+    let mut expiries = Vec::new();
     for der in CertificateDer::pem_slice_iter(texts.as_bytes()) {
         let der = der.with_context(|| path.display().to_string())?;
         let certificate = X509Certificate::from_der(&der)?.1;
@@ -77,7 +79,8 @@ type Entries = BTreeMap<Vec<u8>, OffsetDateTime>;
 
 /// What the lists of this CA in the text have revoked, and the highest number of such a list.
 fn listed(text: &str, ca: &X509Certificate<'_>) -> anyhow::Result<(Entries, u64)> {
-    let (mut entries, mut number) = (Entries::new(), 0);
+    let mut entries = Entries::new();
+    let mut number = 0;
     for der in CertificateRevocationListDer::pem_slice_iter(text.as_bytes()) {
         let der = der?;
         let list = CertificateRevocationList::from_der(&der)?.1;

@@ -41,9 +41,10 @@ pub fn print(options: &Options, location: &str) -> anyhow::Result<()> {
     if let Some((since, until)) = options.since.zip(options.until) {
         ensure!(since <= until, "--until: a time after that of --since expected");
     }
-    let (archive, until_us) = (options.access.open(location)?, options.until);
-    let (consumer, temporary) =
-        (options.consumer.clone(), tempfile::Builder::new().prefix("dqlite-changes-").tempdir()?);
+    let archive = options.access.open(location)?;
+    let until_us = options.until;
+    let consumer = options.consumer.clone();
+    let temporary = tempfile::Builder::new().prefix("dqlite-changes-").tempdir()?;
     let directory = consumer.state.clone().unwrap_or_else(|| temporary.path().to_owned());
     let printed = until_signal(move || {
         let run = Run {
@@ -70,7 +71,8 @@ struct Run<'a> {
 impl Run<'_> {
     fn print(&self, start: Start) -> anyhow::Result<()> {
         let start = self.within_archive(start)?;
-        let (replay, replica) = (self.replay(start), self.state.open(false)?);
+        let replay = self.replay(start);
+        let replica = self.state.open(false)?;
         let end = match (replay, self.consumer.after) {
             (Ok(replay), None) => self.print_replay(replay, start, self.state.renew(replica)?),
             (Ok(replay), Some(_)) => self.print_replay(replay, start, replica),
@@ -155,7 +157,8 @@ impl Run<'_> {
         start: Start,
         mut replica: Replica,
     ) -> anyhow::Result<Option<Moment>> {
-        let (mut first, mut has_more) = (None, true);
+        let mut first = None;
+        let mut has_more = true;
         while has_more {
             has_more = advance(&mut replay, &mut replica)?;
             match replay.moment() {

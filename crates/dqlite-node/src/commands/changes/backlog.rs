@@ -120,8 +120,8 @@ fn find_unread(
 ) -> io::Result<Option<(Boundary, Boundary)>> {
     let mut found: Option<(Boundary, Boundary)> = None;
     for &number in numbers {
-        let (mut file, mut offset) =
-            (BufReader::with_capacity(CHUNK_BYTES, File::open(shared.path(number))?), 0);
+        let mut file = BufReader::with_capacity(CHUNK_BYTES, File::open(shared.path(number))?);
+        let mut offset = 0;
         while let Some((event, length)) = frame::read(&mut file)? {
             let continues =
                 |last: Boundary| last.file + 1 == number && position_of(&event) == Some(last.position);

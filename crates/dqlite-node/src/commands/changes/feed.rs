@@ -44,7 +44,8 @@ impl Feed {
 
     /// Prints one commit. A commit without changes moves the consumer's position too, except in a summary.
     pub fn print(&mut self, step: Step<'_>) -> anyhow::Result<()> {
-        let (before, after) = (Pages(step.before()), Pages(step.after()));
+        let before = Pages(step.before());
+        let after = Pages(step.after());
         let decoded =
             self.decoder.decode(&before, &after, step.written(), &mut |change| self.printer.change(change));
         explain(decoded, step.position())?;

@@ -133,7 +133,8 @@ impl Source<'_> {
     }
 
     fn catch_up(&self, replica: &mut Replica) -> anyhow::Result<Reader> {
-        let (mut backlog, mut present) = (self.resume(replica)?, None);
+        let mut backlog = self.resume(replica)?;
+        let mut present = None;
         loop {
             let event = next(&mut backlog)?;
             event.iter().try_for_each(|event| replica.apply(event)).with_context(|| self.state.name())?;
@@ -183,7 +184,8 @@ fn next(backlog: &mut Reader) -> anyhow::Result<Option<FollowEvent>> {
 
 /// The next event. An outage is an error only with `patience`, which the first event has: the addresses may be wrong.
 fn receive(follower: &mut Follower, patience: Option<Duration>) -> anyhow::Result<FollowEvent> {
-    let (began, mut has_warned) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut has_warned = false;
     let mut outage_began = None;
     loop {
         match follower.next_event(IDLE_CHECK) {
@@ -225,7 +227,8 @@ fn check_consumer() -> Result<(), OutputFailed> {
 
 /// Whether the standard output is a pipe, socket or terminal without a reader. A file gives an error.
 fn is_output_closed() -> io::Result<bool> {
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1));
+    let mut poll = Poll::new()?;
+    let mut events = Events::with_capacity(1);
     poll.registry().register(&mut SourceFd(&io::stdout().as_raw_fd()), Token(0), Interest::WRITABLE)?;
     poll.poll(&mut events, Some(Duration::ZERO))?;
     Ok(events.iter().any(|event| event.is_write_closed() || event.is_error()))

@@ -55,7 +55,8 @@ impl<'a> State<'a> {
 
     /// Opens or creates the replica. A damaged one is emptied, unless the run `resumes` from it.
     pub fn open(self, resumes: bool) -> anyhow::Result<Replica> {
-        let (name_file, database) = (self.directory.join(DATABASE), self.consumer.database.as_bytes());
+        let name_file = self.directory.join(DATABASE);
+        let database = self.consumer.database.as_bytes();
         let opened = || {
             let replica = match self.lock(REPLICA) {
                 Err(error @ ReplicaError::Damaged) if resumes => bail!(PositionLost(error.to_string())),

@@ -13,7 +13,8 @@ pub fn write(program: Command, directory: &Path) -> io::Result<()> {
     let mut program = program.disable_help_subcommand(true);
     program.build();
     for command in program.get_subcommands().chain([&program]) {
-        let (page, mut text) = (Man::new(command.clone()), Vec::new());
+        let page = Man::new(command.clone());
+        let mut text = Vec::new();
         page.render(&mut text)?;
         ending(command.get_name()).to_writer(&mut text)?;
         std::fs::write(directory.join(page.get_filename()), text)?;

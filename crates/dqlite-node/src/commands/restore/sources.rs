@@ -49,14 +49,17 @@ pub fn databases(from: &[String]) -> anyhow::Result<Vec<Source>> {
     }
     databases.sort();
     for (a, b) in databases.iter().zip(databases.iter().skip(1)) {
-        let (name, first, second) = (String::from_utf8_lossy(&a.name), a.path.display(), b.path.display());
+        let name = String::from_utf8_lossy(&a.name);
+        let first = a.path.display();
+        let second = b.path.display();
         ensure!(a.name != b.name, "each database once expected, found '{name}' twice: {first} and {second}");
     }
     Ok(databases)
 }
 
 fn of_backup(directory: &Path) -> anyhow::Result<Vec<Source>> {
-    let (place, mut databases) = (directory.display(), Vec::new());
+    let place = directory.display();
+    let mut databases = Vec::new();
     ensure!(
         !directory.join(UNFINISHED).exists(),
         "{place}: a complete backup expected, found {UNFINISHED} in it"

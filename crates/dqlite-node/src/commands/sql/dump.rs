@@ -90,8 +90,8 @@ fn write_objects(session: &mut Session, patterns: &[String], out: &mut dyn Write
             if !std::mem::replace(&mut writes_schema, true) {
                 writeln!(out, "PRAGMA writable_schema=ON;")?;
             }
-            let (start, name) =
-                ("INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)", literal::text(name));
+            let start = "INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)";
+            let name = literal::text(name);
             out.write_all(&sql!(
                 start,
                 "VALUES('table',",

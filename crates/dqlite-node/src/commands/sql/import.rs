@@ -66,7 +66,8 @@ fn decimal_mark(text: &str) -> Result<char, &'static str> {
 
 pub fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
     let mut reader = Reader::new(Source::open(&options.file, options.encoding)?, options.separator);
-    let (file, mut warnings) = (options.file.display(), Vec::new());
+    let file = options.file.display();
+    let mut warnings = Vec::new();
     let import = |session: &mut Session| import(session, &mut reader, options, &mut warnings);
     session.atomically("BEGIN IMMEDIATE", import).with_context(|| file.to_string())?;
     for warning in warnings {
@@ -96,8 +97,12 @@ fn import(
     let layout = prepare(session, &first, has_labels, options, warnings)
         .with_context(|| format!("line {}", first.line))?;
     let mut batch = Batch { insert: layout.insert(&options.table), rows: Vec::new(), bytes: 0 };
-    let (mut empty_line, mut skipped, mut ambiguous, mut labelled) = (None, None, None, None);
-    let (mut outliers, sqlite) = (Outliers::default(), rusqlite::Connection::open_in_memory()?);
+    let mut empty_line = None;
+    let mut skipped = None;
+    let mut ambiguous = None;
+    let mut labelled = None;
+    let mut outliers = Outliers::default();
+    let sqlite = rusqlite::Connection::open_in_memory()?;
     let mut dates = Dates::new(&sqlite)?;
     let mut read_ahead = [Ok(Some(first)), second].into_iter().skip(layout.has_header().into());
     while let Some(row) = read_ahead.next().unwrap_or_else(|| reader.next_row())? {
@@ -172,7 +177,8 @@ fn prepare(
         );
         table = columns(session, options)?;
     }
-    let (layout, line) = (Layout::new(first, table, options)?, first.line);
+    let layout = Layout::new(first, table, options)?;
+    let line = first.line;
     if is_new && first.fields.iter().any(|field| is_number(&field.text)) {
         warnings.push(format!("line {line} has a number, but is taken for the names of the columns"));
     } else if !layout.has_header() && !options.no_header && options.skip == 0 {

@@ -90,7 +90,8 @@ pub fn is_blob(text: &[u8]) -> bool {
 /// The INSERT with plain strings for `unistr('...')`, which dumps of SQLite 3.50 and later have for control characters.
 /// `None` if it has anything that a dump would not.
 pub fn without_unistr(statement: &[u8]) -> Option<Vec<u8>> {
-    let (mut plain, mut rest) = (b"INSERT INTO ".to_vec(), statement.strip_prefix(b"INSERT INTO ")?);
+    let mut plain = b"INSERT INTO ".to_vec();
+    let mut rest = statement.strip_prefix(b"INSERT INTO ")?;
     while let Some(at) = rest.iter().position(|byte| b"'\"".contains(byte)) {
         let (code, from_quote) = rest.split_at(at);
         if code.iter().any(|byte| b"`[/".contains(byte)) || code.windows(2).any(|pair| pair == b"--") {
@@ -111,7 +112,8 @@ pub fn without_unistr(statement: &[u8]) -> Option<Vec<u8>> {
 
 /// The length of the string or name with which `sql` begins.
 fn quoted_length(sql: &[u8]) -> Option<usize> {
-    let (quote, mut rest) = (sql.first()?, sql);
+    let quote = sql.first()?;
+    let mut rest = sql;
     while let Some(inner) = rest.strip_prefix(&[*quote]) {
         rest = inner.get(inner.iter().position(|byte| byte == quote)? + 1..)?;
     }

@@ -99,7 +99,8 @@ impl Losses<'_> {
             let what = "a text shows only up to its first NUL; select hex() of it";
             self.warnings.push((Loss::Cut, format!("row {}, column {name}: {what}", self.rows)));
         }
-        let (is_json, mut seen) = (self.format == Format::Json, BTreeSet::new());
+        let is_json = self.format == Format::Json;
+        let mut seen = BTreeSet::new();
         for (name, value) in self.names.iter().zip(row).filter(|_| self.format != Format::Table) {
             if is_json && self.rows == 1 && !seen.insert(name) {
                 let text =

@@ -45,7 +45,8 @@ impl Interpreter {
 
     /// Runs what was typed, or given as an argument.
     pub fn run_text(&mut self, text: &str) -> anyhow::Result<Flow> {
-        let (mut splitter, mut rest) = (Splitter::verbatim(), text.as_bytes());
+        let mut splitter = Splitter::verbatim();
+        let mut rest = text.as_bytes();
         while let Some(piece) = splitter.feed(&mut rest)?.or_else(|| splitter.take()) {
             if self.run_piece(&piece)? == Flow::Quit {
                 return Ok(Flow::Quit);
@@ -75,7 +76,8 @@ impl Interpreter {
         name: Option<&str>,
         inserts: &mut Inserts,
     ) -> anyhow::Result<Flow> {
-        let (mut splitter, mut kind) = (Splitter::for_file(), Kind::Unknown);
+        let mut splitter = Splitter::for_file();
+        let mut kind = Kind::Unknown;
         loop {
             // No statement waits for input that may be slow to come.
             if source.is_drained() || inserts.is_full() {
@@ -200,8 +202,8 @@ impl Kind {
     /// Refuses a piece of a script that is not UTF-8, and warns of the first in a dump. `name` is that of the file.
     fn check_encoding(self, source: &Source, piece: &Piece, name: Option<&str>) -> anyhow::Result<Self> {
         let Err((lines, error)) = source.check(&piece.text) else { return Ok(self) };
-        let (name, place) =
-            (name.map(|name| format!("{name}: ")).unwrap_or_default(), place(piece.line + lines));
+        let name = name.map(|name| format!("{name}: ")).unwrap_or_default();
+        let place = place(piece.line + lines);
         match self {
             Self::Dump => {
                 warn(format_args!(

@@ -393,7 +393,8 @@ mod tests {
 
     /// A session with a leader that gives these answers to the statements, then ends.
     fn session(answers: &[Vec<u8>]) -> Session {
-        let (leader, opened) = (answer(1, b"\x01\0\0\0\0\0\0\0a:1\0\0\0\0\0"), answer(4, &[0; 8]));
+        let leader = answer(1, b"\x01\0\0\0\0\0\0\0a:1\0\0\0\0\0");
+        let opened = answer(4, &[0; 8]);
         let script = Script(Cursor::new([leader, answer(2, &[0; 8]), opened, answers.concat()].concat()));
         let cluster = Cluster::new(Arc::new(script), &["a:1".to_owned()]);
         Session::new(cluster, Duration::from_secs(60), "app", None)
@@ -446,8 +447,8 @@ mod tests {
 
     #[test]
     fn the_next_leader_is_not_asked_for_the_row_that_the_last_one_has_inserted() {
-        let (parent, child) =
-            ("INSERT INTO parent DEFAULT VALUES       ", "INSERT INTO c SELECT last_insert_rowid()");
+        let parent = "INSERT INTO parent DEFAULT VALUES       ";
+        let child = "INSERT INTO c SELECT last_insert_rowid()";
         // Each connection gets these answers, and the texts are equally long.
         let mut session = session(&[prepared(parent), done(), finalized(), refused(10250)]);
         session.execute(parent).unwrap();

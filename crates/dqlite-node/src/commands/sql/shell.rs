@@ -13,7 +13,8 @@ use crate::terminal::{print, print_error, warn};
 
 pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
     print(format_args!("dqlite-node {C_API_VERSION} release {RELEASE}; .help lists the commands"))?;
-    let (mut history, mut file) = (DefaultHistory::new(), history_file());
+    let mut history = DefaultHistory::new();
+    let mut file = history_file();
     if let Some(file) = &file {
         // There is none before the first time.
         let _ = history.load(file);
@@ -45,7 +46,8 @@ pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
 fn read_input(history: &mut DefaultHistory) -> anyhow::Result<Option<String>> {
     // An editor takes SIGINT for itself as long as it lives, so there is none while a statement runs.
     let mut editor = DefaultEditor::with_history(Config::default(), std::mem::take(history))?;
-    let (mut splitter, mut typed) = (Splitter::verbatim(), String::new());
+    let mut splitter = Splitter::verbatim();
+    let mut typed = String::new();
     let input = loop {
         match editor.readline(if typed.is_empty() { "dqlite> " } else { "   ...> " }) {
             Ok(line) => {

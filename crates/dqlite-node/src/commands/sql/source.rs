@@ -163,8 +163,8 @@ mod tests {
 
     fn read(bytes: Vec<u8>, encoding: Option<&str>) -> (String, Option<String>) {
         let encoding = encoding.map(|name| name.parse().unwrap());
-        let (mut source, mut text) =
-            (Source::new(Box::new(Cursor::new(bytes)), encoding).unwrap(), Vec::new());
+        let mut source = Source::new(Box::new(Cursor::new(bytes)), encoding).unwrap();
+        let mut text = Vec::new();
         let error = loop {
             match source.peek() {
                 Ok([]) => break None,
@@ -182,7 +182,8 @@ mod tests {
         let text = "a é 😀\n".repeat(9000);
         for marked in [text.clone(), format!("\u{feff}{text}")] {
             let units = || marked.encode_utf16();
-            let (little, big) = (units().flat_map(u16::to_le_bytes), units().flat_map(u16::to_be_bytes));
+            let little = units().flat_map(u16::to_le_bytes);
+            let big = units().flat_map(u16::to_be_bytes);
             for bytes in [marked.clone().into_bytes(), little.collect(), big.collect()] {
                 assert!(read(bytes, None) == (text.clone(), None));
             }

@@ -261,7 +261,8 @@ mod tests {
     /// The pieces behind their lines. They do not depend on how the text arrives.
     fn split(text: &str) -> Result<Vec<String>, String> {
         let in_chunks = |size| {
-            let (mut splitter, mut pieces) = (Splitter::for_file(), Vec::new());
+            let mut splitter = Splitter::for_file();
+            let mut pieces = Vec::new();
             for mut chunk in text.as_bytes().chunks(size) {
                 while let Some(piece) = splitter.feed(&mut chunk).map_err(|error| error.to_string())? {
                     pieces.push(piece);
@@ -328,7 +329,8 @@ mod tests {
         for round in 0..20_000 {
             let mut text =
                 ["x ", "explain query plan create ", "CREATE TEMPORARY TRIGGER "][round % 3].to_owned();
-            let (mut splitter, mut has_ended) = (Splitter::verbatim(), false);
+            let mut splitter = Splitter::verbatim();
+            let mut has_ended = false;
             splitter.feed(&mut text.as_bytes()).unwrap();
             for _ in 0..12 {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -172,7 +172,8 @@ fn may_write(sql: &str, first: &[&str]) -> bool {
 
 /// The first word behind the common table expressions.
 fn verb_after_with(sql: &str) -> Option<String> {
-    let (mut depth, mut follows_parenthesis) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut follows_parenthesis = false;
     tokens(sql).find(|token| {
         let is_verb = follows_parenthesis && token != "AS" && token != ",";
         depth = (depth + usize::from(token == "(")).saturating_sub(usize::from(token == ")"));
@@ -312,8 +313,8 @@ mod tests {
 
     #[test]
     fn a_transaction_that_was_rolled_back_is_over_though_its_end_is_refused() {
-        let (sqlite, mut state) =
-            (rusqlite::Connection::open_in_memory().unwrap(), ConnectionState::default());
+        let sqlite = rusqlite::Connection::open_in_memory().unwrap();
+        let mut state = ConnectionState::default();
         state.handle_success("BEGIN");
         state.handle_refusal("ROLLBACK", &sqlite.execute_batch("ROLLBACK").unwrap_err().to_string());
         assert!(!state.in_transaction());

@@ -116,7 +116,8 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
 fn forward_signals(events: SyncSender<Event>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listen = |kind| runtime.block_on(async { signal(kind) });
-    let (mut terminate, mut interrupt) = (listen(Signal::TERM)?, listen(Signal::INT)?);
+    let mut terminate = listen(Signal::TERM)?;
+    let mut interrupt = listen(Signal::INT)?;
     let mut resize = listen(Signal::WINCH)?;
     let mut next = move || {
         runtime.block_on(async {
@@ -212,7 +213,8 @@ impl View {
     }
 
     fn draw_tables(&self, frame: &mut Frame<'_>, area: Rect) {
-        let (activity, quarter) = (&self.sample.activity, Constraint::Length(frame.area().height / 4));
+        let activity = &self.sample.activity;
+        let quarter = Constraint::Length(frame.area().height / 4);
         let [connections, statements, detail] =
             Layout::vertical([quarter, Constraint::Fill(1), quarter]).areas(area);
         let mut columns = Column::ALL.to_vec();

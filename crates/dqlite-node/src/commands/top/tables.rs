@@ -86,7 +86,8 @@ pub fn summary(Sample { node, activity }: &Sample, order: Column) -> String {
     } else {
         "off (LIBDQLITE_STATEMENT_STATISTICS=0)".to_owned()
     };
-    let (active, omitted) = (activity.connections.len(), extra(activity.connections_omitted, "omitted"));
+    let active = activity.connections.len();
+    let omitted = extra(activity.connections_omitted, "omitted");
     format!("{}  active connections: {active}{omitted}  statements: {statements}", visible(node))
 }
 

@@ -127,7 +127,8 @@ impl Source<'_> {
         timeline: u64,
         index: u64,
     ) -> anyhow::Result<(Archive, Option<Position>)> {
-        let (mut reached, mut advanced) = (None, Instant::now());
+        let mut reached = None;
+        let mut advanced = Instant::now();
         loop {
             archive = archive.only(timeline);
             let end = archive.timelines().first().and_then(end_of);
@@ -163,7 +164,8 @@ fn is_accepted(expected: &Comparison, name: &[u8], digest: Option<u64>) -> bool 
 
 fn read_in_scratch(archive: Archive, target: Target, progress: &Progress) -> anyhow::Result<Replayed> {
     let scratch = tempfile::Builder::new().prefix("dqlite-verify.").tempdir()?;
-    let (directory, progress) = (scratch.path().join("databases"), progress.clone());
+    let directory = scratch.path().join("databases");
+    let progress = progress.clone();
     until_signal(move || read(&archive, target, &directory, &progress))
 }
 
@@ -189,7 +191,8 @@ fn replay(
     files: &mut DatabaseFiles,
     progress: &Progress,
 ) -> anyhow::Result<Replayed> {
-    let (mut replay, mut shown) = (archive.replay(target, None)?, 0);
+    let mut replay = archive.replay(target, None)?;
+    let mut shown = 0;
     progress.stage("replaying", Some(replay.progress().1));
     while let Some(event) = replay.next_event(files)? {
         files.apply(&event)?;

@@ -43,7 +43,8 @@ impl Comparison {
             .iter()
             .map(|(node, it)| (node.as_str(), it.databases.iter().cloned().collect()))
             .collect();
-        let (mut findings, mut accepted) = (BTreeMap::<&str, Vec<Finding>>::new(), BTreeMap::new());
+        let mut findings = BTreeMap::<&str, Vec<Finding>>::new();
+        let mut accepted = BTreeMap::new();
         let mut unreadable = BTreeSet::new();
         for name in copies.values().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
             let all = copies.iter().map(|(node, copy)| (*node, copy.get(name).copied()));
@@ -133,8 +134,8 @@ mod tests {
             let databases = Vec::from_iter(digest.to_digit(10).map(|it| (b"db".to_vec(), it.into())));
             (node.to_string(), Digests { databases, ..Digests::default() })
         };
-        let (replicas, mut outcome) =
-            (Vec::from_iter(digests.char_indices().map(replica)), Outcome::default());
+        let replicas = Vec::from_iter(digests.char_indices().map(replica));
+        let mut outcome = Outcome::default();
         let structure = |node: &&str| {
             let result = match digests.as_bytes()[node.parse::<usize>().unwrap()] {
                 b'8' | b'9' => Structure::Fails(String::new()),

@@ -146,7 +146,9 @@ impl Nodes {
     pub fn scrub(&mut self, outcome: &mut Outcome, progress: &Progress) {
         progress.stage("reading back", None);
         together(self.connected(), |node| node.send(&VerifyRequest::Scrub));
-        let (mut length, mut shown, mut pause) = (None, 0, POLL);
+        let mut length = None;
+        let mut shown = 0;
+        let mut pause = POLL;
         while together(self.connected(), Node::poll).contains(&true) {
             let running = self.nodes.iter().filter_map(|node| match node.last.task {
                 TaskState::Running { done, total: total @ 1.. } => Some((total.saturating_sub(done), total)),

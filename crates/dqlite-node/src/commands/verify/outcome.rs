@@ -107,7 +107,8 @@ impl Outcome {
         let archive = self.checks.get(&(Check::Archive, None));
         let with_archive = archive.is_some_and(|findings| findings.iter().all(|it| !it.database.is_empty()));
         parts.extend(self.compared.filter(|_| replicas > 1 || with_archive).map(|(index, databases)| {
-            let (databases, replicas) = (counted(databases, "database"), counted(replicas.max(1), "node"));
+            let databases = counted(databases, "database");
+            let replicas = counted(replicas.max(1), "node");
             let archive = if with_archive { " and in the archive" } else { "" };
             format!("compared {databases} on {replicas}{archive} at entry {index}")
         }));

@@ -81,7 +81,8 @@ impl OwnerCheck<'_> {
 
     fn ask(&self, end: Position) -> anyhow::Result<Recognition> {
         let options = FollowOptions { after: Some(end), ..FollowOptions::default() };
-        let (mut follower, begun) = (Follower::new(self.cluster.clone(), options), Instant::now());
+        let mut follower = Follower::new(self.cluster.clone(), options);
+        let begun = Instant::now();
         loop {
             match follower.next_event(self.patience) {
                 Err(FollowError::OtherHistory(_)) => return Ok(Recognition::Denied),

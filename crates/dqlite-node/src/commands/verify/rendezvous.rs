@@ -29,7 +29,8 @@ pub fn digests(
     patience: Duration,
     outcome: &mut Outcome,
 ) -> Option<(u64, Vec<(String, Digests)>)> {
-    let (mut replicas, mut margin) = (nodes.replicas(), 0);
+    let mut replicas = nodes.replicas();
+    let mut margin = 0;
     for _ in 0..ATTEMPTS_MAX {
         together(&mut replicas, |node| node.send(&VerifyRequest::Poll));
         let before = newest(&replicas);

@@ -82,7 +82,8 @@ fn remove(directory: &Path) -> anyhow::Result<()> {
 
 /// Names sort by time, and can be given to `scp`.
 fn name(now: OffsetDateTime) -> String {
-    let (date, time) = (now.date(), now.time());
+    let date = now.date();
+    let time = now.time();
     format!(
         "{:04}-{:02}-{:02}T{:02}{:02}{:02}Z",
         date.year(),

@@ -33,7 +33,8 @@ const JOURNAL_MAGIC: [u8; 8] = [0xd9, 0xd5, 0x05, 0xf9, 0x20, 0xa1, 0x63, 0xd7];
 pub fn copy(from: &Path, to: &Path, progress: &Progress) -> anyhow::Result<()> {
     // SQLite keeps its other files beside the target of a link.
     let from = fs::canonicalize(from)?;
-    let (first, has) = (sqlite::read_header(&from)?, |ending| beside(&from, ending).exists());
+    let first = sqlite::read_header(&from)?;
+    let has = |ending| beside(&from, ending).exists();
     let needs_no_new_file = if has("-wal") { has("-shm") } else { !header::is_wal(&first) };
     if needs_no_new_file {
         match copy_under_lock(&from, to, header::page_size(&first).unwrap_or(0), progress) {
@@ -55,7 +56,8 @@ fn copy_under_lock(from: &Path, to: &Path, page_size: u32, progress: &Progress) 
     source.pragma_query_value(None, "schema_version", |_| Ok(()))?;
     let mut target = Connection::open(to)?;
     target.execute_batch("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF")?;
-    let (backup, mut done) = (Backup::new(&source, &mut target)?, 0);
+    let backup = Backup::new(&source, &mut target)?;
+    let mut done = 0;
     loop {
         let step = backup.step(STEP_PAGES.into())?;
         let now = backup.progress().pagecount - backup.progress().remaining;

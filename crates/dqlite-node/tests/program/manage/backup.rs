@@ -43,7 +43,8 @@ fn a_backup_becomes_a_new_cluster_with_the_same_rows() {
 
     let backups = place.path().join("backups");
     fs::create_dir(&backups).unwrap();
-    let (file, folder) = (backups.join("app.db"), backups.join("all"));
+    let file = backups.join("app.db");
+    let folder = backups.join("all");
     stdout(&on(&node, "backup", &["app", file.to_str().unwrap()]));
     assert_eq!(stdout(&on(&node, "backup", &["--all", folder.to_str().unwrap()])), "2 databases\n");
     assert_eq!(
@@ -123,7 +124,8 @@ fn a_backup_of_nothing_replaces_no_older_one() {
     let place = TempDir::new().unwrap();
     let node = first(&place);
     let backups = place.path().join("backups");
-    let (file, old) = (place.path().join("app.db"), backups.join("2024-01-02T030405Z"));
+    let file = place.path().join("app.db");
+    let old = backups.join("2024-01-02T030405Z");
     fs::create_dir_all(&old).unwrap();
     rusqlite::Connection::open(&file).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
     let before = fs::read(&file).unwrap();
@@ -206,7 +208,8 @@ fn sqlite_files_of_any_kind_become_databases() {
 #[test]
 fn a_restore_that_was_cancelled_can_be_repeated() {
     let place = TempDir::new().unwrap();
-    let (database, data) = (place.path().join("app.db"), place.path().join("1"));
+    let database = place.path().join("app.db");
+    let data = place.path().join("1");
     let source = format!("app={}", database.display());
     let arguments = ["restore", "--new", data.to_str().unwrap(), "--address", "a:1", &source];
     let other = rusqlite::Connection::open(&database).unwrap();
@@ -235,7 +238,8 @@ fn a_restore_that_was_cancelled_can_be_repeated() {
 #[test]
 fn a_restore_takes_no_directory_with_a_part_of_a_node() {
     let place = TempDir::new().unwrap();
-    let (node, database) = (first(&place), place.path().join("app.db"));
+    let node = first(&place);
+    let database = place.path().join("app.db");
     let data = node.directory.clone();
     node.stop();
     // As after a first start that was interrupted.
@@ -250,8 +254,9 @@ fn a_restore_takes_no_directory_with_a_part_of_a_node() {
 #[test]
 fn the_directory_of_another_user_is_left_as_it_is() {
     let place = TempDir::new().unwrap();
-    let (database, data, empty) =
-        (place.path().join("app.db"), place.path().join("data"), place.path().join("empty"));
+    let database = place.path().join("app.db");
+    let data = place.path().join("data");
+    let empty = place.path().join("empty");
     rusqlite::Connection::open(&database).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
     let source = format!("app={}", database.display());
     let restore =
@@ -322,7 +327,8 @@ fn half_a_backup(in_parts: bool, then: impl Fn(TcpStream) + Send + 'static) -> S
         [&u32::try_from(words).unwrap().to_le_bytes()[..], &[kind, 0, 0, 0]].concat()
     };
     let leader = [header(1, 1 + text.len() / 8), 1u64.to_le_bytes().to_vec(), text].concat();
-    let (number, name) = (|value: u64| value.to_le_bytes().to_vec(), b"app\0\0\0\0\0".to_vec());
+    let number = |value: u64| value.to_le_bytes().to_vec();
+    let name = b"app\0\0\0\0\0".to_vec();
     // The welcome says whether the server has extensions.
     let cut = match in_parts {
         true => {
@@ -354,7 +360,8 @@ fn a_server_that_breaks_off_or_sends_nonsense_leaves_no_backup() {
             let _ = stream.shutdown(Shutdown::Write);
             std::thread::spawn(move || std::io::copy(&mut stream, &mut std::io::sink()));
         };
-        let (address, file) = (half_a_backup(in_parts, close), place.path().join("app.db"));
+        let address = half_a_backup(in_parts, close);
+        let file = place.path().join("app.db");
         let output = run(&["backup", "--servers", &address, "app", file.to_str().unwrap()]);
         assert!(refused(&output).contains("the backup was interrupted"), "{}", stderr(&output));
         assert_eq!(names(place.path()), [""; 0]);

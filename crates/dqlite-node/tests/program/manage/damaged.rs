@@ -39,7 +39,8 @@ fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
         assert_eq!(warnings.contains(&format!("{name}: the database is damaged")), is_named, "{warnings}");
     }
     assert!(warnings.contains("cannot read the schema: malformed database schema (t)"), "{warnings}");
-    let (single, source) = (place.path().join("single"), format!("app={}", one.display()));
+    let single = place.path().join("single");
+    let source = format!("app={}", one.display());
     stdout(&run(&["restore", "--new", single.to_str().unwrap(), "--address", "a:1", &source]));
     assert!(
         !warnings.contains("tokenizer") && !warnings.contains("constraint"),
@@ -67,7 +68,8 @@ fn the_backup_of_one_damaged_database_says_how_to_restore_it() {
     let warning = stderr(&output);
     assert!(output.status.success() && warning.contains("app: the database is damaged"), "{warning}");
     assert!(warning.contains("put it into a directory under the database's name"), "{warning}");
-    let (to, from) = (data.to_str().unwrap(), folder.to_str().unwrap());
+    let to = data.to_str().unwrap();
+    let from = folder.to_str().unwrap();
     stdout(&run(&["restore", "--new", to, "--address", &address(), from]));
     assert_eq!(sql(&Node::start(&data, &[]), "SELECT a FROM u"), "a\n7\n");
 }

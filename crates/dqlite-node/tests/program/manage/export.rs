@@ -50,7 +50,8 @@ fn damage(directory: &Path, text: &[u8]) {
 #[test]
 fn a_stopped_node_gives_each_state_of_its_log_and_stays_as_it_is() {
     let place = TempDir::new().unwrap();
-    let (node, file) = (first(&place), place.path().join("app.db"));
+    let node = first(&place);
+    let file = place.path().join("app.db");
     stdout(&on(&node, "sql", &["gone", "CREATE TABLE t(a)"]));
     stdout(&on(&node, "sql", &["gone", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT"]));
     sql(&node, "CREATE TABLE t(a); CREATE TABLE big AS SELECT zeroblob(100000); DROP TABLE big; VACUUM");
@@ -94,7 +95,8 @@ fn a_stopped_node_gives_each_state_of_its_log_and_stays_as_it_is() {
 
 /// A node that was restored from a database with so many rows of 1 MiB, and has a further table in its log.
 fn restored(place: &Path, mib: u32, program: fn() -> Command) -> PathBuf {
-    let (source, directory) = (place.join("source.db"), place.join("node"));
+    let source = place.join("source.db");
+    let directory = place.join("node");
     let fill = format!(
         "CREATE TABLE t(a); INSERT INTO t VALUES('a row of the backup'); \
          WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {mib}) INSERT INTO t SELECT zeroblob(1 << 20) FROM n"
@@ -112,7 +114,8 @@ fn restored(place: &Path, mib: u32, program: fn() -> Command) -> PathBuf {
 #[test]
 fn a_database_is_exported_with_less_memory_than_its_size() {
     let place = TempDir::new().unwrap();
-    let (directory, file) = (restored(place.path(), 48, program), place.path().join("app.db"));
+    let directory = restored(place.path(), 48, program);
+    let file = place.path().join("app.db");
     let mut limited = Command::new("sh");
     limited.args([
         "-c",
@@ -134,7 +137,8 @@ fn pages_come_from_the_page_file_and_a_damaged_one_is_named() {
         program
     }
     let place = TempDir::new().unwrap();
-    let (directory, file) = (restored(place.path(), 1, with_page_tables), place.path().join("app.db"));
+    let directory = restored(place.path(), 1, with_page_tables);
+    let file = place.path().join("app.db");
     stdout(&export(&directory, "app", &file, &[]));
     assert_eq!(rows(&file), 2);
     let pages = fs::File::options().write(true).open(directory.join("pages")).unwrap();
@@ -148,7 +152,8 @@ fn pages_come_from_the_page_file_and_a_damaged_one_is_named() {
 #[test]
 fn the_only_snapshot_is_used_although_it_is_damaged() {
     let place = TempDir::new().unwrap();
-    let (directory, file) = (restored(place.path(), 1, program), place.path().join("app.db"));
+    let directory = restored(place.path(), 1, program);
+    let file = place.path().join("app.db");
     damage(&directory, b"of the backup");
     assert_says(&export(&directory, "app", &file, &[]), "its pages were used unchecked");
     assert_eq!(rows(&file), 2);

@@ -32,7 +32,8 @@ struct Mirror {
 
 impl Mirror {
     fn new(cluster: &Cluster, options: FollowOptions) -> Self {
-        let (follower, databases) = (Follower::new(cluster.clone(), options), Databases::new());
+        let follower = Follower::new(cluster.clone(), options);
+        let databases = Databases::new();
         Self { follower, databases, pending: Vec::new(), copies: Vec::new(), entries: Vec::new() }
     }
 
@@ -206,7 +207,8 @@ fn a_large_entry_is_read_from_disk_and_a_copy_of_evicted_pages_takes_in_commits(
     let mut stuck = Mirror::of(&cluster);
     let mut away = stuck.resumed(&cluster, false);
     db.execute(&insert(240, 100_000)).unwrap();
-    let (mut copy, mut row) = (Mirror::new(&cluster, FollowOptions::default()), 0);
+    let mut copy = Mirror::new(&cluster, FollowOptions::default());
+    let mut row = 0;
     copy.until(|event| {
         if matches!(event, FollowEvent::Pages(pages) if pages.numbers.len() == 64) && row < 40 {
             row += 1;
@@ -225,7 +227,8 @@ fn a_large_entry_is_read_from_disk_and_a_copy_of_evicted_pages_takes_in_commits(
 #[test]
 fn a_copy_of_a_named_database_has_no_erased_rows_and_has_free_pages_that_are_used_meanwhile() {
     for budget in ["0", "16"] {
-        let (place, mut command) = (TempDir::new().unwrap(), program());
+        let place = TempDir::new().unwrap();
+        let mut command = program();
         command.env("LIBDQLITE_MEMORY_MIB", budget);
         let node = Node::start_as(command, place.path(), &["--address", &address(), "--new-cluster"]);
         let cluster = cluster_of(&node);
@@ -236,7 +239,8 @@ fn a_copy_of_a_named_database_has_no_erased_rows_and_has_free_pages_that_are_use
             mirror.databases[&b"a"[..]].chunks(4096).filter(|page| page.ends_with(&[b'E'; 16])).count()
         };
         let named = FollowOptions { databases: vec![b"a".to_vec()], ..Default::default() };
-        let (mut copy, mut rows) = (Mirror::new(&cluster, named), 0);
+        let mut copy = Mirror::new(&cluster, named);
+        let mut rows = 0;
         copy.until(|event| {
             if matches!(event, FollowEvent::Pages(_)) && rows < 10 {
                 rows += 1;
@@ -275,7 +279,8 @@ fn a_follower_goes_on_at_another_member_when_its_server_dies() {
 #[test]
 fn a_position_from_before_a_disk_image_was_put_back_or_from_another_cluster_is_refused() {
     let place = TempDir::new().unwrap();
-    let (data, image) = (place.path().join("data"), place.path().join("image"));
+    let data = place.path().join("data");
+    let image = place.path().join("image");
     let (node, cluster) = found(&data);
     execute(&cluster, "a", "CREATE TABLE t(a)");
     node.stop();
@@ -321,7 +326,8 @@ fn a_limited_certificate_follows_only_its_databases() {
         ["--cert", &file("1.crt"), "--key", &file("1.key"), "--address", &address(), "--new-cluster"];
     let node = Node::start(&place.path().join("data"), &options);
     let [owner, reader] = ["1", "reader"].map(|name| {
-        let (cert, key) = (certs.join(format!("{name}.crt")), certs.join(format!("{name}.key")));
+        let cert = certs.join(format!("{name}.crt"));
+        let key = certs.join(format!("{name}.key"));
         let identity = Identity::load(Files { ca: cert.clone(), cert, key }, |_| {}).unwrap();
         Cluster::new(Arc::new(Secured(Arc::new(identity))), std::slice::from_ref(&node.address))
     });
@@ -346,7 +352,8 @@ fn no_prefix_of_a_position_is_a_position() {
 
 #[test]
 fn an_entry_that_is_cut_or_malformed_is_abandoned_and_moves_no_position() {
-    let (position, time) = (Position::new(1, 1, 5), CommitTime::default());
+    let position = Position::new(1, 1, 5);
+    let time = CommitTime::default();
     let database = Record::Database { name: b"a", page_size: 512, page_count: Some(2) };
     let end = |position| Record::EntryEnd { position, time };
     let good_end = end(Position::new(1, 1, 6));

@@ -33,7 +33,9 @@ impl Connector for Balanced {
 
 #[test]
 fn commands_use_a_leader_whose_own_address_is_out_of_reach() {
-    let (place, own, given) = (TempDir::new().unwrap(), address(), address());
+    let place = TempDir::new().unwrap();
+    let own = address();
+    let given = address();
     let _node = Node::start(place.path(), &["--address", &own, "--bind", &given, "--new-cluster"]);
     for (command, expected) in [
         (&["sql", "app", "SELECT 6 * 7"][..], "42"),
@@ -71,13 +73,15 @@ fn balance(targets: Vec<String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let relay = |from: &TcpStream, to: &TcpStream| {
-        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        let mut from = from.try_clone().unwrap();
+        let mut to = to.try_clone().unwrap();
         let copy = move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both));
         std::thread::Builder::new().spawn(copy).unwrap();
     };
     let serve = move || {
         for target in targets {
-            let (client, node) = (listener.accept().unwrap().0, TcpStream::connect(target).unwrap());
+            let client = listener.accept().unwrap().0;
+            let node = TcpStream::connect(target).unwrap();
             relay(&client, &node);
             relay(&node, &client);
         }
@@ -88,7 +92,8 @@ fn balance(targets: Vec<String>) -> String {
 
 #[test]
 fn status_dials_a_load_balancer_until_each_member_answers() {
-    let (place, hidden) = (TempDir::new().unwrap(), address());
+    let place = TempDir::new().unwrap();
+    let hidden = address();
     let first = Node::start(&place.path().join("1"), &["--address", &address(), "--new-cluster"]);
     let [_second, third] = ["2", "3"].map(|name| {
         Node::start(&place.path().join(name), &["--address", &address(), "--join", &first.address])

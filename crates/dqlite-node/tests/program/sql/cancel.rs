@@ -149,7 +149,9 @@ fn a_program_that_writes_pages_loses_the_lock_and_cannot_commit() {
 #[test]
 fn in_a_race_with_commit_both_sides_learn_what_the_database_has() {
     let scene = Scene::with_table(&[]);
-    let (mut admin, mut client, mut committed) = (scene.client(""), scene.client(""), 0);
+    let mut admin = scene.client("");
+    let mut client = scene.client("");
+    let mut committed = 0;
     assert!(admin.offers_activity().unwrap());
     for round in 0..100 {
         client.execute("BEGIN; INSERT INTO t VALUES(1)").unwrap();

@@ -92,7 +92,8 @@ fn what_sqlite_dumps_loads_and_is_dumped_the_same() {
     let Ok(version) = shell().arg("--version").output() else {
         return skip("dumps of the sqlite3 shell", "sqlite3 not found");
     };
-    let (scene, is_same_release) = (Scene::new(), version.stdout.starts_with(b"3.40."));
+    let scene = Scene::new();
+    let is_same_release = version.stdout.starts_with(b"3.40.");
     for (number, schema) in SCHEMAS.iter().enumerate() {
         check_round_trip(&scene, &format!("schema{number}"), schema, is_same_release);
     }
@@ -205,7 +206,9 @@ impl Random {
             let names: Vec<String> = (0..=self.next() % 5).map(|number| self.name(number)).collect();
             let columns: Vec<String> =
                 names.iter().map(|name| format!("{name} {}", self.pick(&types))).collect();
-            let (columns, all, first) = (columns.join(","), names.join(","), &names[0]);
+            let columns = columns.join(",");
+            let all = names.join(",");
+            let first = &names[0];
             let end = match self.next() % 5 {
                 0 => ", id INTEGER PRIMARY KEY AUTOINCREMENT)".to_owned(),
                 1 => format!(", PRIMARY KEY({first})) WITHOUT ROWID"),

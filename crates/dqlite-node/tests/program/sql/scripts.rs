@@ -88,14 +88,18 @@ fn dump_with(line: &str) -> String {
 
 #[test]
 fn a_dump_takes_far_fewer_requests_than_it_has_rows() {
-    let (own, inside) = (address(), address());
-    let (relay, place) = (TcpListener::bind(&own).unwrap(), TempDir::new().unwrap());
-    let (requests, target) = (Arc::new(AtomicUsize::new(0)), inside.clone());
+    let own = address();
+    let inside = address();
+    let relay = TcpListener::bind(&own).unwrap();
+    let place = TempDir::new().unwrap();
+    let requests = Arc::new(AtomicUsize::new(0));
+    let target = inside.clone();
     let counted = Arc::clone(&requests);
     thread::spawn(move || {
         for client in relay.incoming().flatten() {
             let Ok(server) = TcpStream::connect(&target) else { continue };
-            let (mut from_server, mut to_client) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            let mut from_server = server.try_clone().unwrap();
+            let mut to_client = client.try_clone().unwrap();
             thread::spawn(move || io::copy(&mut from_server, &mut to_client));
             let counted = Arc::clone(&counted);
             thread::spawn(move || count_requests(client, server, &counted));

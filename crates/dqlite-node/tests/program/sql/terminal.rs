@@ -100,7 +100,8 @@ fn no_format_lets_control_characters_reach_a_terminal() {
 #[test]
 fn names_in_errors_and_reports_stay_on_their_line() {
     let scene = Scene::new();
-    let (name, shown) = ("x\x1b[31m\nmember    forged", "x\\u{1b}[31m\\nmember    forged");
+    let name = "x\x1b[31m\nmember    forged";
+    let shown = "x\\u{1b}[31m\\nmember    forged";
     quiet(&scene.script(name, "CREATE TABLE t(a)"));
     let error = refused(&scene.print("csv", &format!("SELECT * FROM \"{name}\"")));
     assert_eq!(error, format!("dqlite-node: no such table: {shown}\n"));

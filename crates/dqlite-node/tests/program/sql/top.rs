@@ -17,7 +17,8 @@ pub const ENDLESS: &str =
 impl Scene {
     /// A node with these variables, and a table `t`.
     pub fn with_table(variables: &[(&str, &str)]) -> Self {
-        let (place, mut program) = (TempDir::new().unwrap(), program());
+        let place = TempDir::new().unwrap();
+        let mut program = program();
         program.env("LIBDQLITE_BUSY_TIMEOUT_MS", "60000").envs(variables.iter().copied());
         let node =
             Node::start_as(program, &place.path().join("data"), &["--address", &address(), "--new-cluster"]);
@@ -118,7 +119,8 @@ fn status_and_the_log_name_a_holder_whose_victims_never_wait_long() {
 fn without_statistics_connections_are_listed_without_texts() {
     let scene = Scene::with_table(&[("LIBDQLITE_STATEMENT_STATISTICS", "0")]);
     let _holder = scene.client("BEGIN IMMEDIATE");
-    let (top, holder) = (scene.top(), scene.connection("idle"));
+    let top = scene.top();
+    let holder = scene.connection("idle");
     assert!(top["statistics"] == false && top["statements"][0].is_null(), "{top}");
     assert!(holder["holds_lock"] == true && holder["sql"].is_null(), "{holder}");
 }
@@ -184,7 +186,8 @@ impl Drop for Tmux {
 #[test]
 #[cfg_attr(not(feature = "screen"), ignore = "top prints once")]
 fn the_screen_refreshes_sorts_survives_its_node_and_restores_the_terminal() {
-    let (mut scene, tmux) = (Scene::with_table(&[]), Tmux(TempDir::new().unwrap()));
+    let mut scene = Scene::with_table(&[]);
+    let tmux = Tmux(TempDir::new().unwrap());
     let script = format!(
         "before=$(stty -g); '{}' top --timeout 1 --servers {} && [ $(stty -g) = $before ] && echo restored; sleep 60",
         env!("CARGO_BIN_EXE_dqlite-node"),

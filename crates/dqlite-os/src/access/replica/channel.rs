@@ -130,7 +130,8 @@ impl ReplicaChannel {
         else {
             return Err(ErrorKind::InvalidData.into());
         };
-        let (mut words, mut bytes) = (vec![[0; 8]; n_words], vec![0; n_bytes]);
+        let mut words = vec![[0; 8]; n_words];
+        let mut bytes = vec![0; n_bytes];
         self.socket.read_exact(words.as_flattened_mut())?;
         self.socket.read_exact(&mut bytes)?;
         Ok((words.into_iter().map(u64::from_le_bytes).collect(), bytes))

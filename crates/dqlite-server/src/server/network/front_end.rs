@@ -72,7 +72,8 @@ async fn restrict(
         return Ok(false);
     }
     // The library has had this word from here. It may close a connection that stays silent.
-    let (mut hello, mut nothing) = ([0; HELLO.len()], [0]);
+    let mut hello = [0; HELLO.len()];
+    let mut nothing = [0];
     tokio::select! {
         read = client.read_exact(&mut hello) => read?,
         _ = library.read(&mut nothing) => return Err(io::ErrorKind::ConnectionAborted.into()),

@@ -35,7 +35,8 @@ impl Revocations {
     /// A future that completes when the certificate of this client is revoked, or its CA.
     pub fn of(mut self, client: &TlsStream<TcpStream>) -> impl Future<Output = ()> + use<> {
         let (tcp, tls) = client.get_ref();
-        let (chain, admitted) = (tls.peer_certificates().unwrap_or_default().to_vec(), UnixTime::now());
+        let chain = tls.peer_certificates().unwrap_or_default().to_vec();
+        let admitted = UnixTime::now();
         let from = tcp.peer_addr().map(|address| address.ip());
         async move {
             // The lists end only with the process.

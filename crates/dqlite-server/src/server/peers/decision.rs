@@ -92,8 +92,11 @@ impl Survey {
     /// Takes the answers of a round, one for each of [`Candidate::peers`].
     pub fn handle_answers(&mut self, answers: &[Answer]) -> Step {
         self.own.view.clear();
-        let (mut view, mut views, mut nodes, mut leaders, mut reasons) =
-            (vec![], vec![], vec![], vec![], vec![]);
+        let mut view = vec![];
+        let mut views = vec![];
+        let mut nodes = vec![];
+        let mut leaders = vec![];
+        let mut reasons = vec![];
         for (peer, answer) in self.own.peers.iter().zip(answers) {
             if *peer == self.own.address {
                 // Behind a NAT a node may not reach itself.

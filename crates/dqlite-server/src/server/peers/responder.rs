@@ -57,8 +57,9 @@ impl Responder {
         let (own, published) = watch::channel(own);
         let refusals = Arc::new(Refusals::default());
         runtime.spawn(accept(adopt(listener.try_clone()?)?, move |tcp| {
-            let (identity, published, refusals) =
-                (identity.clone(), published.clone(), Arc::clone(&refusals));
+            let identity = identity.clone();
+            let published = published.clone();
+            let refusals = Arc::clone(&refusals);
             async move {
                 prepare(&tcp)?;
                 let Some(identity) = identity else { return answer_requests(tcp, &published).await };
@@ -139,18 +140,21 @@ fn encode_answer(request: u8, own: &Candidate) -> Vec<u8> {
 }
 
 async fn answer_probe(mut tcp: TcpStream) -> io::Result<()> {
-    let (mut head, mut limited) = (Vec::new(), (&mut tcp).take(REQUEST_BYTES_MAX));
+    let mut head = Vec::new();
+    let mut limited = (&mut tcp).take(REQUEST_BYTES_MAX);
     while !head.contains(&b'\n') && limited.read_buf(&mut head).await? > 0 {}
     let head = String::from_utf8_lossy(&head);
     let mut words = head.split([' ', '?']);
-    let (method, path) = (words.next(), words.next());
+    let method = words.next();
+    let path = words.next();
     let waiting = || "waiting for its peers\n".to_owned();
     let (status, text) = match path {
         Some("/metrics") => ("200 OK", dqlite::admin::waiting_metrics()),
         Some("/livez") => ("200 OK", waiting()),
         _ => ("503 Service Unavailable", waiting()),
     };
-    let (length, body) = (text.len(), if method == Some("HEAD") { "" } else { &text });
+    let length = text.len();
+    let body = if method == Some("HEAD") { "" } else { &text };
     let answer = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}"
     );

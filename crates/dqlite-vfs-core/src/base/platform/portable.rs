@@ -28,7 +28,8 @@ mod tests {
 
     #[test]
     fn an_age_includes_a_suspension_and_ignores_a_clock_that_is_set_back() {
-        let (Uptime(monotonic, day), second) = (Uptime::now(), Duration::from_secs(1));
+        let Uptime(monotonic, day) = Uptime::now();
+        let second = Duration::from_secs(1);
         assert!(Uptime(monotonic, day - 3600 * second).elapsed() >= 3600 * second);
         assert!(Uptime(monotonic - second, day + 3600 * second).elapsed() >= second);
     }

@@ -84,7 +84,8 @@ fn begins(freshness: &mut Freshness, node: &LocalNode, has_lease: bool) -> bool 
 
 #[test]
 fn a_commit_whose_answer_was_lost_blocks_reads_only_until_one_with_a_lease() {
-    let (node, mut freshness) = (LocalNode::new(CutOff).unwrap(), Freshness::default());
+    let node = LocalNode::new(CutOff).unwrap();
+    let mut freshness = Freshness::default();
     node.note_commit(None);
     assert_eq!(
         [false, true, false].map(|has_lease| begins(&mut freshness, &node, has_lease)),
@@ -102,7 +103,8 @@ fn a_doubt_without_a_recent_transaction_at_the_leader_causes_no_request() {
 #[test]
 fn after_a_takeover_a_read_needs_the_commits_made_while_attached() {
     for (index, is_local) in [(Some(APPLIED + 1), false), (None, false), (Some(APPLIED), true)] {
-        let (node, directory) = (LocalNode::new(CutOff).unwrap(), Path::new("taken-over"));
+        let node = LocalNode::new(CutOff).unwrap();
+        let directory = Path::new("taken-over");
         attached_commits::note(directory, index);
         attached_commits::hand_over(directory, |index| node.note_commit(index));
         assert_eq!(begins(&mut Freshness::default(), &node, false), is_local, "{index:?}");

@@ -250,7 +250,8 @@ impl Link {
             // A request takes up to a quarter.
             _ => (4 * WINDOW_BYTES_MAX, 0),
         };
-        let (capacity, room) = (bytes / page_size, free / page_size);
+        let capacity = bytes / page_size;
+        let room = free / page_size;
         let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
         if memory::check(2 * page_size * ahead.len()).is_err() {
             self.cache.clear_pool();

@@ -22,7 +22,8 @@ pub struct SharedReader {
 
 impl SharedReader {
     pub fn new(node: &Arc<SharedReplica>, database: &str) -> Self {
-        let (node, bucket) = (Arc::clone(node), Bucket::of(database.as_bytes()));
+        let node = Arc::clone(node);
+        let bucket = Bucket::of(database.as_bytes());
         Self { node, database: database.to_owned(), bucket, link: RefCell::default() }
     }
 

@@ -23,7 +23,8 @@ enum Procedure {
 
 impl Disk {
     pub(super) fn recovered(&self, members: &Configuration) -> Self {
-        let (mut disk, entry) = (self.clone(), change(self.next_index().0, 1, members));
+        let mut disk = self.clone();
+        let entry = change(self.next_index().0, 1, members);
         disk.stored.entries.push(entry.clone());
         Self { recovery: Some(entry), ..disk }
     }
@@ -62,8 +63,8 @@ impl Simulation {
         for &id in order {
             self.set_apart(id, true);
             for _ in 0..self.prng.below(5) {
-                let (other, role) =
-                    (self.any(), if self.prng.below(2) == 0 { Role::Spare } else { Role::StandBy });
+                let other = self.any();
+                let role = if self.prng.below(2) == 0 { Role::Spare } else { Role::StandBy };
                 match self.prng.below(4) {
                     0 => self.on_leader(|it| it.transfer(other))?,
                     1 => self.on_leader(|it| it.change(&Change::Assign { id: NodeId(order[0]), role }))?,
@@ -166,7 +167,8 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Verdict {
 
 #[test]
 fn published_recoveries_bring_back_all_members_without_writes_of_their_own() {
-    let (from, seeds) = (number("DQLITE_TEST_CLUSTERS_FROM", 0), number("DQLITE_TEST_CLUSTERS_SEEDS", 40));
+    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
+    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 40);
     let wrong: Vec<String> = (from..from + seeds).filter_map(|seed| run(seed, None).err()).collect();
     assert!(wrong.is_empty(), "{} of {seeds} runs:\n{}", wrong.len(), wrong.join("\n"));
 }

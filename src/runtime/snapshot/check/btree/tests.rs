@@ -37,14 +37,16 @@ impl File {
 
     /// A file with tables and indexes of all kinds, after `count` random statements.
     fn filled(page_size: u32, vacuum: u32, count: u64) -> Self {
-        let (file, mut prng) = (Self::new(page_size, vacuum), Prng::new(u64::from(page_size + vacuum)));
+        let file = Self::new(page_size, vacuum);
+        let mut prng = Prng::new(u64::from(page_size + vacuum));
         file.run(
             "BEGIN; CREATE TABLE t(a INTEGER PRIMARY KEY, b, c); CREATE INDEX i ON t(b, c);
              CREATE TABLE w(k TEXT PRIMARY KEY, v) WITHOUT ROWID; CREATE VIEW v AS SELECT a FROM t;
              CREATE TABLE gone(a); INSERT INTO gone VALUES(zeroblob(20000));",
         );
         for round in 0..count {
-            let (key, len) = (prng.next_u64() % 4000, prng.next_u64() % 9);
+            let key = prng.next_u64() % 4000;
+            let len = prng.next_u64() % 9;
             let len = if len == 0 { prng.next_u64() % 9000 } else { len * 20 };
             file.run(&match prng.next_u64() % 6 {
                 0 | 1 => format!("REPLACE INTO t VALUES({key} - 2000, hex(zeroblob({len})), {round})"),
@@ -128,7 +130,9 @@ fn damage_that_sqlite_finds_is_found() {
     let place = TempDir::new().unwrap();
     let copy = place.path().join("copy");
     for vacuum in [0, 1] {
-        let (file, mut prng, mut by_sqlite) = (File::filled(1024, vacuum, 150), Prng::for_commit(7), 0);
+        let file = File::filled(1024, vacuum, 150);
+        let mut prng = Prng::for_commit(7);
+        let mut by_sqlite = 0;
         let sound = file.pages();
         for round in 0..1000 {
             if round >= 300 && by_sqlite > 30 {
@@ -154,7 +158,8 @@ fn damage_that_sqlite_finds_is_found() {
 
 /// The file with another page size.
 fn repacked(pages: &[Arc<[u8]>], from: u32, to: u32) -> Checked<Vec<u8>> {
-    let (read, mut file) = (|no: u32| Ok(Arc::clone(&pages[no as usize - 1])), Vec::new());
+    let read = |no: u32| Ok(Arc::clone(&pages[no as usize - 1]));
+    let mut file = Vec::new();
     let pages = Pages { count: u32::try_from(pages.len()).unwrap(), size: from, read: &read };
     dqlite_formats::btree::repack(pages, to, &mut |no, image| {
         let end = no as usize * image.len();
@@ -167,8 +172,8 @@ fn repacked(pages: &[Arc<[u8]>], from: u32, to: u32) -> Checked<Vec<u8>> {
 
 /// Repacks the file, and has SQLite check the copy and compare the rows of a query. Returns the copy.
 fn assert_repacks(file: &File, to: u32, query: &str) -> Connection {
-    let (copy, bytes) =
-        (file.place.path().join("copy"), repacked(&file.pages(), file.page_size, to).unwrap());
+    let copy = file.place.path().join("copy");
+    let bytes = repacked(&file.pages(), file.page_size, to).unwrap();
     let pages: Vec<Arc<[u8]>> = bytes.chunks(to as usize).map(Arc::from).collect();
     assert_eq!(check(&pages, to, &|page| Ok(Arc::clone(page))), Ok(0));
     std::fs::write(&copy, bytes).unwrap();
@@ -214,11 +219,14 @@ fn a_schema_of_any_size_is_copied() {
 
 #[test]
 fn a_damaged_database_is_copied_only_if_it_passes_the_check() {
-    let (sound, mut prng) = (File::filled(1024, 0, 60).pages(), Prng::for_commit(3));
+    let sound = File::filled(1024, 0, 60).pages();
+    let mut prng = Prng::for_commit(3);
     let mut refused = 0;
     for _ in 0..300 {
-        let (mut damaged, mut next) = (sound.clone(), || any(&mut prng));
-        let (no, at) = (next() % sound.len(), next() % 1024 / (1 + next() % 2 * 40));
+        let mut damaged = sound.clone();
+        let mut next = || any(&mut prng);
+        let no = next() % sound.len();
+        let at = next() % 1024 / (1 + next() % 2 * 40);
         let mut page = sound[no].to_vec();
         page[at] ^= 1 << (next() % 8);
         damaged[no] = Arc::from(page);

@@ -41,7 +41,8 @@ pub fn read(file: &mut impl Read) -> io::Result<Option<(FollowEvent, u64)>> {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(false),
         other => other.map(|()| true),
     };
-    let (mut checksum, mut header) = ([0; CHECKSUM_BYTES], [0; HEADER_BYTES]);
+    let mut checksum = [0; CHECKSUM_BYTES];
+    let mut header = [0; HEADER_BYTES];
     if !(fill(&mut checksum)? && fill(&mut header)?) {
         return Ok(None);
     }

@@ -49,8 +49,10 @@ fn filled(directory: &Path) -> Reader {
 #[test]
 fn whole_entries_survive_restarts_and_their_files_go_once_they_are_read() {
     let seed = std::env::var("DQLITE_TEST_SEED").map_or(1, |text| text.parse().unwrap());
-    let (place, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(seed));
-    let (mut read, mut written) = (0, 0);
+    let place = tempfile::tempdir().unwrap();
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut read = 0;
+    let mut written = 0;
     for _ in 0..300 {
         let (mut writer, mut reader) = open(place.path(), at(read), LIMITS).unwrap();
         assert_eq!(writer.position(), at(written));
@@ -95,7 +97,8 @@ fn a_start_keeps_only_what_continues_the_replica_without_a_defect() {
         assert_eq!(writer.position(), at(kept));
         (2..=kept).for_each(|index| pop(&mut reader, index));
     }
-    let (place, foreign) = (tempfile::tempdir().unwrap(), Position::new(2, 1, 3));
+    let place = tempfile::tempdir().unwrap();
+    let foreign = Position::new(2, 1, 3);
     filled(place.path());
     let (writer, mut reader) = open(place.path(), foreign, LIMITS).unwrap();
     assert_eq!((writer.position(), reader.pop(Duration::ZERO).unwrap()), (foreign, None));

@@ -91,7 +91,9 @@ impl Reader {
         if self.source.peek()?.is_empty() {
             return Ok(None);
         }
-        let (mut fields, mut field, mut separator) = (Vec::new(), Field::default(), self.separator);
+        let mut fields = Vec::new();
+        let mut field = Field::default();
+        let mut separator = self.separator;
         let mut is_blank = true;
         loop {
             match self.next_byte()? {

@@ -124,7 +124,9 @@ impl Layout {
         separator: Option<u8>,
         dates: &mut Dates<'_>,
     ) -> anyhow::Result<Vec<u8>> {
-        let (expected, found, first) = (self.columns.len(), row.fields.len(), self.first_line);
+        let expected = self.columns.len();
+        let found = row.fields.len();
+        let first = self.first_line;
         ensure!(
             found == expected,
             "{expected} field(s) expected, as in line {first}, found {found}: check the quotes, or see --skip and --separator"

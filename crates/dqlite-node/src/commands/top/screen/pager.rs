@@ -21,7 +21,8 @@ impl Pager {
 
     /// Draws the lines that fit, and says which they are.
     pub fn draw(&mut self, frame: &mut Frame<'_>, area: Rect) -> String {
-        let (lines, height) = (wrap(&self.text, area.width.into()), usize::from(area.height));
+        let lines = wrap(&self.text, area.width.into());
+        let height = usize::from(area.height);
         let count = lines.len();
         self.first_line = self.first_line.min(count.saturating_sub(height));
         frame.render_widget(Text::from_iter(lines.into_iter().skip(self.first_line)), area);

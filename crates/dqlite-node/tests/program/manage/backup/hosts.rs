@@ -42,7 +42,8 @@ fn a_restored_node_has_the_given_id() {
 #[test]
 fn a_restore_keeps_the_files_of_the_host_whether_it_fails_or_not() {
     let place = TempDir::new().unwrap();
-    let (data, own) = (place.path().join("data"), ["cluster.crt", "cluster.key", "failure-domain"]);
+    let data = place.path().join("data");
+    let own = ["cluster.crt", "cluster.key", "failure-domain"];
     fs::create_dir(&data).unwrap();
     own.iter().for_each(|name| fs::write(data.join(name), name).unwrap());
     refused(&restore(&place, &data, &["--address", "a:1", &format!("b={}/cluster.crt", data.display())]));
@@ -78,7 +79,8 @@ fn a_directory_that_does_not_name_its_node_is_recovered_with_the_id() {
     let place = TempDir::new().unwrap();
     let [node, second, third] = three(&place);
     sql(&node, "CREATE TABLE t(a); INSERT INTO t VALUES(7)");
-    let (data, address) = (node.directory.clone(), node.address.clone());
+    let data = node.directory.clone();
+    let address = node.address.clone();
     drop((node, second, third));
     let info = fs::read_to_string(data.join("server-info")).unwrap();
     let id = info.lines().last().unwrap();

@@ -40,7 +40,8 @@ fn value(connection: &mut Connection, query: &str) -> Value {
 #[test]
 fn a_file_replaces_one_database_under_its_clients() {
     let place = TempDir::new().unwrap();
-    let (node, file) = ([first(&place)], place.path().join("new.db"));
+    let node = [first(&place)];
+    let file = place.path().join("new.db");
     create(
         &file,
         "PRAGMA page_size = 1024; PRAGMA user_version = 7; CREATE VIRTUAL TABLE f USING fts5(body);
@@ -48,7 +49,8 @@ fn a_file_replaces_one_database_under_its_clients() {
     );
     sql(&node[0], "CREATE TABLE t(a); INSERT INTO t VALUES(1); CREATE TABLE old AS SELECT zeroblob(1000000)");
     stdout(&on(&node[0], "sql", &["other", "CREATE TABLE kept(a)"]));
-    let (mut reader, mut idle) = (leader(&node), leader(&node));
+    let mut reader = leader(&node);
+    let mut idle = leader(&node);
     reader.execute("BEGIN").unwrap();
     for client in [&mut reader, &mut idle] {
         assert_eq!(value(client, "SELECT * FROM t"), Value::Integer(1));
@@ -106,9 +108,12 @@ fn what_cannot_be_loaded_is_refused_with_its_cause() {
 #[test]
 fn a_name_that_is_too_long_is_refused_with_the_limit() {
     let place = TempDir::new().unwrap();
-    let (node, file, name) = (first(&place), place.path().join("file"), "n".repeat(505));
+    let node = first(&place);
+    let file = place.path().join("file");
+    let name = "n".repeat(505);
     create(&file, "CREATE TABLE t(a)");
-    let (data, source) = (place.path().join("data"), format!("{name}={}", file.display()));
+    let data = place.path().join("data");
+    let source = format!("{name}={}", file.display());
     for output in [
         on(&node, "sql", &[&name, "SELECT 1"]),
         on(&node, "load", &[&name, text(&file)]),
@@ -141,13 +146,14 @@ fn revive(node: &mut Node) {
 #[test]
 fn the_database_is_old_or_new_when_the_leader_dies_and_the_next_one_says_which() {
     let place = TempDir::new().unwrap();
-    let (mut nodes, scratch) = (three(&place), place.path().join("scratch"));
+    let mut nodes = three(&place);
+    let scratch = place.path().join("scratch");
     let [old, new] = ["old", "new"].map(|mark| place.path().join(mark));
     large(&old, "old");
     large(&new, "new");
     let bytes = fs::read(&new).unwrap();
-    let (load, (head, tail)) =
-        (Load { bytes: bytes.len() as u64, replace: true }, bytes.split_at(bytes.len() - 8));
+    let load = Load { bytes: bytes.len() as u64, replace: true };
+    let (head, tail) = bytes.split_at(bytes.len() - 8);
     for (id, is_sent) in [([1; 16], false), ([2; 16], true)] {
         stdout(&on(&nodes[0], "load", &["--timeout", "60", "--replace", "app", text(&old)]));
         let (connection, before) = wait_for("a leader that takes the file", || {
@@ -179,12 +185,14 @@ fn the_database_is_old_or_new_when_the_leader_dies_and_the_next_one_says_which()
 #[test]
 fn the_command_finishes_its_load_with_the_next_leader() {
     let place = TempDir::new().unwrap();
-    let (nodes, file) = (three(&place), place.path().join("new"));
+    let nodes = three(&place);
+    let file = place.path().join("new");
     large(&file, "new");
     let mut watcher = leader(&nodes);
     let (dying, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.address == watcher.address());
     let mut last_index = || watcher.report().unwrap().into_iter().find(|(name, _)| name == "last_index");
-    let (before, servers) = (last_index(), nodes.each_ref().map(|node| node.address.as_str()).join(","));
+    let before = last_index();
+    let servers = nodes.each_ref().map(|node| node.address.as_str()).join(",");
     // Without --replace, it has to know whether the tables are its own.
     let arguments = ["load", "--servers", &servers, "--timeout", "60", "app", text(&file)];
     let load = program().args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

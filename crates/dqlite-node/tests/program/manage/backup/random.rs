@@ -53,7 +53,8 @@ fn table(rng: &mut Rng, name: &str) -> String {
         "zeroblob(i * i % 3000)",
         "printf('%.*c', i * i * i % 11000 * (i % 9 = 0), 'x') || i",
     ];
-    let (count, values) = (pick(rng, &[0, 1, 30, 400]), [0; 3].map(|_| pick(rng, &values)).join(", "));
+    let count = pick(rng, &[0, 1, 30, 400]);
+    let values = [0; 3].map(|_| pick(rng, &values)).join(", ");
     sql += &format!(
         "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {count})
          INSERT INTO {name}(k, c0, c1, c2) SELECT i * 7919 % 10007 - 5000, {values} FROM n;"
@@ -71,9 +72,11 @@ fn table(rng: &mut Rng, name: &str) -> String {
 
 fn random_file(path: &Path, seed: u64) {
     let rng = &mut Rng::with_seed(seed);
-    let (size, vacuum, version) = (512 << (seed % 8), rng.u8(..3), rng.i32(..));
-    let (encoding, mode) =
-        (pick(rng, &["UTF-8", "UTF-8", "UTF-16le", "UTF-16be"]), pick(rng, &["DELETE", "WAL"]));
+    let size = 512 << (seed % 8);
+    let vacuum = rng.u8(..3);
+    let version = rng.i32(..);
+    let encoding = pick(rng, &["UTF-8", "UTF-8", "UTF-16le", "UTF-16be"]);
+    let mode = pick(rng, &["DELETE", "WAL"]);
     let tables: String = (0..rng.usize(1..6)).map(|at| table(rng, &format!("t{at}"))).collect();
     create(path, &format!(
         "PRAGMA page_size = {size}; PRAGMA auto_vacuum = {vacuum}; PRAGMA encoding = '{encoding}'; PRAGMA journal_mode = {mode};
@@ -85,16 +88,21 @@ fn random_file(path: &Path, seed: u64) {
 #[test]
 fn random_databases_survive_a_load_a_backup_and_a_restore() {
     let place = TempDir::new().unwrap();
-    let (node, at) = (first(&place), |name: &str| place.path().join(name));
+    let node = first(&place);
+    let at = |name: &str| place.path().join(name);
     let seeds = 0..std::env::var("SEEDS").map_or(16, |count| count.parse().unwrap());
     let mut direct = Vec::new();
     for seed in seeds.clone() {
-        let (name, file) = (format!("loaded-{seed}"), at(&format!("{seed}.db")));
+        let name = format!("loaded-{seed}");
+        let file = at(&format!("{seed}.db"));
         random_file(&file, seed);
         stdout(&on(&node, "load", &[&name, text(&file)]));
         direct.push(format!("direct-{seed}={}", file.display()));
     }
-    let (all, data, again, own) = (at("all"), at("data"), at("again"), address());
+    let all = at("all");
+    let data = at("data");
+    let again = at("again");
+    let own = address();
     stdout(&on(&node, "backup", &["--all", text(&all)]));
     let mut arguments = vec!["restore", "--new", text(&data), "--address", &own, text(&all)];
     arguments.extend(direct.iter().map(String::as_str));
@@ -113,7 +121,9 @@ fn random_databases_survive_a_load_a_backup_and_a_restore() {
 fn indexes_keep_the_order_of_an_unknown_collation_when_the_page_size_changes() {
     let place = TempDir::new().unwrap();
     let at = |name: &str| place.path().join(name);
-    let (file, data, scratch) = (at("small-pages.db"), at("data"), at("scratch.db"));
+    let file = at("small-pages.db");
+    let data = at("data");
+    let scratch = at("scratch.db");
     create(
         &file,
         "PRAGMA page_size = 1024; CREATE TABLE t(name TEXT COLLATE backwards UNIQUE);
@@ -123,7 +133,8 @@ fn indexes_keep_the_order_of_an_unknown_collation_when_the_page_size_changes() {
          DELETE FROM t WHERE rowid % 10 = 0; INSERT INTO w SELECT * FROM t",
     );
     let in_order = "SELECT name FROM t ORDER BY name";
-    let (expected, order) = (content(&file), rows(&open(&file), in_order));
+    let expected = content(&file);
+    let order = rows(&open(&file), in_order);
     assert!(order != rows(&open(&file), &format!("{in_order} COLLATE BINARY")));
     let source = format!("restored={}", file.display());
     stdout(&run(&["restore", "--new", text(&data), "--address", &address(), &source]));

@@ -36,7 +36,8 @@ fn state(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 fn sources_in_any_state_give_what_was_committed_and_stay_as_they_are() {
     let place = TempDir::new().unwrap();
     let at = |name: &str| place.path().join(name);
-    let (shelf, rows) = (at("shelf ?#%"), "CREATE TABLE t(a); INSERT INTO t VALUES(zeroblob(50000))");
+    let shelf = at("shelf ?#%");
+    let rows = "CREATE TABLE t(a); INSERT INTO t VALUES(zeroblob(50000))";
     fs::create_dir(&shelf).unwrap();
     create(&at("expected"), rows);
     create(&shelf.join("closed"), &format!("PRAGMA journal_mode = WAL; {rows}"));
@@ -54,7 +55,8 @@ fn sources_in_any_state_give_what_was_committed_and_stay_as_they_are() {
     }
     let (before, live) = (state(&shelf), open(&at("live")));
     live.execute_batch(&format!("PRAGMA journal_mode = WAL; {rows}; {uncommitted}")).unwrap();
-    let (data, source) = (at("data"), format!("live={}", at("live").display()));
+    let data = at("data");
+    let source = format!("live={}", at("live").display());
     let output = run(&["restore", "--new", text(&data), "--address", &address(), text(&shelf), &source]);
     assert!(stdout(&output).starts_with("5 databases") && stderr(&output).is_empty(), "{output:?}");
     assert!(state(&shelf) == before, "{:?}", names(&shelf));
@@ -82,7 +84,8 @@ fn reserved_bytes_are_dropped() {
 #[test]
 fn the_newest_backup_of_a_collection_is_restored() {
     let place = TempDir::new().unwrap();
-    let (node, at) = (first(&place), |name: &str| place.path().join(name));
+    let node = first(&place);
+    let at = |name: &str| place.path().join(name);
     fs::create_dir_all(at("nightly/2020-01-02T030405Z")).unwrap();
     create(&at("nightly/2020-01-02T030405Z/app"), "CREATE TABLE older(a)");
     sql(&node, "CREATE TABLE newer(a)");
@@ -101,7 +104,8 @@ fn the_newest_backup_of_a_collection_is_restored() {
 #[test]
 fn a_directory_that_exists_is_kept_and_half_a_backup_in_it_is_refused() {
     let place = TempDir::new().unwrap();
-    let (node, volume) = (first(&place), place.path().join("volume"));
+    let node = first(&place);
+    let volume = place.path().join("volume");
     sql(&node, "CREATE TABLE t(a)");
     for left in ["lost+found", ".unfinished/of-a-killed-run"] {
         fs::create_dir_all(volume.join(left)).unwrap();
@@ -121,7 +125,8 @@ fn a_directory_that_exists_is_kept_and_half_a_backup_in_it_is_refused() {
 #[test]
 fn a_backup_goes_to_a_mount_point_and_a_restore_reads_a_read_only_one() {
     let place = TempDir::new().unwrap();
-    let (namespace, mount) = (["unshare", "-rm"], "mount -t tmpfs none volume");
+    let namespace = ["unshare", "-rm"];
+    let mount = "mount -t tmpfs none volume";
     fs::create_dir(place.path().join("volume")).unwrap();
     if !shell(&namespace, mount, place.path()).status.success() {
         return skip("backup to a mount point", "no mount namespace can be made");
@@ -140,7 +145,8 @@ fn a_backup_goes_to_a_mount_point_and_a_restore_reads_a_read_only_one() {
 #[test]
 fn more_databases_are_restored_than_files_can_be_open() {
     let place = TempDir::new().unwrap();
-    let (one, backup) = (place.path().join("one"), place.path().join("backup"));
+    let one = place.path().join("one");
+    let backup = place.path().join("backup");
     create(&one, "CREATE TABLE t(a); INSERT INTO t VALUES(1)");
     fs::create_dir(&backup).unwrap();
     (0..300).for_each(|number| fs::hard_link(&one, backup.join(number.to_string())).unwrap());
@@ -153,7 +159,8 @@ fn more_databases_are_restored_than_files_can_be_open() {
 #[test]
 fn nothing_of_a_schema_is_evaluated() {
     let place = TempDir::new().unwrap();
-    let (file, data) = (place.path().join("file"), place.path().join("data"));
+    let file = place.path().join("file");
+    let data = place.path().join("data");
     // Each column doubles the work of the one before, and the index fails on the row.
     let columns: String = (1..60).map(|at| format!(", c{at} AS (c{0} + c{0}) NOT NULL", at - 1)).collect();
     create(&file, &format!(
@@ -171,9 +178,10 @@ fn execute(node: &Node, name: &[u8; 7], sql: &str) {
         body.resize((body.len() + 1).next_multiple_of(8), 0);
         [&u32::try_from(body.len() / 8).unwrap().to_le_bytes()[..], &[kind, 0, 0, 0], &body].concat()
     };
-    let (open, exec) =
-        (message(3, [&name[..], &[0; 9]].concat()), message(8, [&[0; 8], sql.as_bytes()].concat()));
-    let (mut stream, mut answers) = (TcpStream::connect(&node.address).unwrap(), [0; 40]);
+    let open = message(3, [&name[..], &[0; 9]].concat());
+    let exec = message(8, [&[0; 8], sql.as_bytes()].concat());
+    let mut stream = TcpStream::connect(&node.address).unwrap();
+    let mut answers = [0; 40];
     stream.write_all(&[&1_u64.to_le_bytes()[..], &open, &exec].concat()).unwrap();
     stream.read_exact(&mut answers).unwrap();
     assert_eq!((answers[4], answers[20]), (4, 6), "{}", answers.escape_ascii());
@@ -182,7 +190,9 @@ fn execute(node: &Node, name: &[u8; 7], sql: &str) {
 #[test]
 fn names_that_are_not_utf_8_come_back() {
     let place = TempDir::new().unwrap();
-    let (node, backup, data) = (first(&place), place.path().join("backup"), place.path().join("data"));
+    let node = first(&place);
+    let backup = place.path().join("backup");
+    let data = place.path().join("data");
     let databases = [(b"latin-\xe4", "a"), (b"latin-\xf6", "o")];
     databases.iter().for_each(|(name, table)| execute(&node, name, &format!("CREATE TABLE {table}(a)")));
     assert_eq!(stdout(&on(&node, "backup", &["--all", text(&backup)])), "2 databases\n");

@@ -73,7 +73,8 @@ fn simulate(mut seed: u64, trusting: bool) -> Option<u32> {
     };
     let empty =
         |at: usize, step: u32| Machine::Waiting(survey(NAMES[at], &format!("{at}-{step}")), Vec::new());
-    let (mut machines, mut founded) = ([0, 1, 2].map(|at| empty(at, 0)), 0);
+    let mut machines = [0, 1, 2].map(|at| empty(at, 0));
+    let mut founded = 0;
     for step in 1..2000 {
         let at = random(3);
         let has_cluster = machines.iter().any(|it| matches!(it, Machine::Member { .. }));
