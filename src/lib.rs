@@ -47,7 +47,7 @@ pub mod node;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod pages;
 #[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod platform;
+pub use dqlite_os::platform;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod roles;
 #[cfg_attr(not(internal_docs), doc(hidden))]
@@ -60,3 +60,6 @@ pub mod sqlite;
 pub mod storage;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod vfs;
+
+// The clock must protect the longest promise that consensus makes.
+const _: () = assert!(base::limits::PROMISE_MAX.as_nanos() <= platform::PROMISE_MAX.as_nanos());

@@ -45,16 +45,6 @@ pub const OVERFLOW_CONNECTIONS_MAX: usize = 16;
 /// Prepared statements of one connection; one more fails with code 18 until the client finalizes some.
 pub const PREPARED_STATEMENTS_MAX: u32 = 65_536;
 
-/// Silence after which a connection is probed. It costs a packet a minute. Without it, machines that vanished
-/// would keep their descriptors, and transactions, for ever.
-pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-
-/// The time between two probes.
-pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The number of unanswered probes after which the connection is closed.
-pub const KEEPALIVE_PROBES: u32 = 6;
-
 /// How long a statement may run whose interrupt had arrived along with it. So one that ends soon gives all
 /// its rows, as in C.
 pub const EARLY_INTERRUPT_GRACE: Duration = Duration::from_secs(1);

@@ -98,7 +98,7 @@ impl RealDisk {
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let touched =
                 rustix::fs::futimens(&own, &Timestamps { last_access: now, last_modification: now });
-            platform::sync_directory(&own).and(touched.map_err(io::Error::from))
+            platform::sync_all(&own).and(touched.map_err(io::Error::from))
         }
     }
 
@@ -234,7 +234,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
-        self.pending.run(|| self.timed(|| platform::sync_directory(&self.directory)))
+        self.pending.run(|| self.timed(|| platform::sync_all(&self.directory)))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
@@ -305,7 +305,7 @@ impl SharedDisk for RealDisk {
 
 impl SharedFile for Shared {
     fn try_read(&self, offset: u64, out: &mut [u8]) -> bool {
-        platform::read_cached(&self.file, offset, out)
+        platform::read_cached(&self.file, offset, out) == Some(true)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {

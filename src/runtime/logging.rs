@@ -124,7 +124,7 @@ fn numbered_level(number: u64) -> LevelFilter {
 
 /// A Rust program shares the logger with all its crates. Those for TLS and HTTP would log handshakes and headers.
 fn is_of_library(target: &str) -> bool {
-    matches!(target.split("::").next(), Some("dqlite" | "mio"))
+    matches!(target.split("::").next(), Some("dqlite" | "dqlite_os" | "mio"))
 }
 
 struct Stderr;

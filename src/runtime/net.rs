@@ -345,7 +345,7 @@ mod tests {
 
     use super::listener::Listener;
     use super::{Acceptor, Connection, OwnedFd, WriteOutcome};
-    use crate::base::limits::KEEPALIVE_IDLE;
+    use crate::platform::KEEPALIVE_IDLE;
 
     #[test]
     fn deferred_replies_keep_their_order_and_do_not_pile_up_for_a_client_that_reads_nothing() {

@@ -7,6 +7,5 @@ pub mod caller;
 pub mod file;
 pub mod folder;
 pub mod message;
-pub mod platform;
 pub mod replica;
 pub mod stored_members;

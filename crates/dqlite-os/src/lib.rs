@@ -3,4 +3,5 @@
 //! This crate is internal to dqlite: its interface changes between releases.
 
 pub mod access;
+pub mod platform;
 pub mod resolver;

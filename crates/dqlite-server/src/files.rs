@@ -39,7 +39,7 @@ pub fn parent(path: &Path) -> &Path {
 
 /// Makes the names in a directory durable: what was reported must not go with the power.
 pub fn sync_names(directory: &Path) -> io::Result<()> {
-    platform::sync(&File::open(directory)?)
+    platform::sync_all(&File::open(directory)?)
 }
 
 /// Removes a directory with all that it has, if it is there.
@@ -75,7 +75,7 @@ fn store(path: &Path, temporary: &Path, bytes: &[u8], mode: u32) -> io::Result<(
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(temporary)?;
     file.write_all(bytes)?;
     // Before the rename: else a crash can leave the new name without its text.
-    platform::sync(&file)?;
+    platform::sync_all(&file)?;
     fs::rename(temporary, path)?;
     sync_names(parent(path))
 }

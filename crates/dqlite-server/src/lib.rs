@@ -13,10 +13,9 @@ pub mod error;
 pub mod files;
 pub mod health;
 pub mod messages;
-#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
-#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
-pub mod platform;
 pub mod refusal;
 pub mod server;
 pub mod settings;
 pub mod sources;
+
+pub use dqlite_os::platform;

@@ -4,9 +4,6 @@ pub mod error;
 pub mod memory;
 pub mod messages;
 pub mod outcome;
-#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "base/platform/linux.rs")]
-#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "base/platform/portable.rs")]
-pub mod platform;
 pub mod process;
 pub mod program;
 
@@ -16,3 +13,5 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+pub use dqlite_os::platform;

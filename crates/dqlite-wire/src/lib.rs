@@ -20,9 +20,6 @@ mod name;
 mod pages;
 mod parallel;
 mod parts;
-#[cfg_attr(all(target_os = "linux", not(feature = "portable")), path = "platform/linux.rs")]
-#[cfg_attr(not(all(target_os = "linux", not(feature = "portable"))), path = "platform/portable.rs")]
-mod platform;
 mod report;
 mod rows;
 mod small_file;
@@ -42,7 +39,8 @@ pub use name::check_name;
 pub use pages::{Access, CommitId, Identity, PageSet};
 pub use parallel::{pause, together};
 pub use parts::Parts;
-pub use platform::limit_silence;
 pub use rows::Rows;
 pub use small_file::read_small_file;
-pub use transport::{Connector, DEFAULT_PORT, Socket, Stream, Tcp, prepare, prepare_client, with_port};
+pub use transport::{
+    Connector, DEFAULT_PORT, Socket, Stream, Tcp, limit_silence, prepare, prepare_client, with_port,
+};

@@ -4,9 +4,9 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use dqlite_os::platform::{SocketId, send_deferred, set_ack_timeout, set_timeouts, socket_id};
 use socket2::{SockRef, TcpKeepalive};
 
-use crate::platform::{SocketId, limit_silence, send_deferred, set_timeouts, socket_id};
 use crate::waiting::left;
 
 /// The port of addresses that name none.
@@ -143,6 +143,11 @@ pub fn prepare_client(stream: &TcpStream) -> io::Result<()> {
     // Nothing is probed while sent bytes are not acknowledged: the system would send them again for a quarter of an
     // hour. Not for a server's connections: a client may pause while it reads a result.
     limit_silence(&SockRef::from(stream), Duration::from_secs(120))
+}
+
+/// Ends the connection when sent bytes stay unacknowledged for `limit`.
+pub fn limit_silence(tcp: &SockRef<'_>, limit: Duration) -> io::Result<()> {
+    Ok(set_ack_timeout(tcp.as_fd(), limit)?)
 }
 
 /// Each address gets its share of the time, so that a silent one does not hide the others. Returns the last error if

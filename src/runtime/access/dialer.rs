@@ -76,8 +76,11 @@ impl AccessDialer {
                 Ok(socket) => {
                     // Callers get the same few numbers again and again, while the host's TLS relays take ever higher ones.
                     dialer.note_descriptor(socket.as_fd());
-                    let passed =
-                        platform::send_descriptor(caller.fd(), AccessAnswer::Passed as u8, socket.as_fd());
+                    let passed = platform::send_last_descriptor(
+                        caller.fd(),
+                        AccessAnswer::Passed as u8,
+                        socket.as_fd(),
+                    );
                     if let Err(error) = passed {
                         log::debug!("a connection to '{address}' was not passed to a command: {error}");
                     }

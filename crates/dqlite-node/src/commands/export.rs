@@ -232,7 +232,7 @@ fn from_directory(
 fn finish(file: &Path, progress: &Progress) -> anyhow::Result<bool> {
     sqlite::leave_wal_mode(file)?;
     // Before the file gets its name: else a crash can leave that with half of it.
-    platform::sync(&File::open(file)?)?;
+    platform::sync_all(&File::open(file)?)?;
     progress.stage("checking", Some(fs::metadata(file)?.len()));
     let found = match header::page_size(&sqlite::read_header(file)?) {
         Some(_) => damage(file, progress)?,

@@ -10,8 +10,9 @@ use dqlite_formats::cluster::names::ACCESS;
 use rustix::io::{Errno, ioctl_fionbio, retry_on_intr};
 
 use crate::access::file::AccessFile;
+use crate::access::folder;
 use crate::access::message::AccessAnswer;
-use crate::access::{folder, platform};
+use crate::platform;
 
 const RIGHTS_HINT: &str = "run the command as root or as the node's user";
 
@@ -109,7 +110,7 @@ pub fn request(
 fn dial(directory: &Path, name: &str) -> io::Result<UnixStream> {
     // Without blocking: the queue of a frozen node may be full.
     let connect = |address: io::Result<SocketAddr>| mio::net::UnixStream::connect_addr(&address?);
-    let socket = connect(platform::address_of(name)).or_else(|error| match error.kind() {
+    let socket = connect(platform::access_socket_address(name)).or_else(|error| match error.kind() {
         ErrorKind::ConnectionRefused | ErrorKind::NotFound => {
             connect(SocketAddr::from_pathname(directory.join(folder::SOCKET))).or(Err(error))
         }

@@ -8,7 +8,7 @@ use std::hint::black_box;
 use std::io;
 use std::os::fd::BorrowedFd;
 
-use crate::access::platform;
+use crate::platform;
 
 /// The longest address that nodes accept from each other.
 const ADDRESS_BYTES_MAX: usize = 4096;

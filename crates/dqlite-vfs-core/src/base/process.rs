@@ -1,7 +1,6 @@
 //! The program's process: threads that leave its signals alone, its forks and its exit.
-#![expect(unsafe_code, reason = "the standard library has neither signal masks nor fork handlers")]
+#![expect(unsafe_code, reason = "the standard library has no fork handlers")]
 
-use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Builder, Thread};
 
@@ -9,18 +8,8 @@ const STACK_BYTES: usize = 256 << 10;
 
 /// Starts a thread that gets no signals: programs expect them on their own threads. `None` if the system refuses.
 pub fn spawn(body: impl FnOnce() + Send + 'static) -> Option<Thread> {
-    let mut all = MaybeUninit::uninit();
-    let mut before = MaybeUninit::uninit();
-    // SAFETY: each call fills the set that the next one reads. The new thread inherits the mask.
-    unsafe {
-        libc::sigfillset(all.as_mut_ptr());
-        if libc::pthread_sigmask(libc::SIG_SETMASK, all.as_ptr(), before.as_mut_ptr()) != 0 {
-            return None;
-        }
-    }
-    let spawned = Builder::new().name("dqlite".to_owned()).stack_size(STACK_BYTES).spawn(body);
-    // SAFETY: the call above has filled the set.
-    unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, before.as_ptr(), std::ptr::null_mut()) };
+    let builder = Builder::new().name("dqlite".to_owned()).stack_size(STACK_BYTES);
+    let spawned = dqlite_os::platform::with_signals_blocked(|| builder.spawn(body));
     spawned.ok().map(|handle| handle.thread().clone())
 }
 

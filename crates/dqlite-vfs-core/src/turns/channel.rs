@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use dqlite_os::access::platform;
+use dqlite_os::platform;
 
 const HEADER_BYTES: usize = 8;
 const WORDS_MAX: usize = 1024;

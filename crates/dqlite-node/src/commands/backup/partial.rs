@@ -86,7 +86,7 @@ impl Partial {
         ensure!(found >= expected, "the server sent no database: {expected} bytes expected, found {found}");
         sqlite::leave_wal_mode(&self.path)?;
         // Before the backup gets its name: else a crash can leave that with half of it.
-        platform::sync(&self.file)?;
+        platform::sync_all(&self.file)?;
         Ok(sync_names(parent(&self.path))?)
     }
 

@@ -11,7 +11,7 @@ use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{RecvFlags, recv};
 
 use super::message::{ReplicaAnswer, ReplicaCall};
-use crate::access::platform;
+use crate::platform;
 
 const WORDS_MAX: usize = 8192;
 const BYTES_MAX: usize = 2 << 20;

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::AtomicU64;
 
-use crate::access::platform;
+use crate::platform;
 
 /// `N` words, which are 0 at first.
 pub(super) struct SharedWords<const N: usize>(*mut [AtomicU64; N]);

@@ -11,7 +11,7 @@ use dqlite_formats::cluster::names::PAGES;
 use rustix::fs::{Mode, OFlags};
 
 use crate::access::file::AccessFile;
-use crate::access::platform;
+use crate::platform;
 
 /// Block `n` has the addresses of so many pages, from page `n * ADDRESSES_PER_BLOCK` on.
 ///

@@ -5,9 +5,6 @@ use std::io;
 
 /// Bytes that an unprivileged process may still write to the file system of `file`. `u64::MAX` where that is unknown:
 /// the file system reports no size, or a sandbox forbids the call.
-///
-/// # Errors
-/// The file system's error.
 pub fn free_space(file: &File) -> io::Result<u64> {
     match rustix::fs::fstatvfs(file) {
         Ok(found) => Ok(in_bytes(found.f_blocks, found.f_bavail, found.f_frsize)),

@@ -1,22 +1,14 @@
-//! The calls of `linux.rs` for macOS and FreeBSD.
+//! The Unix socket between the server's network layer and the library in the same process.
 
-mod cgroup;
-
-use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
-use std::num::NonZeroU64;
-use std::os::fd::{AsFd, RawFd};
+use std::os::fd::AsFd;
 use std::os::unix::net::SocketAddr as UnixAddress;
 use std::path::Path;
 
-use rustix::io::Errno;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use socket2::SockRef;
+use rustix::net::sockopt;
 
-pub use cgroup::memory_limit;
-
-/// What `connect` gives on a Unix socket with a full backlog.
+/// The error of `connect` on a Unix socket with a full backlog.
 pub const BACKLOG_FULL: io::ErrorKind =
     if cfg!(target_os = "linux") { io::ErrorKind::WouldBlock } else { io::ErrorKind::ConnectionRefused };
 
@@ -25,9 +17,6 @@ const SOCKET_PATH_BYTES_MAX: usize = 103;
 
 /// In place of their 8 KiB.
 const SOCKET_BUFFER_BYTES: usize = 256 << 10;
-
-/// The first limit for open files that is tried where there is no hard one.
-const DESCRIPTORS_MAX: u64 = 1 << 20;
 
 /// The NAME of the library's `@NAME` for the node that listens on `public`: a socket file in the temporary directory, which
 /// the library creates and removes. It is random, so that no other user takes it first.
@@ -55,10 +44,9 @@ pub fn private_path(name: &str) -> String {
 
 /// Gives a Unix socket buffers for a stream of any size.
 pub fn enlarge_buffers(socket: &impl AsFd) {
-    let socket = SockRef::from(socket);
     // If the system refuses, the stream is only slower.
-    let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
-    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+    let _ = sockopt::set_socket_send_buffer_size(socket, SOCKET_BUFFER_BYTES);
+    let _ = sockopt::set_socket_recv_buffer_size(socket, SOCKET_BUFFER_BYTES);
 }
 
 /// The NAME of a socket that the library has bound as `@NAME`.
@@ -68,41 +56,6 @@ pub fn socket_name(address: &rustix::net::SocketAddrUnix) -> Option<&[u8]> {
 
 pub fn abstract_address(_name: &[u8]) -> io::Result<UnixAddress> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "this system has no abstract sockets"))
-}
-
-/// Makes a file or a directory durable. On macOS `sync_all` is `F_FULLFSYNC`, which network shares lack.
-pub fn sync(file: &File) -> io::Result<()> {
-    let is_lacking =
-        |error: Errno| [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOTTY, Errno::INVAL].contains(&error);
-    match file.sync_all() {
-        Err(error) if Errno::from_io_error(&error).is_some_and(is_lacking) => Ok(rustix::fs::fsync(file)?),
-        synced => synced,
-    }
-}
-
-/// Has the disk write this part of a file soon, so that a later sync has less to do. POSIX can only write all of it. On
-/// macOS `fsync` does not empty the disk's cache, so this spares a node's syncs.
-pub fn write_back(file: &File, _offset: u64, _length: NonZeroU64) -> io::Result<()> {
-    Ok(rustix::fs::fsync(file)?)
-}
-
-/// Raises the limit for open files as far as the process may. macOS has no hard limit, but refuses more than
-/// `kern.maxfilesperproc`.
-pub fn raise_descriptor_limit() -> io::Result<()> {
-    let limit = getrlimit(Resource::Nofile);
-    let mut wanted = limit.maximum.unwrap_or(DESCRIPTORS_MAX);
-    while limit.current.is_some_and(|current| current < wanted) {
-        match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit }) {
-            Err(Errno::INVAL) => wanted /= 2,
-            set => return Ok(set?),
-        }
-    }
-    Ok(())
-}
-
-/// The highest open descriptor, if the system tells it. POSIX has no such call.
-pub fn highest_descriptor() -> Option<RawFd> {
-    None
 }
 
 #[cfg(test)]

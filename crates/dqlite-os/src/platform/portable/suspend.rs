@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustix::time::ClockId;
 
-use crate::base::limits::PROMISE_MAX;
+use crate::platform::PROMISE_MAX;
 use crate::platform::posix::read_clock;
 
 /// Smaller differences between the clocks come from their resolution.

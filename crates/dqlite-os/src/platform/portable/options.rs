@@ -9,9 +9,6 @@ pub use rustix::fs::{fdatasync as sync_data, fsync as sync_all};
 use rustix::io::{Errno, Result};
 
 /// Lets the system begin to read these bytes.
-///
-/// # Errors
-/// The file system's error.
 pub fn prefetch(file: &File, offset: u64, len: NonZeroU64) -> Result<()> {
     fadvise(file, offset, Some(len), Advice::WillNeed)
 }

@@ -1,6 +1,7 @@
 //! Sockets on Linux.
 
 use std::io::{self, IoSlice};
+use std::net::TcpStream;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
@@ -17,17 +18,11 @@ pub const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
 /// Creates a close-on-exec, non-blocking stream socket.
-///
-/// # Errors
-/// The system's error.
 pub fn stream_socket(family: AddressFamily) -> Result<OwnedFd> {
     net::socket_with(family, SocketType::STREAM, FLAGS, None)
 }
 
 /// Accepts a connection as a close-on-exec, non-blocking socket.
-///
-/// # Errors
-/// The system's error.
 pub fn accept(listener: BorrowedFd<'_>) -> Result<OwnedFd> {
     net::accept_with(listener, FLAGS)
 }
@@ -63,11 +58,8 @@ pub fn local_address(name: &[u8]) -> io::Result<SocketAddr> {
 }
 
 /// The process at the other end of a Unix socket; 0 if it is outside this PID namespace.
-///
-/// # Errors
-/// The system's error.
 pub fn peer_pid(socket: BorrowedFd<'_>) -> Result<u32> {
-    Ok(dqlite_os::access::platform::peer_credentials(socket)?.pid.unsigned_abs())
+    Ok(crate::platform::credentials::peer_credentials(socket)?.pid.unsigned_abs())
 }
 
 /// The address family of a socket.
@@ -79,18 +71,12 @@ pub fn socket_family(socket: BorrowedFd<'_>) -> Result<AddressFamily> {
 }
 
 /// Writes once, without raising SIGPIPE.
-///
-/// # Errors
-/// The system's error.
 #[inline]
 pub fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
     net::send(socket, bytes, SEND_FLAGS)
 }
 
 /// As [`send`], from several buffers.
-///
-/// # Errors
-/// The system's error.
 #[inline]
 pub fn send_parts(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>]) -> Result<usize> {
     net::sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), SEND_FLAGS)
@@ -108,4 +94,22 @@ pub fn set_ack_timeout(tcp: BorrowedFd<'_>, timeout: Duration) -> Result<()> {
 pub fn interface_index(name: &str) -> Option<u32> {
     let socket = net::socket(AddressFamily::INET, SocketType::DGRAM, None).ok()?;
     net::netdevice::name_to_index(socket, name).ok()
+}
+
+/// Distinguishes a socket from others that had or will have its descriptor: the system's number for it.
+pub type SocketId = u64;
+
+pub fn socket_id(tcp: &TcpStream) -> Option<SocketId> {
+    sockopt::socket_cookie(tcp).ok()
+}
+
+/// Sends bytes with the next ones, or after about 200 ms.
+pub fn send_deferred(tcp: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    Ok(net::send(tcp, bytes, SEND_FLAGS | SendFlags::MORE)?)
+}
+
+/// Limits how long a read or a write waits.
+pub fn set_timeouts(tcp: &TcpStream, timeout: Duration) -> io::Result<()> {
+    tcp.set_read_timeout(Some(timeout))?;
+    tcp.set_write_timeout(Some(timeout))
 }

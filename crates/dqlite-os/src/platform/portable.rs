@@ -3,12 +3,13 @@
 //! `system` has what POSIX lacks, for one operating system.
 
 pub mod files;
+pub mod private_socket;
 pub mod process;
 pub mod sockets;
 
-#[cfg_attr(target_os = "freebsd", path = "freebsd.rs")]
-#[cfg_attr(target_os = "linux", path = "on_linux.rs")]
-#[cfg_attr(target_os = "macos", path = "macos.rs")]
+#[cfg_attr(target_os = "freebsd", path = "portable/freebsd.rs")]
+#[cfg_attr(target_os = "linux", path = "portable/on_linux.rs")]
+#[cfg_attr(target_os = "macos", path = "portable/macos.rs")]
 mod system;
 
 #[cfg(not(target_os = "linux"))]

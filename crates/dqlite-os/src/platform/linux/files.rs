@@ -7,22 +7,30 @@ use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
-use rustix::io::{ReadWriteFlags, Result, preadv2};
+use rustix::fs::{
+    Advice, FallocateFlags, MemfdFlags, SealFlags, fadvise, fallocate, fcntl_add_seals, memfd_create,
+};
+use rustix::io::{Errno, ReadWriteFlags, Result, preadv2};
 
 use crate::platform::posix::{create_and_unlink, private_file};
 
-/// Fills `out` from `offset` on, if that is known not to wait for the disk.
-#[must_use]
-pub fn read_cached(file: &File, offset: u64, out: &mut [u8]) -> bool {
+/// Whether `out` was filled from the system's cache, without waiting for the disk. `None` if the system has no such call.
+pub fn read_cached(file: &File, offset: u64, out: &mut [u8]) -> Option<bool> {
     let len = out.len();
-    preadv2(file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) == Ok(len)
+    match preadv2(file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => None,
+        read => Some(read == Ok(len)),
+    }
+}
+
+/// An empty file without a name, which cannot shrink.
+pub fn memory_file() -> io::Result<File> {
+    let file = memfd_create(c"dqlite-reads", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
+    fcntl_add_seals(&file, SealFlags::SHRINK)?;
+    Ok(file.into())
 }
 
 /// Lets the system begin to read these bytes.
-///
-/// # Errors
-/// The file system's error.
 pub fn prefetch(file: &File, offset: u64, len: NonZeroU64) -> Result<()> {
     fadvise(file, offset, Some(len), Advice::WillNeed)
 }
@@ -51,25 +59,16 @@ pub fn punch_hole(file: &File, bytes: &Range<u64>) -> Result<()> {
 }
 
 /// Makes the content and the length durable.
-///
-/// # Errors
-/// The file system's error.
 pub fn sync_data(file: &File) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Makes the names in a directory durable.
-///
-/// # Errors
-/// The file system's error.
-pub fn sync_directory(directory: &File) -> io::Result<()> {
-    directory.sync_all()
+/// Makes a file with its metadata, or the names in a directory, durable.
+pub fn sync_all(file: &File) -> io::Result<()> {
+    file.sync_all()
 }
 
 /// Creates a file without a name.
-///
-/// # Errors
-/// The file system's error.
 pub fn unlinked_file(directory: &Path) -> io::Result<File> {
     // Some file systems lack `O_TMPFILE`.
     private_file().custom_flags(libc::O_TMPFILE).open(directory).or_else(|_| create_and_unlink(directory))
@@ -104,4 +103,9 @@ fn locker(list: &Path, inode: &str) -> Option<u32> {
         let place = words.next()?;
         (place.rsplit(':').next() == Some(inode)).then(|| pid.parse().ok())?
     })
+}
+
+/// Starts writing this part of a file to disk, so that a later sync has less to do.
+pub fn write_back(file: &File, offset: u64, length: NonZeroU64) -> io::Result<()> {
+    Ok(fadvise(file, offset, Some(length), Advice::DontNeed)?)
 }

@@ -1,9 +1,11 @@
 //! Sockets on POSIX systems.
 
 use std::ffi::CString;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Write};
+use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::SocketAddr;
+use std::time::Duration;
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::{Errno, FdFlags, Result, fcntl_setfd};
@@ -25,17 +27,11 @@ const WRITE_BYTES_MAX: usize = i32::MAX as usize;
 const NAME_ATTEMPTS: usize = 64;
 
 /// Creates a close-on-exec, non-blocking stream socket.
-///
-/// # Errors
-/// The system's error.
 pub fn stream_socket(family: AddressFamily) -> Result<OwnedFd> {
     configure(net::socket(family, SocketType::STREAM, None)?)
 }
 
 /// Accepts a connection as a close-on-exec, non-blocking socket.
-///
-/// # Errors
-/// The system's error.
 pub fn accept(listener: BorrowedFd<'_>) -> Result<OwnedFd> {
     // macOS refuses options for a connection that has ended already.
     configure(net::accept(listener)?).map_err(|_| Errno::CONNABORTED)
@@ -117,17 +113,11 @@ pub fn socket_family(socket: BorrowedFd<'_>) -> Result<AddressFamily> {
 }
 
 /// Writes once, without raising SIGPIPE.
-///
-/// # Errors
-/// The system's error.
 pub fn send(socket: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize> {
     net::send(socket, bytes.get(..WRITE_BYTES_MAX).unwrap_or(bytes), SEND_FLAGS)
 }
 
 /// As [`send`], from several buffers.
-///
-/// # Errors
-/// The system's error.
 pub fn send_parts(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>]) -> Result<usize> {
     match parts.split_at(parts_that_fit(parts.iter().map(|part| part.len()))) {
         ([], [long, ..]) => send(socket, long),
@@ -150,6 +140,27 @@ pub fn interface_index(name: &str) -> Option<u32> {
     let name = CString::new(name).ok()?;
     // SAFETY: a string with a NUL, which outlives the call.
     Some(unsafe { libc::if_nametoindex(name.as_ptr()) }).filter(|index| *index != 0)
+}
+
+/// Distinguishes a socket from others that had or will have its descriptor: its own address and port.
+pub type SocketId = std::net::SocketAddr;
+
+pub fn socket_id(tcp: &TcpStream) -> Option<SocketId> {
+    tcp.local_addr().ok()
+}
+
+/// Sends bytes at once. `TCP_NOPUSH` would hold them back for seconds if no others follow.
+pub fn send_deferred(mut tcp: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    tcp.write(bytes)
+}
+
+/// Limits how long a read or a write waits.
+pub fn set_timeouts(tcp: &TcpStream, timeout: Duration) -> io::Result<()> {
+    match tcp.set_read_timeout(Some(timeout)).and_then(|()| tcp.set_write_timeout(Some(timeout))) {
+        // macOS sets no option on a connection that has ended. Nothing waits on it, and the next read tells why it ended.
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
+        set => set,
+    }
 }
 
 #[cfg(test)]

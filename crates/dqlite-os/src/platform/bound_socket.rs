@@ -1,4 +1,4 @@
-//! Bound socket, with all that its address consists of.
+//! A bound socket, together with the file or second socket that its address needs.
 
 use std::iter;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -36,7 +36,7 @@ impl BoundSocket {
     /// Removes the socket file, if there is one. Returns the name if an abstract socket still has it.
     pub fn keep_abstract_name(&mut self) -> Option<&[u8]> {
         let had_file = self.file.take().is_some();
-        self.name.as_deref().filter(|_| !had_file || self.alias.is_some())
+        if had_file && self.alias.is_none() { None } else { self.name.as_deref() }
     }
 }
 

@@ -9,9 +9,30 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::sockopt;
+use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::base::limits::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES};
+/// Silence after which a connection is probed. It costs a packet a minute. Without it, machines that vanished
+/// would keep their descriptors, and transactions, for ever.
+pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+
+/// The time between two probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The number of unanswered probes after which the connection is closed.
+const KEEPALIVE_PROBES: u32 = 6;
+
+/// The flag of `mmap` for pages that mostly stay untouched. Without it Linux refuses more of them than it has memory.
+#[cfg(target_os = "linux")]
+pub const MAP_UNRESERVED: i32 = libc::MAP_NORESERVE;
+/// Other systems need no such flag.
+#[cfg(not(target_os = "linux"))]
+pub const MAP_UNRESERVED: i32 = 0;
+
+/// The process's limit for writable address space in bytes, if it has one.
+pub fn address_space_limit() -> Option<u64> {
+    [Resource::As, Resource::Data].into_iter().filter_map(|limit| getrlimit(limit).current).min()
+}
 
 /// Whether the error says that the system or file system lacks the operation. `ENOTSUP` is a number of its own on
 /// macOS, and ZFS answers `EINVAL`.
