@@ -46,7 +46,7 @@ BUILT            := $(BUILT)/$(if $(UNOPTIMISED),debug,$(PROFILE))
 
 # Cargo unifies features among the selected packages, so each other selection compiles the library and many dependencies again.
 # Tests select the whole workspace; a cross build tests only the library.
-TEST_PACKAGES := $(if $(CROSS),-p dqlite,--workspace)
+TEST_PACKAGES := $(if $(CROSS),-p dqlite-lib,--workspace)
 BUILD = --locked $(FEATURES) $(PLATFORM_FEATURES)
 ifeq ($(PROFILE),test)
 # An example has the features of tests.
@@ -54,7 +54,7 @@ BUILD_LIBRARY  = $(CARGO) build $(BUILD) $(TEST_PACKAGES) --example test_library
 BUILD_PROGRAMS = $(CARGO) build $(BUILD) --workspace --lib --bins --examples
 LIBRARY_ARCHIVE := $(BUILT)/examples/libtest_library.a
 else
-BUILD_LIBRARY  = $(CARGO) rustc $(BUILD) -p dqlite --lib --crate-type staticlib --profile $(LIBRARY_PROFILE)
+BUILD_LIBRARY  = $(CARGO) rustc $(BUILD) -p dqlite-lib --lib --crate-type staticlib --profile $(LIBRARY_PROFILE)
 BUILD_PROGRAMS = $(CARGO) build $(BUILD) -p dqlite-node -p dqlite-loadable $(1) --profile $(PROGRAMS_PROFILE)
 LIBRARY_ARCHIVE := $(BUILT)/libdqlite.a
 endif

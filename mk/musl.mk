@@ -26,7 +26,7 @@ $(MUSL_CC): FORCE
 # The library with the unwinder, which musl lacks, and with replacements for what is slow in musl; unwind.o must be first. Without section
 # groups every symbol can be made local, so that no other Rust library in the program gets its personality routine called by our unwinder.
 $(MUSL_WORK)/all.o: $(SOURCES) $(MUSL_WORK)/unwind.o $(MUSL_WORK)/string.o $(MUSL_WORK)/sqlite_heap.o tools/musl/sections.ld
-	$(MUSL_CARGO) $(CARGO) rustc --locked -p dqlite --lib --crate-type staticlib --profile $(LIBRARY_PROFILE) --target $(MUSL_TARGET)
+	$(MUSL_CARGO) $(CARGO) rustc --locked -p dqlite-lib --lib --crate-type staticlib --profile $(LIBRARY_PROFILE) --target $(MUSL_TARGET)
 	$(LD) -r -o $@ -T tools/musl/sections.ld --force-group-allocation --wrap=_Unwind_RaiseException $(filter %.o,$^) \
 		--whole-archive $(TARGET)/$(MUSL_TARGET)/$(notdir $(BUILT))/libdqlite.a --no-whole-archive '$(MUSL_UNWIND)'
 

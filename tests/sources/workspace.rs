@@ -52,9 +52,9 @@ fn features_of(dependency: &str, package: &str) -> String {
 
 #[test]
 fn the_allocator_and_the_c_api_do_not_reach_programs_that_embed_a_node() {
-    assert_eq!(features_of("dqlite", "dqlite-embed"), "embedded");
-    assert_eq!(features_of("dqlite", "dqlite"), "allocator,c-api,default");
-    assert_eq!(features_of("dqlite", "dqlite-node"), "allocator,c-api,default,embedded");
+    assert_eq!(features_of("dqlite-lib", "dqlite-embed"), "embedded");
+    assert_eq!(features_of("dqlite-lib", "dqlite-lib"), "allocator,c-api,default");
+    assert_eq!(features_of("dqlite-lib", "dqlite-node"), "allocator,c-api,default,embedded");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn the_minor_version_of_the_crates_rises_with_the_release() {
 fn members_require_their_own_version_of_each_other() {
     let expected = concat!("version = \"=", env!("CARGO_PKG_VERSION"), "\"");
     let mut dependencies = table("Cargo.toml", "workspace.dependencies");
-    dependencies.retain(|line| line.starts_with("dqlite"));
+    dependencies.retain(|line| line.starts_with("dqlite-lib"));
     assert!(!dependencies.is_empty());
     assert_eq!(dependencies.iter().find(|line| !line.contains(expected)), None);
 }
