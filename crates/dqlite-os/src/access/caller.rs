@@ -30,11 +30,11 @@ pub fn is_in_other_namespace(directory: &Path) -> bool {
     peer.is_some_and(|peer| peer.as_pathname().is_some_and(|path| path.ends_with(folder::SOCKET)))
 }
 
-/// Connects to the access socket, and checks that it may have the token. `None` if there is no such socket.
+/// Connects to the access socket, and checks that its owner may be sent the token. `None` if there is no such socket.
 pub fn open(directory: &Path) -> io::Result<Option<(UnixStream, AccessFile)>> {
     let place = directory.display();
     let failed = |what: &str, error: io::Error| match error.kind() {
-        // A power failure may leave the file without its bytes.
+        // A power failure may leave the file empty.
         ErrorKind::NotFound
         | ErrorKind::NotADirectory
         | ErrorKind::ConnectionRefused
@@ -76,7 +76,7 @@ pub fn request(
     timeout: Duration,
 ) -> io::Result<OwnedFd> {
     let request = file.token.request(address).ok_or_else(|| io::Error::other("the address is too long"))?;
-    // A new socket takes all of it. The node may have refused already; then its answer says why.
+    // The request fits a new socket's buffer. The node may have refused already; then its answer says why.
     let _ = platform::send(socket.as_fd(), &request);
     // macOS sets no option on a connection that has ended, where nothing needs to wait.
     socket.set_nonblocking(socket.set_read_timeout(Some(timeout)).is_err())?;

@@ -21,13 +21,13 @@ pub struct AccessFile {
     /// The `NAME` of `@NAME`.
     pub socket: String,
     pub token: AccessToken,
-    /// Tells the node's directory from its copies.
+    /// Distinguishes the node's directory from its copies.
     directory: String,
     pub address: String,
 }
 
 impl AccessFile {
-    /// Contents with a new token.
+    /// Creates the contents, with a new token.
     pub fn new(directory: &Path, socket: String, address: &str) -> io::Result<Self> {
         Ok(Self {
             socket,

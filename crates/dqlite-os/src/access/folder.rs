@@ -3,13 +3,13 @@
 /// The folder's name.
 pub const NAME: &str = "dqlite-embed";
 
-/// The lock for starts and stops, from the data directory. It also shows that a program has embedded the node.
+/// The lock for starts and stops, relative to the data directory. It also shows that a program has embedded the node.
 pub const LOCK: &str = "dqlite-embed/lock";
 
 /// The second socket of local access, for other containers on the same volume.
 pub const SOCKET: &str = "dqlite-embed/dqlite-access-socket";
 
-/// The node has that socket once this file exists. Without a need it has none, since some tools cannot copy a socket.
+/// The node creates that socket only once this file exists, since some tools cannot copy a directory with a socket.
 pub const SOCKET_REQUEST: &str = "dqlite-embed/shared";
 
 /// The commit mark, which the node keeps once this file exists.
@@ -25,7 +25,7 @@ pub fn stem_of(database: &str) -> String {
     database.bytes().map(escape).collect()
 }
 
-/// The database for which [`stem_of`] gives exactly this stem.
+/// The database for which [`stem_of`] returns exactly this stem.
 pub fn database_of(stem: &str) -> Option<String> {
     let mut parts = stem.split('=');
     let mut bytes = parts.next()?.as_bytes().to_vec();

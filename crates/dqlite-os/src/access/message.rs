@@ -58,12 +58,15 @@ impl AccessToken {
         if let Some((_, length)) = SERVICES.iter().find(|(service, _)| *service == address) {
             return Some([self.0.as_bytes(), length].concat());
         }
-        let len = u16::try_from(address.len()).ok().filter(|_| address.len() <= ADDRESS_BYTES_MAX)?;
+        if address.len() > ADDRESS_BYTES_MAX {
+            return None;
+        }
+        let len = u16::try_from(address.len()).ok()?;
         Some([self.0.as_bytes(), &len.to_le_bytes(), address.as_bytes()].concat())
     }
 
     /// The address and the length of the request that `bytes` begin with; `None` while it is incomplete. A part of a
-    /// token is never judged.
+    /// token is never compared, which would let a caller guess it byte by byte.
     pub fn check<'a>(&self, bytes: &'a [u8]) -> Option<Result<(&'a str, usize), AccessAnswer>> {
         let (token, rest) = bytes.split_first_chunk()?;
         if !self.matches(token) {
@@ -108,7 +111,7 @@ impl AccessAnswer {
     }
 
     pub fn send(self, caller: BorrowedFd<'_>) {
-        // A new socket takes one byte, unless the caller has gone.
+        // One byte always fits a new socket's buffer, so this fails only if the caller has disconnected.
         let _ = platform::send(caller, &[self as u8]);
     }
 }

@@ -1,4 +1,4 @@
-//! Frames on a blocking Unix socket: two 32-bit counts, so many 64-bit words, and so many bytes. All is little-endian.
+//! Frames on a blocking Unix socket: two 32-bit counts, then that many 64-bit words and bytes. All are little-endian.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read};
@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 2 << 20;
 pub struct ReplicaChannel {
     socket: BufReader<SharedStream>,
     queued: Vec<u8>,
-    /// Named before the calls of each flush.
+    /// The lane that each flush selects before its calls.
     lane: Option<usize>,
 }
 
@@ -76,9 +76,11 @@ impl ReplicaChannel {
         self.socket().set_read_timeout(None).map(|()| peeked != Err(Errno::AGAIN))
     }
 
-    /// The call leaves with the next [`Self::flush`].
+    /// Queues the call for the next [`Self::flush`].
     pub fn queue(&mut self, call: &ReplicaCall) {
-        if let Some(lane) = self.lane.filter(|_| self.queued.is_empty()) {
+        if let Some(lane) = self.lane
+            && self.queued.is_empty()
+        {
             self.queue_frame(&ReplicaCall::Lane(lane).encode().0, &[]);
         }
         let (words, bytes) = call.encode();
@@ -95,7 +97,7 @@ impl ReplicaChannel {
         Ok(())
     }
 
-    /// Returns the answer, after the node's time when it answered.
+    /// Returns the node's time when it answered, and the answer.
     pub fn call(&mut self, call: &ReplicaCall) -> io::Result<(u64, ReplicaAnswer)> {
         self.queue(call);
         self.flush()?;

@@ -11,7 +11,7 @@ pub enum Newness {
     Matching { entries: (u64, u64), digest: u64 },
 }
 
-/// Names one content within a run of the node.
+/// Identifies the content of a database until the node restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VersionKey {
     /// The database's instance, and the version's number.
@@ -33,7 +33,7 @@ pub struct PinnedVersion {
     pub page_size: u32,
 }
 
-/// The first four have no answer.
+/// A reader's request. The first four variants get no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaCall {
     /// Further calls are on this lane. Only for a node whose [`super::PinState`] has several.

@@ -30,13 +30,13 @@ pub struct PinState {
 }
 
 impl PinState {
-    /// That of the first lane.
+    /// Returns the state of the first lane.
     pub fn create() -> io::Result<(Self, File)> {
         let (words, file) = SharedWords::create()?;
         Ok((Self { words: Arc::new(Words::Lanes(words)), lane: 0 }, file))
     }
 
-    /// That of the first lane.
+    /// Returns the state of the first lane.
     pub fn open(file: &File) -> io::Result<Self> {
         let words = if file.metadata()?.len() > size_of::<u64>() as u64 {
             Words::Lanes(SharedWords::open(file)?)
@@ -46,7 +46,7 @@ impl PinState {
         Ok(Self { words: Arc::new(words), lane: 0 })
     }
 
-    /// That of another lane of the connection, if there is such a lane.
+    /// The state of another lane of the connection, if there is such a lane.
     pub fn of_lane(&self, lane: usize) -> Option<Self> {
         (lane < self.lane_count()).then(|| Self { words: Arc::clone(&self.words), lane })
     }
@@ -72,7 +72,7 @@ impl PinState {
         self.lanes().iter().any(|word| word.load(SeqCst) & 1 == 1)
     }
 
-    /// Call this after [`Self::has_transaction`]. `None` from readers of release 7, which do not tell.
+    /// Call this after [`Self::has_transaction`]. `None` from readers of release 7, which do not publish it.
     pub fn last_use(&self) -> Option<u64> {
         Some(self.last_use_word()?.load(Relaxed)).filter(|time| *time != 0)
     }

@@ -24,11 +24,11 @@ pub enum Field {
     Epoch,
     /// 0 without a lease.
     LeaseEnd,
-    /// A read by the lease includes the log up to here.
+    /// A read under the lease must include the log up to this index.
     LeaseIndex,
-    /// Never ahead of the databases.
+    /// The last applied index. It is published after the databases have changed.
     Applied,
-    /// Until when all commits are known to be applied; 0 if they never were.
+    /// The last time at which the node is known to have had all commits; 0 if it never had.
     UpToDateAt,
     /// From this time on a reader has to tell the node that it wants a lease.
     ReportReadsAt,
@@ -36,7 +36,7 @@ pub enum Field {
     AdmitsProcesses,
     /// The last log entry that may have changed any database.
     UnknownChange,
-    /// It rises before a slot of the page file is used again, which ends all addresses. 0 if the node hands out none: it has
+    /// It rises before a slot of the page file is used again, which invalidates all addresses. 0 if the node hands out none: it has
     /// no page file, or is of a release before 8.
     AddressGeneration,
 }
@@ -115,7 +115,7 @@ impl ReadState {
         Some(self.get(Field::Epoch)).filter(|epoch| epoch & 1 == 1)
     }
 
-    /// For how long commits may have been missed. `None` if the node has not caught up since it started.
+    /// The age of the node's data: for how long it may have missed commits. `None` if the node has not caught up since it started.
     pub fn age(&self, now: u64) -> Option<Duration> {
         let known = self.get(Field::UpToDateAt);
         (known > 0).then(|| Duration::from_nanos(now.saturating_sub(known)))
