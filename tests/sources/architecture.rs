@@ -16,7 +16,8 @@ const MODULES: Layout = &[
     ("base", &[]),
     ("codec", &["base"]),
     ("format", &["base", "codec"]),
-    ("platform", &["base"]),
+    // A module of `dqlite-os`, which the library exports again.
+    ("platform", &[]),
     ("disk", &["base", "platform"]),
     ("pages", &["base"]),
     ("storage", &["base", "codec", "format", "disk", "pages"]),
@@ -60,20 +61,21 @@ const MODULES: Layout = &[
 const CRATES: &[(&str, &[&str])] = &[
     ("crc32fast", &["base"]),
     ("crossbeam_channel", &["runtime"]),
-    ("dqlite_os::access", &["platform", "runtime"]),
+    ("dqlite_os::access", &["runtime"]),
     ("dqlite_formats::btree", &["codec", "format", "pages", "runtime", "admin"]),
     ("dqlite_formats::cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
     ("dqlite_formats::protocol", &["base", "codec"]),
+    // Modules import it as `crate::platform`, for which `MODULES` has the rules.
+    ("dqlite_os::platform", &[]),
     ("dqlite_os::resolver", &["runtime"]),
-    ("getrandom", &["platform", "vfs", "sqlite", "runtime", "admin"]),
-    ("libc", &["platform", "ffi", "sqlite"]),
+    ("getrandom", &["vfs", "sqlite", "runtime", "admin"]),
+    ("libc", &["ffi", "sqlite"]),
     ("libsqlite3_sys", &["vfs", "sqlite"]),
     ("lz4_flex", &["format"]),
-    ("mimalloc", &["platform"]),
     ("mio", &["runtime"]),
     ("psm", &["sqlite"]),
     ("raft", &["consensus"]),
-    ("rustix", &["platform", "disk", "vfs", "runtime"]),
+    ("rustix", &["disk", "vfs", "runtime"]),
     ("sha1", &["admin"]),
     ("slog", &["consensus"]),
 ];
@@ -175,6 +177,10 @@ const NODE: Layout = &[
 /// The modules whose folders and files have an order of their own.
 const LAYOUTS: &[(&str, Layout)] = &[("runtime", RUNTIME), ("node", NODE)];
 
+const FORMATS_SOURCES: &str = "crates/dqlite-formats/src";
+
+const OS_SOURCES: &str = "crates/dqlite-os/src";
+
 const SERVER_SOURCES: &str = "crates/dqlite-node/src";
 
 const SHARED_SOURCES: &str = "crates/dqlite-server/src";
@@ -183,8 +189,10 @@ const EMBED_SOURCES: &str = "crates/dqlite-embed/src";
 
 const VFS_SOURCES: &str = "crates/dqlite-vfs-core/src";
 
-/// The modules of the VFS and of each crate of the server, from the bottom up. Each may import those before it.
+/// The modules of other crates, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
+    (FORMATS_SOURCES, &["btree", "settings", "cluster", "protocol", "lib"]),
+    (OS_SOURCES, &["platform", "resolver", "access", "lib"]),
     (
         VFS_SOURCES,
         &[
@@ -295,7 +303,7 @@ const OWN_WORDS: &[&str] = &[
 /// Public types with one name that are always written with their module, as in `consensus::Effect`.
 const SHARED_NAMES: &[&str] = &["Effect", "Message"];
 
-const UNSAFE_MODULES: &[&str] = &["platform", "ffi", "vfs", "sqlite"];
+const UNSAFE_MODULES: &[&str] = &["ffi", "vfs", "sqlite"];
 
 /// Names of calls that only Linux has, or that mean something else on macOS or FreeBSD, and of the conditions that
 /// choose between systems. Only `platform` uses them.
@@ -315,6 +323,9 @@ const PLATFORM_TEXTS: &[&str] =
 
 /// Beyond this length, a file usually has more than one job.
 const FILE_LINES_MAX: usize = 700;
+
+/// The number of `Result<_, String>` in all crates. Callers only show these errors. Lower it when you remove one.
+const STRING_ERRORS_MAX: usize = 999;
 
 /// Strings that must not stay in any file.
 const LEFTOVERS: &[&str] =
@@ -442,8 +453,12 @@ fn imports_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
     found
 }
 
-/// Whether `word` stands in `code` as a whole word followed by one of `::` or ` as`, or after `use `.
+/// Whether `word` stands in `code` as a whole word followed by one of `::` or ` as`, or after `use `. A `word` such as
+/// `dqlite_os::access` names one module of a crate.
 fn mentions_crate(code: &str, word: &str) -> bool {
+    if let Some((name, module)) = word.split_once("::") {
+        return imports_after(code, &format!("{name}::")).contains(&module);
+    }
     code.match_indices(word).any(|(at, _)| {
         let before = &code[..at];
         let after = &code[at + word.len()..];
@@ -661,7 +676,7 @@ fn misplaced_platform_calls(source: &Source) -> Vec<String> {
     }
     let words = PLATFORM_WORDS.split_whitespace().filter(|word| has_word(&source.code, word));
     let found = words.chain(PLATFORM_TEXTS.iter().copied().filter(|text| source.text.contains(text)));
-    found.map(|call| format!("{}: `{call}` outside src/platform", source.path.display())).collect()
+    found.map(|call| format!("{}: `{call}` outside the platform layer", source.path.display())).collect()
 }
 
 fn too_long(source: &Source) -> Option<String> {
@@ -671,8 +686,23 @@ fn too_long(source: &Source) -> Option<String> {
     })
 }
 
+/// Counts the types `Result<_, String>`.
+fn string_errors(code: &str) -> usize {
+    let code = code.split_whitespace().collect::<String>().replace("->", "");
+    let has_string_error = |rest: &str| {
+        let mut depth = 1;
+        let end = rest.find(|character| {
+            depth += i32::from(character == '<') - i32::from(character == '>');
+            depth == 0
+        });
+        end.is_some_and(|end| rest[..end].trim_end_matches(',').ends_with(",String"))
+    };
+    code.match_indices("Result<").filter(|(at, found)| has_string_error(&code[at + found.len()..])).count()
+}
+
 fn leftovers(path: &Path, text: &str) -> Vec<String> {
-    let library = if path.starts_with("src") { LEFTOVERS_OF_THE_LIBRARY } else { &[] };
+    let library =
+        if path.starts_with("src") || path.starts_with(OS_SOURCES) { LEFTOVERS_OF_THE_LIBRARY } else { &[] };
     let mut found = Vec::new();
     for (number, line) in text.lines().enumerate() {
         for marker in LEFTOVERS.iter().chain(library).filter(|marker| line.contains(*marker)) {
@@ -744,6 +774,13 @@ fn sources() -> Vec<Source> {
     sources
 }
 
+/// The source files of all crates.
+fn workspace_sources() -> Vec<Source> {
+    let crates = fs::read_dir("crates").unwrap().map(|entry| entry.unwrap().path().join("src"));
+    let others = crates.filter(|folder| folder.is_dir()).flat_map(|folder| sources_in(&folder));
+    sources().into_iter().chain(others).collect()
+}
+
 /// Every source file but the ones that hold unit tests only.
 fn sources_in(folder: &Path) -> Vec<Source> {
     let mut paths = Vec::new();
@@ -771,6 +808,7 @@ fn modules_import_only_what_the_layout_allows() {
     assert_eq!(sample("src/vfs/mod.rs", "fn f() { mio::net::f(); }").len(), 1);
     assert_eq!(sample("src/vfs/mod.rs", "use crate::base::raft::f;"), [""; 0]);
     assert_eq!(sample("src/elsewhere/mod.rs", "").len(), 1);
+    assert_eq!(sample("src/pages/store.rs", "use dqlite_formats::{btree, protocol::Reader};").len(), 1);
 
     assert_none(&sources().iter().flat_map(wrong_imports).collect::<Vec<_>>());
 }
@@ -834,7 +872,7 @@ fn things_have_the_names_of_the_field() {
     assert_eq!(sample("// Whoever comes first."), 1);
 
     let mut paths = Vec::new();
-    for folder in ["src", "tests"] {
+    for folder in ["src", OS_SOURCES, "tests"] {
         rust_files(Path::new(folder), &mut paths);
     }
     let texts = paths.iter().filter(|path| !path.ends_with("architecture.rs"));
@@ -900,10 +938,7 @@ fn a_file_is_one_concept() {
     let tested = format!("fn a() {{}}\n#[cfg(test)]\nmod tests {{\n{long}}}\n");
     assert_eq!(too_long(&Source::new(Path::new("src/base/a.rs"), &tested)), None);
 
-    let crates = fs::read_dir("crates").unwrap().map(|entry| entry.unwrap().path().join("src"));
-    let others = crates.filter(|folder| folder.is_dir()).flat_map(|folder| sources_in(&folder));
-    let all: Vec<_> = sources().into_iter().chain(others).collect();
-    assert_none(&all.iter().filter_map(too_long).collect::<Vec<_>>());
+    assert_none(&workspace_sources().iter().filter_map(too_long).collect::<Vec<_>>());
 }
 
 #[test]
@@ -934,6 +969,19 @@ fn a_type_of_a_state_machine_has_few_fields_and_few_files() {
 }
 
 #[test]
+fn the_number_of_string_errors_does_not_grow() {
+    assert_eq!(string_errors("fn a() -> Result<Vec<(u8, fn() -> u8)>,\n String> {}"), 1);
+    assert_eq!(string_errors("Result<Result<(), String>, String>"), 2);
+    assert_eq!(string_errors("io::Result<Map<u8, String>>; Result<String, Error>"), 0);
+
+    let found: usize = workspace_sources().iter().map(|source| string_errors(&source.code)).sum();
+    assert!(
+        found <= STRING_ERRORS_MAX,
+        "at most {STRING_ERRORS_MAX} string errors, found {found}: use an error type"
+    );
+}
+
+#[test]
 fn nothing_is_left_behind() {
     let sample =
         |path: &str, marker: &str| leftovers(Path::new(path), &format!("fn a() {{ {marker}) }}")).len();
@@ -943,7 +991,7 @@ fn nothing_is_left_behind() {
     assert_eq!(sample("tests/a.rs", LEFTOVERS_OF_THE_LIBRARY[0]), 0);
 
     let mut paths = Vec::new();
-    for folder in ["src", "tests"] {
+    for folder in ["src", OS_SOURCES, "tests"] {
         rust_files(Path::new(folder), &mut paths);
     }
     let found: Vec<_> = paths
