@@ -1,5 +1,5 @@
-//! Refuses unsupported targets, warns of a faulty compiler, and sets the linker's options for the shared libraries
-//! that cargo links: the example `test_library`, and that of `cargo cinstall`. `make` links its own.
+//! Refuses unsupported targets, warns of a faulty compiler, and sets the linker's options for the example
+//! `test_library`. `make` links the shipped library itself.
 
 use std::env;
 use std::process::Command;
@@ -14,26 +14,13 @@ fn main() {
         println!("cargo::warning={warning}");
     }
     let system = env::var("CARGO_CFG_TARGET_OS").unwrap_or_default();
-    let options: &[&str] = match system.as_str() {
-        "linux" | "freebsd" => &["-z,relro,-z,now,-z,nodelete"],
-        "macos" => &[],
-        _ => {
-            let target = env::var("TARGET").unwrap_or_default();
-            println!("cargo::error=libdqlite builds for Linux, macOS and FreeBSD, not for {target}.");
-            return;
-        }
-    };
+    if !["linux", "macos", "freebsd"].contains(&system.as_str()) {
+        let target = env::var("TARGET").unwrap_or_default();
+        println!("cargo::error=libdqlite builds for Linux, macOS and FreeBSD, not for {target}.");
+    }
     // Cargo has no narrower way to reach an example that is a library.
     if system == "linux" && env::var_os("CARGO_FEATURE_SEEDED_BUGS").is_some() {
-        for option in ["-soname,libdqlite.so.0"].iter().chain(options) {
-            println!("cargo::rustc-link-arg=-Wl,{option}");
-        }
-    }
-    // `cargo cinstall` passes its own name.
-    if env::var_os("CARGO_FEATURE_CAPI").is_some() {
-        for option in options {
-            println!("cargo::rustc-cdylib-link-arg=-Wl,{option}");
-        }
+        println!("cargo::rustc-link-arg=-Wl,-soname,libdqlite.so.0,-z,relro,-z,now,-z,nodelete");
     }
 }
 
