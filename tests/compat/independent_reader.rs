@@ -49,7 +49,7 @@ fn python(arguments: &[&str]) -> String {
 }
 
 fn tools() -> String {
-    format!("{}/tools", env!("CARGO_MANIFEST_DIR"))
+    std::path::absolute("tools").unwrap().display().to_string()
 }
 
 /// The file of a database after each of some transactions.

@@ -33,7 +33,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 fn corpus(target: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target)
+    PathBuf::from("fuzz/corpus").join(target)
 }
 
 /// The files of a corpus in the order of their names.

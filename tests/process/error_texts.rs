@@ -713,7 +713,7 @@ fn every_function_that_fails_says_why_where_the_header_promises_it() {
     offline(&mut table);
     let refused = damaged(&mut table);
     assert!(refused > 30, "{refused} directories were refused");
-    let exported = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/include/symbols.txt")).unwrap();
+    let exported = fs::read_to_string("include/symbols.txt").unwrap();
     let missing: Vec<&str> = exported
         .split_whitespace()
         .filter(|name| !CANNOT_FAIL.contains(name) && !table.called.contains(*name))

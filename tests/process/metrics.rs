@@ -388,7 +388,7 @@ fn the_leader_shows_a_follower_that_is_down_and_behind() {
 /// The table in the documentation is the list that operators may rely on.
 #[test]
 fn every_figure_is_documented_with_its_kind_and_nothing_else_is() {
-    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.tsv")).unwrap();
+    let text = std::fs::read_to_string("docs/metrics.tsv").unwrap();
     let documented: Vec<(String, String)> = text
         .lines()
         .skip(1)

@@ -57,7 +57,7 @@ impl Recorded {
 }
 
 fn golden(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/peer").join(format!("{name}.json"))
+    PathBuf::from("tests/golden/peer").join(format!("{name}.json"))
 }
 
 /// The connections of a capture.

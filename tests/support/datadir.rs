@@ -23,7 +23,7 @@ pub struct Golden {
 
 /// All golden directories.
 pub fn load_all() -> Vec<Golden> {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/datadir");
+    let root = PathBuf::from("tests/golden/datadir");
     let mut paths: Vec<_> = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(paths.len() > 80, "the golden directories are not there");

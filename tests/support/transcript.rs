@@ -45,7 +45,7 @@ pub struct Step {
 
 /// Reads all transcripts, in order of their names.
 pub fn load_all() -> Vec<Transcript> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/client");
+    let folder = PathBuf::from("tests/golden/client");
     let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     let transcripts: Vec<_> = paths.iter().map(|path| Transcript::load(path)).collect();

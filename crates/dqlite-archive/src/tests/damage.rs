@@ -137,7 +137,7 @@ fn no_content_makes_the_reader_panic_or_loop() {
 
 #[test]
 fn the_corpus_of_the_fuzzer_has_a_valid_sample_of_each_layer() {
-    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus/archive");
+    let folder = std::path::Path::new("../../fuzz/corpus/archive");
     if std::env::var_os("DQLITE_TEST_REWRITE").is_some() {
         let store = Arc::new(Memory::default());
         let mut model = Model::new(1, 7, 1000);

@@ -10,7 +10,7 @@ use crate::store::Directory;
 use crate::{Decrypt, Place, Store, Target};
 
 fn recorded() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("recorded")
+    std::path::absolute("recorded").unwrap()
 }
 
 #[expect(deprecated, reason = "X25519 keys are what age-keygen makes by default")]

@@ -27,7 +27,7 @@ fn sample() -> Vec<u8> {
 
 #[test]
 fn the_fuzz_corpus_is_decoded() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus/changes");
+    let corpus = Path::new("../../fuzz/corpus/changes");
     if std::env::var_os("DQLITE_TEST_REWRITE").is_some() {
         fs::create_dir_all(&corpus).unwrap();
         fs::write(corpus.join("two-tables"), sample()).unwrap();
