@@ -282,7 +282,7 @@ fn interleave(seed: u64) -> Result<(u64, u64), String> {
     let mut below = |bound: usize| usize::try_from(prng.below(bound as u64)).unwrap();
     let mut clients = Clients::new([Reads::Lease, Reads::Quorum][below(2)]);
     clients.commit(1, "INSERT INTO t VALUES(0), (0), (0), (0), (0)");
-    let mut newest = vec![0; 6];
+    let mut newest = [0; 6];
     let rows = 1 + below(6);
     let mut states = [(); 4].map(|()| (Sent::End, "ok".to_owned()));
     for step in 1..300 {

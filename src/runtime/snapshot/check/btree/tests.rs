@@ -140,7 +140,7 @@ fn damage_that_sqlite_finds_is_found() {
             }
             let no = any(&mut prng) % (sound.len() - 1) + 1;
             // Half of the changes hit the bytes with the page's structure.
-            let most = if prng.next_u64() % 2 == 0 { 24 } else { 1024 };
+            let most = if prng.next_u64().is_multiple_of(2) { 24 } else { 1024 };
             let at = any(&mut prng) % most;
             let mut page = sound[no].to_vec();
             page[at] ^= 1 << (prng.next_u64() % 8);
