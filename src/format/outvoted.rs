@@ -11,8 +11,9 @@ pub fn encode(outvoted: &Outvoted) -> String {
 
 pub fn decode(text: &str) -> Option<Outvoted> {
     let mut words = text.strip_suffix('\n')?.split(' ');
+    let index = words.next()?.parse().ok()?;
     // Release 6 stores the difference of the digests there, and overwrites a page unless it is zero.
-    let (index, _): (u64, u64) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    let _difference: u64 = words.next()?.parse().ok()?;
     Some(Outvoted { index, database: words.map(|word| word.parse().ok()).collect::<Option<_>>()? })
 }
 

@@ -373,8 +373,8 @@ impl Planner<'_> {
         if last < self.snapshot_index() {
             return Err(self.behind_snapshot(last));
         }
-        let first = self.plan.entries.first();
-        if let Some(first) = first.filter(|_| self.snapshot.is_none())
+        if self.snapshot.is_none()
+            && let Some(first) = self.plan.entries.first()
             && first.kind != EntryKind::Change
         {
             let text =

@@ -45,7 +45,10 @@ impl StoredVerdict {
         let mut lines = text.lines();
         let time = lines.next()?.strip_prefix("time ")?.parse().ok()?;
         let finding = |line: &str| {
-            let (name, text) = line.split_once(' ').filter(|_| !line.contains(char::is_control))?;
+            if line.contains(char::is_control) {
+                return None;
+            }
+            let (name, text) = line.split_once(' ')?;
             Some((Check::ALL.into_iter().find(|check| check.name() == name)?, text.to_owned()))
         };
         Some(Self { time, findings: lines.map(finding).collect::<Option<_>>()? })

@@ -99,7 +99,8 @@ fn record_len(record: &[u8]) -> Option<usize> {
             10 | 11 => return None,
             _ => (kind - 12) / 2,
         };
-        (len, types) = (len.checked_add(value)?, rest);
+        len = len.checked_add(value)?;
+        types = rest;
     }
     Some(len)
 }
@@ -181,7 +182,8 @@ mod tests {
         let mut page = page(13, &[6, 5, 3, 1, 17, 7, b'a', b'b']);
         page[3] = 0xff;
         assert!(!ends_within(&page), "more cells than have room");
-        (page[3], page[8]) = (0, 0xff);
+        page[3] = 0;
+        page[8] = 0xff;
         assert!(!ends_within(&page), "a cell beyond the end");
         for len in [1, 4, 8] {
             assert!(!ends_within(&page[..len]), "{len} bytes");

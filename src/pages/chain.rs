@@ -144,7 +144,10 @@ impl Chain {
 
     pub(super) fn check_commit(&self, who: WriterId, bytes: u64) -> Result<(), CommitDenied> {
         let lock = self.lock.as_ref().filter(|lock| lock.who == who).ok_or(CommitDenied::LeadershipLost)?;
-        lock.broken.map_or(self.check_writable(), Err)?;
+        if let Some(reason) = lock.broken {
+            return Err(reason);
+        }
+        self.check_writable()?;
         if self.is_damaged && !lock.is_replacement {
             return Err(CommitDenied::Damaged);
         }
@@ -232,7 +235,8 @@ impl Chain {
             }
         };
         let version = Arc::make_mut(&mut next);
-        (version.seq, version.counter) = (seq, counter);
+        version.seq = seq;
+        version.counter = counter;
         let Finished { pages, n_pages, deletes, prepared, id } = finished;
         self.pages_held += pages.len();
         self.recent.note(seq, n_pages, &pages);
@@ -247,7 +251,8 @@ impl Chain {
     }
 
     fn discard_at_once(&mut self, mut version: Version, cause: DiscardCause) -> Arc<Version> {
-        (version.seq, version.counter) = (self.next_seq, self.fresh_counter());
+        version.seq = self.next_seq;
+        version.counter = self.fresh_counter();
         self.next_seq += 1;
         // One more, so that the next writer's counter, which may be this one, counts as used.
         self.counter_max += 1;
@@ -299,7 +304,8 @@ impl Chain {
             if record.seq > next.seq {
                 let version = Arc::make_mut(&mut next);
                 version.advance(&record.pages, record.n_pages);
-                (version.seq, version.counter) = (record.seq, record.counter);
+                version.seq = record.seq;
+                version.counter = record.counter;
             }
             garbage.note_record(record);
         }
@@ -348,7 +354,8 @@ impl Chain {
         if garbage.versions.is_empty() {
             version.advance(&changes.pages, changes.n_pages);
         }
-        (version.seq, version.counter) = (seq, counter);
+        version.seq = seq;
+        version.counter = counter;
         self.recent.note(seq, version.n_pages, &changes.pages);
         self.arrive();
         Ok(garbage)
@@ -359,7 +366,8 @@ impl Chain {
         let mut old = self.discard().versions;
         let mut version = from.clone();
         version.access = version.access.or_else(|| self.committed.access.clone());
-        (version.seq, version.counter) = (self.next_seq, self.fresh_counter());
+        version.seq = self.next_seq;
+        version.counter = self.fresh_counter();
         self.recent.restart(version.seq, version.n_pages);
         old.push(std::mem::replace(&mut self.committed, Arc::new(version)));
         self.arrive();
@@ -372,7 +380,8 @@ impl Chain {
             [(PageNo(1), ..), rest @ ..] if !self.is_idle() => rest,
             [(PageNo(1), ..), ..] => {
                 // There are many databases.
-                (self.versions, self.records) = Default::default();
+                self.versions = VecDeque::new();
+                self.records = VecDeque::new();
                 written
             }
             _ => written,

@@ -72,7 +72,8 @@ impl CommitIds {
 
     /// The database is that of a snapshot at this entry.
     pub(super) fn note_snapshot(&mut self, entry: u64) {
-        (self.known_from, self.entry) = (self.known_from.max(entry), entry);
+        self.known_from = self.known_from.max(entry);
+        self.entry = entry;
     }
 
     pub(super) fn entry(&self) -> u64 {

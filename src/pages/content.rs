@@ -35,11 +35,13 @@ pub fn content_digest<E>(
     if page1::is_base(&first) {
         return Ok(None);
     }
-    let n_pages =
-        Some(page1::page_count(&first)).filter(|count| (1..stored).contains(count)).unwrap_or(stored);
+    let stated = page1::page_count(&first);
+    let n_pages = if (1..stored).contains(&stated) { stated } else { stored };
     let failure = Cell::new(None);
     let free = Freelist::read_from(n_pages, |no| image(no).map_err(|error| failure.set(Some(error))).ok());
-    failure.into_inner().map_or(Ok(()), Err)?;
+    if let Some(error) = failure.into_inner() {
+        return Err(error);
+    }
     let lock_page = pending_page(u32::try_from(first.len()).unwrap_or(u32::MAX));
     let mut digest = term(PageNo(1), crc::page_checksum(&first));
     for no in (2..=n_pages).map(PageNo).filter(|no| *no != lock_page && !free.is_leaf(*no)) {

@@ -39,8 +39,14 @@ impl Freelist {
     }
 
     fn unread(n_pages: u32) -> Self {
-        let (trunks, leaves, written) = Default::default();
-        Self { next: Some(PageNo(1)), missing: 0, n_pages, trunks, leaves, written }
+        Self {
+            next: Some(PageNo(1)),
+            missing: 0,
+            n_pages,
+            trunks: PageSet::default(),
+            leaves: PageSet::default(),
+            written: PageSet::default(),
+        }
     }
 
     /// The page that has to be in memory for [`Self::read`] to go on; `None` when all is read.
@@ -80,7 +86,8 @@ impl Freelist {
 
     fn add_page(&mut self, no: PageNo, image: Option<&[u8]>) {
         if image.and_then(|image| self.read_page(no, image)).is_none() {
-            (self.trunks, self.leaves) = Default::default();
+            self.trunks = PageSet::default();
+            self.leaves = PageSet::default();
         }
     }
 
@@ -157,7 +164,9 @@ impl PageSet {
     fn insert(&mut self, no: u32) {
         let at = no as usize / 64;
         self.0.resize(self.0.len().max(at + 1), 0);
-        self.0.get_mut(at).into_iter().for_each(|bits| *bits |= 1 << (no % 64));
+        if let Some(bits) = self.0.get_mut(at) {
+            *bits |= 1 << (no % 64);
+        }
     }
 }
 

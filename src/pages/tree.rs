@@ -265,7 +265,8 @@ impl Tree {
         let mut found = 0;
         while level > other.level {
             found += beyond_first(mine, limit.saturating_sub(found));
-            (mine, level) = (first_child(mine), level.saturating_sub(1));
+            mine = first_child(mine);
+            level = level.saturating_sub(1);
         }
         for _ in level..other.level {
             theirs = first_child(theirs);

@@ -109,7 +109,10 @@ impl Version {
     }
 
     fn read_with(&self, no: PageNo, caching: Caching) -> Result<Option<PageRef<'_>>, PageError> {
-        match self.tree.get(no).filter(|_| no.0 <= self.n_pages) {
+        if no.0 > self.n_pages {
+            return Ok(None);
+        }
+        match self.tree.get(no) {
             None => Ok(None),
             Some(Found::Held(page)) => Ok(Some(PageRef::Held(page))),
             Some(Found::Evicted(address)) => {

@@ -101,7 +101,8 @@ impl Conn {
         let mut rows = 0;
         let mut step = self.step(id);
         while step == Ok(Step::Row) {
-            (rows, step) = (rows + 1, row(self, id).and_then(|()| self.step(id)));
+            rows += 1;
+            step = row(self, id).and_then(|()| self.step(id));
         }
         self.finalize(id);
         step.map(|_| rows)

@@ -152,7 +152,9 @@ impl Conn {
                 (Err(_), Some(Stop::Outgrown)) => depth = kind.depth(read + read),
                 (Err(_), Some(Stop::Refused(reason))) => return Err(reason),
                 (outcome, _) => {
-                    self.guard.first_read = self.guard.first_read.or((read.linear > 0).then_some(read));
+                    if self.guard.first_read.is_none() && read.linear > 0 {
+                        self.guard.first_read = Some(read);
+                    }
                     if matches!(kind, Kind::Compile(_)) {
                         self.guard.stacks.release();
                     }

@@ -152,7 +152,8 @@ impl Stack {
     /// Runs `call` on this stack.
     pub(super) fn run<T>(&mut self, call: impl FnOnce() -> T) -> T {
         let Some(mapping) = &self.mapping else { return call() };
-        let (own, bytes) = (BOUNDS.get(), mapping.bytes - GUARD_BYTES);
+        let own = BOUNDS.get();
+        let bytes = mapping.bytes - GUARD_BYTES;
         let body = || {
             BOUNDS.set(Bounds::from_here(bytes));
             catch_unwind(AssertUnwindSafe(call))
@@ -179,7 +180,10 @@ impl Mapping {
         // SAFETY: asks for new pages at a place of the system's choice.
         let start = unsafe { libc::mmap(ptr::null_mut(), bytes, libc::PROT_NONE, kind, -1, 0) };
         let is_affordable = bytes <= spare_bytes() / 4;
-        let mapping = (start != libc::MAP_FAILED).then(|| Self { start, bytes, is_affordable })?;
+        if start == libc::MAP_FAILED {
+            return None;
+        }
+        let mapping = Self { start, bytes, is_affordable };
         // SAFETY: both ranges are in the new mapping, which is larger than its guard.
         let code = unsafe {
             // After `mlockall` in the program, the system would fill all pages once they are accessible.

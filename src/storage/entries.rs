@@ -368,7 +368,8 @@ impl<D: Disk> Batches<'_, D> {
                 return Ok(None);
             }
             sum = checksum(sum, bytes);
-            (at, left) = (at + len as u64, left - len as u64);
+            at += len as u64;
+            left -= len as u64;
         }
         Ok(Some(sum))
     }

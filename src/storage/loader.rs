@@ -326,8 +326,10 @@ fn load_for<D: Disk, P: LoadedPage>(
         aside_ns: options.wall_ns.max(listing.aside_ns),
     };
     let start = choose(disk, &listing, &log, settings, loading);
-    let Start { snapshot, mut plan, damaged } =
-        loading.not_kept.take().map_or(start, |text| Err(LoadError::new(text)))?;
+    if let Some(text) = loading.not_kept.take() {
+        return Err(LoadError::new(text));
+    }
+    let Start { snapshot, mut plan, damaged } = start?;
     let (logged, configuration_index) = effective_configuration(snapshot.as_ref(), &plan)?;
     let snapshot_index = snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.meta.index);
     let stored = metadata.unwrap_or(Metadata { version: 0, term: Term(0), voted_for: NodeId(0) });
@@ -347,7 +349,9 @@ fn load_for<D: Disk, P: LoadedPage>(
     }
 
     history.keep_records(disk)?;
-    if let Some(lack) = lack.as_ref().filter(|_| plan.loss.is_some()) {
+    if let Some(lack) = &lack
+        && plan.loss.is_some()
+    {
         loss::record(disk, &listing, lack)?;
     }
     repair::put_snapshots_aside(&damaged, settings, &mut plan);
@@ -360,7 +364,10 @@ fn load_for<D: Disk, P: LoadedPage>(
     }
     // By the rest of its log an only voter would lead at once, beside the leader of the others.
     let is_alone = configuration_index > Index(0) && !loss::has_other_voters(&logged, options.id);
-    let configuration = lack.as_ref().filter(|_| is_alone).map_or(logged, |lack| lack.configuration.clone());
+    let configuration = match &lack {
+        Some(lack) if is_alone => lack.configuration.clone(),
+        _ => logged,
+    };
     let before = snapshot.as_ref().map(|snapshot| (snapshot.meta.term, snapshot.meta.index));
     let given_up = history.recovery().and_then(|entry| loss::given_up(&listing, before, &plan, entry.index));
 

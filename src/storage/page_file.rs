@@ -13,7 +13,7 @@ mod convert;
 pub(super) mod read;
 
 use std::io;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use super::snapshots::{self, FinishedSnapshot, SnapshotHeader};
@@ -74,8 +74,14 @@ impl PageFile {
         let PageFileOptions { budget, new_id, threads, counters } = options;
         let (header, len) = read::header(disk)?;
         let file = open_or_create(disk, PAGES)?;
-        let (ended, logged, failed_reads) = Default::default();
-        let access = Arc::new(Access { file, threads, counters, ended, logged, failed_reads });
+        let access = Arc::new(Access {
+            file,
+            threads,
+            counters,
+            ended: AtomicBool::new(false),
+            logged: Mutex::default(),
+            failed_reads: Mutex::default(),
+        });
         let store = Arc::new(PageStore::new(Arc::clone(&access) as Arc<dyn PageIo>, budget));
         let is_worthless = header.is_some_and(|header| header.generations.is_empty());
         // Never extended: a full Btrfs would refuse that.
@@ -114,7 +120,9 @@ impl PageFile {
                 Err(error) => log::warn!("an older snapshot is unusable: {error}"),
             }
         }
-        if let (Some(header), false) = (read::header(disk).map_err(in_words)?.0, tables.kept.is_empty()) {
+        if let Some(header) = read::header(disk).map_err(in_words)?.0
+            && !tables.kept.is_empty()
+        {
             tables.header = header;
         }
         self.note_oldest(&mut tables);

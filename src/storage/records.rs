@@ -83,7 +83,10 @@ impl RecoveryEntry {
 
     /// The name that this entry has if it is a recovery's.
     pub(super) fn of(entry: &Entry) -> Option<Self> {
-        let payload = (entry.kind == EntryKind::Change).then(|| entry.payload.contiguous())?;
+        if entry.kind != EntryKind::Change {
+            return None;
+        }
+        let payload = entry.payload.contiguous();
         Some(Self::new(entry.index, &Configuration::decode(&payload).ok()?))
     }
 

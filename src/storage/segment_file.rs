@@ -132,7 +132,9 @@ impl<F> Preparation<F> {
         // Before the first batch: else a crash can keep its beginning and forget the length that holds
         // the rest, and a C library that starts on this directory dies of it.
         io.sync(&self.name, file)?;
-        (self.reserved, self.len, self.zero_to) = (true, len, self.zero_to.min(len));
+        self.reserved = true;
+        self.len = len;
+        self.zero_to = self.zero_to.min(len);
         Ok(())
     }
 
@@ -156,7 +158,10 @@ impl<F> Preparation<F> {
     /// The segment; `None` (and nothing is lost) when it is not usable yet.
     pub(super) fn into_segment(self) -> Option<OpenSegment<F>> {
         let Self { name, len, file, named, zeroed, .. } = self;
-        let file = file.filter(|_| named)?;
+        if !named {
+            return None;
+        }
+        let file = file?;
         Some(OpenSegment {
             name,
             file,
@@ -232,7 +237,8 @@ impl<F> OpenSegment<F> {
             let mut head = Vec::new();
             encode_batch_head(batch, before, &mut head);
             io.write_at(&self.name, &mut self.file, at, &head)?;
-            (at, before) = (at + batch_bytes(batch), Before::SameWrite);
+            at += batch_bytes(batch);
+            before = Before::SameWrite;
         }
         // Before the data: else a crash can leave it without a head, and a start takes it for a later write.
         io.sync(&self.name, &mut self.file)

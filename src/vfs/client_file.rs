@@ -57,13 +57,15 @@ impl ClientFile {
     /// The version of the current transaction, or of the last one. One that was released is pinned again, if it is
     /// still the committed one.
     pub fn version(&mut self) -> Option<Arc<Version>> {
-        self.control.pin().kept().or_else(|| {
-            let committed = self.control.database().pin(View::Committed);
-            (self.seq == Some(committed.seq())).then(|| {
-                self.set_pin(Arc::clone(&committed));
-                committed
-            })
-        })
+        if let Some(kept) = self.control.pin().kept() {
+            return Some(kept);
+        }
+        let committed = self.control.database().pin(View::Committed);
+        if self.seq != Some(committed.seq()) {
+            return None;
+        }
+        self.set_pin(Arc::clone(&committed));
+        Some(committed)
     }
 
     /// Instance of the database and number of the current version.
@@ -149,12 +151,7 @@ impl ClientFile {
     /// # Errors
     /// As [`Self::commit`].
     pub fn delete(&mut self) -> Result<(), CommitError> {
-        let pin = self
-            .control
-            .pin()
-            .kept()
-            .filter(|_| self.control.holds_lock())
-            .ok_or(CommitError::NoWriteLock)?;
+        let pin = self.locked_version()?;
         let database = Arc::clone(self.control.database());
         let who = self.control.who();
         let deleted = database.check_commit(who, pin.page_size().into()).map(|()| {
@@ -173,9 +170,7 @@ impl ClientFile {
         pages: &[PageNo],
         images: &[u8],
     ) -> Result<(), CommitError> {
-        let Some(pin) = self.control.pin().kept().filter(|_| self.control.holds_lock()) else {
-            return Err(CommitError::NoWriteLock);
-        };
+        let pin = self.locked_version()?;
         let size = pin.page_size() as usize;
         check_numbers(&pin, n_pages, pages, images).map_err(CommitError::Invalid)?;
         let database = Arc::clone(self.control.database());
@@ -216,6 +211,14 @@ impl ClientFile {
         self.control.pin().keep(None);
         self.control.note_unpinned();
         held
+    }
+
+    /// The pinned version, if this connection holds the write lock.
+    fn locked_version(&self) -> Result<Arc<Version>, CommitError> {
+        match self.control.pin().kept() {
+            Some(version) if self.control.holds_lock() => Ok(version),
+            _ => Err(CommitError::NoWriteLock),
+        }
     }
 
     fn set_pin(&mut self, version: Arc<Version>) {

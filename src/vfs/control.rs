@@ -118,18 +118,21 @@ impl Control {
 
     /// Takes the pages that were read since [`Self::begin_read_set`], if that was called.
     pub fn end_read_set(&self) -> Option<ReadSet> {
-        self.records_reads.swap(false, Ordering::AcqRel).then(|| {
-            let mut pages = std::mem::take(&mut *lock(&self.read_set));
-            pages.compact();
-            if !self.fetches.load(Ordering::Acquire) {
-                pages.mark_incomplete();
-            }
-            pages
-        })
+        if !self.records_reads.swap(false, Ordering::AcqRel) {
+            return None;
+        }
+        let mut pages = std::mem::take(&mut *lock(&self.read_set));
+        pages.compact();
+        if !self.fetches.load(Ordering::Acquire) {
+            pages.mark_incomplete();
+        }
+        Some(pages)
     }
 
     pub(super) fn note_page_read(&self, no: Option<PageNo>) {
-        if let Some(no) = no.filter(|_| self.records_reads.load(Ordering::Acquire)) {
+        if let Some(no) = no
+            && self.records_reads.load(Ordering::Acquire)
+        {
             lock(&self.read_set).insert(no);
         }
     }

@@ -47,7 +47,8 @@ impl Journal {
                 Some(within) => self.read_page(no, within, part).ok_or(ffi::SQLITE_IOERR_READ)?,
                 None => _ = self.rest.read(in_rest, part)?,
             }
-            (offset, out) = (end, next);
+            offset = end;
+            out = next;
         }
         Ok(true)
     }
@@ -97,7 +98,8 @@ impl Journal {
             plain.write(offset, &buffer)?;
         }
         plain.truncate(self.size())?;
-        (self.rest, self.references) = (plain, Vec::new());
+        self.rest = plain;
+        self.references = Vec::new();
         Ok(())
     }
 }

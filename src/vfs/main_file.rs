@@ -153,7 +153,8 @@ impl MainFile {
             return;
         }
         if level <= Lock::Shared {
-            (self.writes, self.erasure) = (None, Erasure::default());
+            self.writes = None;
+            self.erasure = Erasure::default();
             self.control.set_deletes(false);
             if self.holds_lock {
                 self.holds_lock = false;
@@ -326,10 +327,10 @@ impl MainFile {
         }
         // A transaction that cannot be committed must fail early, not after minutes. The rollback that
         // follows adds a few pages: it is far from the next check.
-        match before / PAGES_PER_CHECK == writes.pages.len() / PAGES_PER_CHECK {
-            true => Ok(()),
-            false => self.check_writes(),
+        if before / PAGES_PER_CHECK != writes.pages.len() / PAGES_PER_CHECK {
+            self.check_writes()?;
         }
+        Ok(())
     }
 
     pub(super) fn truncate(&mut self, bytes: u64) -> Result<(), Code> {
@@ -377,7 +378,10 @@ impl MainFile {
 
     /// The commit point. It cannot fail: SQLite already takes the transaction for committed.
     pub(super) fn commit(&mut self) {
-        let Some(pin) = self.pin.as_ref().filter(|_| self.holds_lock) else { return };
+        if !self.holds_lock {
+            return;
+        }
+        let Some(pin) = &self.pin else { return };
         let pin = Arc::clone(pin);
         let database = self.control.database();
         let who = self.control.who();
@@ -389,7 +393,8 @@ impl MainFile {
             self.control.note_published(&version);
             self.control.note_renamed(version.seq());
             self.control.set_deletes(false);
-            (self.writes, self.spoil) = (None, true);
+            self.writes = None;
+            self.spoil = true;
             return;
         }
         let Some(writes) = self.writes.take_if(|w| !w.pages.is_empty() || w.n_pages != pin.n_pages()) else {

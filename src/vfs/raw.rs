@@ -353,7 +353,9 @@ unsafe extern "C" fn fetch(
 unsafe extern "C" fn unfetch(file: *mut ffi::sqlite3_file, _offset: i64, page: *mut c_void) -> c_int {
     let body = |file: &mut File| {
         // A null page means: forget every mapping. There is none.
-        if let (File::Main(file), false) = (file, page.is_null()) {
+        if let File::Main(file) = file
+            && !page.is_null()
+        {
             file.unfetch(page.addr());
         }
         ffi::SQLITE_OK

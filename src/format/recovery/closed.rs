@@ -20,7 +20,8 @@ impl ClosedSegment {
             if sum > self.promised() {
                 break;
             }
-            (count, end) = (sum, batch.offset.saturating_add(batch.len));
+            count = sum;
+            end = batch.offset.saturating_add(batch.len);
         }
         (count, end)
     }
@@ -225,7 +226,8 @@ impl<'a> Planner<'a> {
             }
             self.plan.steps.push(RecoveryStep::Cut { name: file.name.clone(), len: end, to });
         } else if file.name != to {
-            if let Some(copied) = (!segment.is_complete()).then(|| segment.defect().text) {
+            if !segment.is_complete() {
+                let copied = segment.defect().text;
                 self.plan.notes.push(format!("{} was renamed to {to}: {copied}", file.name));
             }
             self.plan.steps.push(RecoveryStep::Rename { from: file.name.clone(), to });

@@ -63,7 +63,8 @@ impl Loss {
             LastChange::None => {}
             LastChange::Unreadable => self.may_hide_change = true,
             LastChange::To(found) => {
-                (self.configuration, self.may_hide_change) = (Some(found.clone()), false)
+                self.configuration = Some(found.clone());
+                self.may_hide_change = false;
             }
         }
         self.read_to = (read_to.max(*indexes.end()), highest.max(term));
@@ -161,7 +162,10 @@ impl Planner<'_> {
         let covered = self.snapshot_index().next();
         // A snapshot may have been taken in the middle of it.
         let behind_closed = self.log.closed.iter().map(|segment| segment.last.next()).max();
-        let least = behind_closed.filter(|_| self.plan.entries.is_empty()).map_or(next, |it| it.min(next));
+        let least = match behind_closed {
+            Some(index) if self.plan.entries.is_empty() => index.min(next),
+            _ => next,
+        };
         let known = self.plan.loss.as_ref().map_or(next, |loss| loss.last.next()).max(covered);
         let is_after_gap =
             self.plan.loss.is_some() || self.cut_off.is_some() && !self.plan.entries.is_empty();

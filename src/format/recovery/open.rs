@@ -54,7 +54,9 @@ impl Planner<'_> {
             self.cut_off = Some(defect);
             return Ok(());
         }
-        if let Some(defect) = defect.clone().filter(|_| file.malformed()) {
+        if file.malformed()
+            && let Some(defect) = defect
+        {
             // Valid bytes, written by a newer program: they must not be deleted.
             return Err(defect);
         }

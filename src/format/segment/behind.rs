@@ -90,7 +90,10 @@ pub fn imitates_head<'a>(data: impl Iterator<Item = &'a [u8]>) -> bool {
     let mut before = [0u64; 2];
     for part in data {
         // After two words of zeros, more of them change nothing.
-        let part = part.get(..16).filter(|_| page_pool::is_zero(part)).unwrap_or(part);
+        let part = match part.get(..16) {
+            Some(start) if page_pool::is_zero(part) => start,
+            _ => part,
+        };
         for word in part.as_chunks::<8>().0 {
             let word = u64::from_le_bytes(*word);
             let [count, term] = before;
@@ -208,7 +211,9 @@ fn is_marked_head(bytes: &[u8], at: usize) -> bool {
 #[expect(clippy::option_option, reason = "no header, and a header without a mark")]
 fn entry_mark(word: u64) -> Option<Option<Mark>> {
     let [kind, low, middle, high, size, ..] = word.to_le_bytes();
-    EntryKind::from_code(kind).filter(|_| size.is_multiple_of(8))?;
+    if EntryKind::from_code(kind).is_none() || !size.is_multiple_of(8) {
+        return None;
+    }
     Some(Mark::decode(&[low, middle, high]))
 }
 

@@ -24,7 +24,9 @@ impl FirstPage {
 
     pub(in crate::pages) fn end_use(&mut self) {
         self.users -= 1;
-        self.read.take_if(|_| self.users == 0);
+        if self.users == 0 {
+            self.read = None;
+        }
     }
 
     pub(in crate::pages) fn note_read(&mut self, address: PageAddress, page: Page) {

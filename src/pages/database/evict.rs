@@ -39,8 +39,13 @@ impl Database {
     /// The version `pinned` without the pages that were evicted since, if it is still the newest one. A version that
     /// is built on `pinned` itself would take these back into memory.
     pub(super) fn repinned(&self, pinned: &Arc<Version>) -> Arc<Version> {
-        let head = self.store.get().map(|_| self.pin(View::Head));
-        head.filter(|head| head.seq() == pinned.seq()).unwrap_or_else(|| Arc::clone(pinned))
+        if self.has_store() {
+            let head = self.pin(View::Head);
+            if head.seq() == pinned.seq() {
+                return head;
+            }
+        }
+        Arc::clone(pinned)
     }
 
     /// The connections for whose pins more than `limit` bytes of the page file wait, of whatever database. With the
@@ -61,7 +66,7 @@ impl Database {
         chain.restore_first_page();
         let has_shrunk = chain.committed().n_pages() < before / 2;
         drop(chain);
-        if let Some(store) = self.store.get().filter(|_| has_shrunk) {
+        if has_shrunk && let Some(store) = self.store.get() {
             store.note_dropped();
         }
         changed
@@ -84,7 +89,9 @@ impl Database {
 impl Drop for Database {
     fn drop(&mut self) {
         // Empty ones come and go with each name that a client opens.
-        if let Some(store) = self.store.get().filter(|_| self.pin(View::Committed).n_pages() > 1) {
+        if let Some(store) = self.store.get()
+            && self.pin(View::Committed).n_pages() > 1
+        {
             store.note_dropped();
         }
     }

@@ -40,12 +40,15 @@ impl Database {
 
     /// The newest version without any entry after `index`, if it is still there.
     pub fn pin_up_to(&self, index: u64, replaced: &ReplacedVersions) -> Option<CommittedVersion> {
-        Some(self.pin_committed()).filter(|newest| newest.entry <= index).or_else(|| {
-            let kept = lock(&replaced.0);
-            let at = kept.iter().rposition(|it| it.entry <= index)?;
-            // The successor of the last one in a full list is not known.
-            kept.get(at).filter(|_| at + 1 < REPLACED_MAX).cloned()
-        })
+        let newest = self.pin_committed();
+        if newest.entry <= index {
+            return Some(newest);
+        }
+        drop(newest);
+        let kept = lock(&replaced.0);
+        let at = kept.iter().rposition(|it| it.entry <= index)?;
+        // The successor of the last one in a full list is not known.
+        if at + 1 < REPLACED_MAX { kept.get(at).cloned() } else { None }
     }
 
     pub(super) fn keep_for_watches(&self) {

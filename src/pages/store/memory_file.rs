@@ -48,7 +48,8 @@ impl Deref for MemoryFile {
 
 impl PageIo for MemoryFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let (bytes, start) = (lock(&self.bytes), usize::try_from(offset).unwrap());
+        let bytes = lock(&self.bytes);
+        let start = usize::try_from(offset).unwrap();
         out.copy_from_slice(bytes.get(start..start + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
@@ -60,7 +61,8 @@ impl PageIo for MemoryFile {
             self.writes_left.store(1, Ordering::Relaxed);
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let (mut bytes, start) = (lock(&self.bytes), usize::try_from(offset).unwrap());
+        let mut bytes = lock(&self.bytes);
+        let start = usize::try_from(offset).unwrap();
         let len_max = self.len_max.load(Ordering::Relaxed);
         if len_max > 0 && start + new.len() > len_max {
             return Err(io::ErrorKind::StorageFull.into());

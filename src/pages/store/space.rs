@@ -108,7 +108,8 @@ impl FreeSpace {
     pub(super) fn put_back(&mut self, slot: u32) {
         self.taken.remove(slot);
         self.current.remove(slot);
-        (self.next, self.next_on_disk) = (self.next.min(slot), self.next_on_disk.min(slot));
+        self.next = self.next.min(slot);
+        self.next_on_disk = self.next_on_disk.min(slot);
         self.taken_since = self.taken_since.saturating_sub(1);
     }
 
@@ -165,7 +166,8 @@ impl FreeSpace {
                 claim.kept.store(self.taken.len() - needed, Ordering::Relaxed);
             }
         }
-        (self.next, self.next_on_disk) = (0, 0);
+        self.next = 0;
+        self.next_on_disk = 0;
         if self.taken.len() != taken_before {
             outside.note_freed();
         }

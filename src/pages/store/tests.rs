@@ -302,7 +302,8 @@ fn every_version_reads_its_own_pages_though_slots_are_written_again() {
     let mut slots = 0;
     for seed in 0..4 {
         let (more, end) = run(seed, None).unwrap();
-        (written, slots) = (written + more, slots + end);
+        written += more;
+        slots += end;
     }
     assert!(written > slots + slots / 2, "{written} pages in {slots} slots");
 }

@@ -76,7 +76,8 @@ fn a_yield_lets_every_waiter_go_first_and_gives_back_all_holds() {
     let lock = FairLock::new();
     let order = Mutex::new(Vec::new());
     thread::scope(|scope| {
-        let (outer, inner) = (lock.enter(), lock.enter());
+        let outer = lock.enter();
+        let inner = lock.enter();
         for number in 0..3 {
             let lock = &lock;
             let order = &order;

@@ -70,7 +70,10 @@ impl PartReader {
         let to = (blocks.end * BLOCK_BYTES).min(head.data_bytes);
         let bytes = batches.read(batches.at + head.head_bytes + from, size(to - from)?)?;
         let skipped = size(start - from)?;
-        Ok(bytes.get(skipped..skipped + len).filter(|_| checksum(*before, bytes) == *after))
+        if checksum(*before, bytes) != *after {
+            return Ok(None);
+        }
+        Ok(bytes.get(skipped..skipped + len))
     }
 
     fn sums<D: Disk>(

@@ -32,7 +32,9 @@ pub fn scrub_log<D: Disk>(
             if *first > expected {
                 damage.push(format!("log entries {expected} to {} are missing", first.prev()));
             }
-            after_previous = after_previous.max((*last >= oldest).then(|| last.next()));
+            if *last >= oldest {
+                after_previous = after_previous.max(Some(last.next()));
+            }
             next = next.max(last.next());
             if !read.contains_key(name) {
                 read.insert(name.clone(), check_segments(disk, [name], (*first, durable.min(*last)))?);

@@ -143,7 +143,8 @@ fn no_more_than_so_many_bytes_wait_for_a_sync_however_large_the_snapshot_is() {
     for line in disk.take_trace() {
         if let Some(place) = line.strip_prefix("write tmp-snapshot-2-9-1 ") {
             let bytes: u64 = place.split('+').nth(1).unwrap().parse().unwrap();
-            (waiting, all) = (waiting + bytes, all + bytes);
+            waiting += bytes;
+            all += bytes;
         } else if line == "sync tmp-snapshot-2-9-1" {
             waiting = 0;
         }

@@ -57,7 +57,10 @@ impl<D: Disk> DirectoryWriter<D> {
     /// # Errors
     /// As [`StorageError`] says; a full disk is none.
     pub fn zero_ahead(&mut self, bytes: u64) -> Result<(), StorageError> {
-        let Some(current) = self.current.as_mut().filter(|_| self.config.prewrite) else { return Ok(()) };
+        if !self.config.prewrite {
+            return Ok(());
+        }
+        let Some(current) = &mut self.current else { return Ok(()) };
         match current.zero_ahead(&mut self.io, bytes) {
             Err(StorageError::NoSpace { .. }) => Ok(()),
             done => done,

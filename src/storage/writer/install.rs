@@ -96,7 +96,8 @@ impl<D: Disk> DirectoryWriter<D> {
 
     fn place(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {
         snap.place(&mut self.io)?;
-        (self.snapshot_index, self.snapshot_is_table) = (snap.name.index, snap.is_table);
+        self.snapshot_index = snap.name.index;
+        self.snapshot_is_table = snap.is_table;
         Ok(())
     }
 

@@ -177,7 +177,8 @@ impl World {
         let done = self.writer.set_metadata(Term(term), NodeId(vote));
         let after = (self.metadata.0 + 1, term, vote);
         if done.is_ok() {
-            (self.metadata, self.metadata_doubt) = (after, None);
+            self.metadata = after;
+            self.metadata_doubt = None;
         } else {
             self.metadata_doubt = Some(after);
         }
@@ -291,7 +292,8 @@ impl World {
             .map(|stored| if highest > stored.1 { (stored.0 + 1, highest, 0) } else { stored });
         let may_be: Vec<_> = may_be.collect();
         assert!(may_be.contains(&metadata), "metadata {metadata:?} loaded, {may_be:?} expected");
-        (self.metadata, self.metadata_doubt) = (metadata, None);
+        self.metadata = metadata;
+        self.metadata_doubt = None;
         self.writer = DirectoryWriter::new(
             self.disk.clone(),
             WriterState::from(loaded),
