@@ -9,9 +9,6 @@ use super::{SharedDisk, SharedFile};
 use crate::base::lock;
 
 /// Opens or creates a file for many threads. A full XFS creates no files: then the first write that finds space does.
-///
-/// # Errors
-/// Any other error of the file system.
 pub fn open_or_create<D: SharedDisk>(disk: &mut D, name: &'static str) -> io::Result<Box<dyn SharedFile>> {
     let file = match disk.open(name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(name),

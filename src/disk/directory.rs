@@ -84,9 +84,6 @@ fn stat_text(error: Errno) -> String {
 }
 
 /// Checks that `path` may be a data directory. Changes nothing.
-///
-/// # Errors
-/// The reason why it may not.
 pub fn check_directory(path: &Path) -> Result<(), DirectoryError> {
     if path.as_os_str().as_bytes().len() > PATH_BYTES_MAX {
         return Err(DirectoryError::TooLong);

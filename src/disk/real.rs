@@ -50,9 +50,6 @@ pub struct RealDisk {
 
 impl RealDisk {
     /// Opens the directory at `path`, which must exist.
-    ///
-    /// # Errors
-    /// The operating system's error.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let directory = retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty()))?;

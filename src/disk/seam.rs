@@ -19,9 +19,6 @@ pub trait Disk {
 
     /// The regular files and their sizes, in no particular order. Names that are not UTF-8 are left out: this
     /// library creates none.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
 
     /// Creates a new empty file, readable and writable by its owner alone.
@@ -37,9 +34,6 @@ pub trait Disk {
     fn open(&mut self, name: &str) -> io::Result<Self::File>;
 
     /// Reads at most `buf.len()` bytes at `offset`; fewer only at the end of the file.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn read_at(&mut self, file: &Self::File, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
 
     /// Writes all of `bytes` at `offset`.
@@ -49,16 +43,10 @@ pub trait Disk {
     fn write_at(&mut self, file: &mut Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Cuts or extends (with zeros) the file.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn set_len(&mut self, file: &mut Self::File, len: u64) -> io::Result<()>;
 
     /// Free bytes for new content; `u64::MAX` where the file system does not report them. Zero may be true
     /// for others only: some file systems keep a part for root.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn free_bytes(&mut self) -> io::Result<u64> {
         Ok(u64::MAX)
     }
@@ -77,15 +65,9 @@ pub trait Disk {
     fn sync(&mut self, file: &mut Self::File) -> io::Result<()>;
 
     /// Makes the names of the directory durable.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn sync_dir(&mut self) -> io::Result<()>;
 
     /// Renames a file; a file that had the new name before is deleted.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
 
     /// Deletes a name.
@@ -95,9 +77,6 @@ pub trait Disk {
     fn unlink(&mut self, name: &str) -> io::Result<()>;
 
     /// The whole content of a file.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn read_all(&mut self, name: &str) -> io::Result<Vec<u8>> {
         let file = self.open(name)?;
         let mut content = Vec::new();

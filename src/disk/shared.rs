@@ -28,9 +28,6 @@ pub trait SharedFile: fmt::Debug + Send + Sync {
     fn prefetch(&self, bytes: Range<u64>);
 
     /// As [`Disk::write_at`].
-    ///
-    /// # Errors
-    /// The file system's error.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Makes these bytes zeros that take no room. The length stays.
@@ -40,21 +37,12 @@ pub trait SharedFile: fmt::Debug + Send + Sync {
     fn punch_hole(&self, bytes: Range<u64>) -> io::Result<()>;
 
     /// As [`Disk::free_bytes`].
-    ///
-    /// # Errors
-    /// The file system's error.
     fn free_bytes(&self) -> io::Result<u64>;
 
     /// As [`Disk::set_len`].
-    ///
-    /// # Errors
-    /// The file system's error.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// As [`Disk::sync`].
-    ///
-    /// # Errors
-    /// The file system's error.
     fn sync(&self) -> io::Result<()>;
 }
 

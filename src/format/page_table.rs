@@ -69,9 +69,6 @@ impl TableDatabase {
 
 impl<A: IntoIterator<Item = Option<PageAddress>, IntoIter: ExactSizeIterator>> PageTable<A> {
     /// Writes the table.
-    ///
-    /// # Errors
-    /// Those of `out`.
     pub fn encode(self, mut out: impl Write) -> io::Result<()> {
         let mut chunk = Writer::new();
         let mut sum = 0;

@@ -170,9 +170,6 @@ impl Database {
     }
 
     /// Takes the write lock for a connection that pinned `pinned`. Its holder may call this again.
-    ///
-    /// # Errors
-    /// The reason why the write lock was refused.
     pub fn reserve(&self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
         if u16::try_from(pinned.page_size()).is_err() {
             return Err(WriteLockError::Denied(CommitDenied::PageSize));
@@ -186,9 +183,6 @@ impl Database {
 
     /// Whether the holder of the write lock may commit a transaction of this many page bytes: the last moment
     /// to refuse.
-    ///
-    /// # Errors
-    /// The reason why not.
     pub fn check_commit(&self, who: WriterId, bytes: u64) -> Result<(), CommitDenied> {
         self.chain().check_commit(who, bytes)
     }
@@ -252,9 +246,6 @@ impl Database {
     }
 
     /// Whether clients may write here now.
-    ///
-    /// # Errors
-    /// The reason why not.
     pub fn check_writable(&self) -> Result<(), CommitDenied> {
         self.chain().check_writable()
     }

@@ -80,9 +80,6 @@ pub trait PageIo: fmt::Debug + Send + Sync {
     fn prefetch(&self, bytes: Range<u64>);
 
     /// Writes all of `bytes` at `offset`, where the file may end. Nothing is synced.
-    ///
-    /// # Errors
-    /// The file system's error.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// The free space of the disk, if that is known.

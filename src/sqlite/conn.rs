@@ -112,9 +112,6 @@ impl Drop for Conn {
 
 impl Conn {
     /// Opens a connection to the database of `control`, which the connection's main file shares from now on.
-    ///
-    /// # Errors
-    /// [`SqlError`] as SQLite gives it.
     pub fn open(control: &Arc<Control>, options: &ConnOptions) -> Result<Self, SqlError> {
         if let Err(error) = threads::initialise(threads::Setting::Auto) {
             return Err(SqlError::new(codes::MISUSE, error.to_string()));

@@ -27,9 +27,6 @@ impl Conn {
     }
 
     /// Whether the statement's text might compile differently now.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn is_outdated(&mut self, id: StmtId) -> Result<bool, SqlError> {
         self.outdate_after_transaction()?;
         Ok(self.statements.is_outdated(id))
@@ -76,9 +73,6 @@ impl Conn {
     }
 
     /// Whether `query_only` is on: SQLite then refuses writes before it asks for a lock.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn is_query_only(&mut self) -> Result<bool, SqlError> {
         if self.invalidation.is_query_only.is_none() {
             self.invalidation.is_query_only = Some(self.run_all(b"PRAGMA query_only")? == [b"1"]);
@@ -87,9 +81,6 @@ impl Conn {
     }
 
     /// Whether `defer_foreign_keys` is on. SQLite switches it off at the end of each transaction, even of an implicit one.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn defers_foreign_keys(&mut self) -> Result<bool, SqlError> {
         self.invalidation.may_defer =
             self.invalidation.may_defer && self.run_all(b"PRAGMA defer_foreign_keys")? == [b"1"];
@@ -97,17 +88,11 @@ impl Conn {
     }
 
     /// Whether `defer_foreign_keys` is on for a transaction that has yet to begin.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn has_pending_deferral(&mut self) -> Result<bool, SqlError> {
         Ok(self.invalidation.may_defer && !self.in_transaction() && self.defers_foreign_keys()?)
     }
 
     /// Switches `defer_foreign_keys` on if it `was_on` before a transaction ended of which the client knows nothing.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn restore_deferral(&mut self, was_on: bool) -> Result<(), SqlError> {
         if was_on { self.run_all(b"PRAGMA defer_foreign_keys=ON").map(drop) } else { Ok(()) }
     }

@@ -6,9 +6,6 @@ use crate::base::Part;
 
 impl Conn {
     /// Pins a version, and makes SQLite read the schema again if it has changed.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn check_schema(&mut self) -> Result<(), SqlError> {
         let _guard = threads::enter();
         if self.schema_probe.is_none() {
@@ -40,26 +37,17 @@ impl Conn {
     }
 
     /// The first complaint of `PRAGMA integrity_check`, if it has any.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn check_integrity(&mut self) -> Result<Option<Vec<u8>>, SqlError> {
         Ok(self.run_all(b"PRAGMA integrity_check(1)")?.into_iter().find(|text| text != b"ok"))
     }
 
     /// Runs one statement, and keeps it compiled for the next call. Its rows are ignored.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn run_cached(&mut self, sql: &[u8]) -> Result<(), SqlError> {
         let Some(id) = self.prepare(sql, true)?.id else { return Ok(()) };
         self.run_to_end(id, |_, _| Ok(())).map(drop)
     }
 
     /// Runs one statement, and returns the number of its rows.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn for_each_row(
         &mut self,
         sql: &[u8],

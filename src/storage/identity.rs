@@ -52,9 +52,6 @@ impl Recovered {
 }
 
 /// The identity that the directory had when a node last ran there.
-///
-/// # Errors
-/// When the disk fails.
 pub fn read<D: Disk>(disk: &mut D) -> io::Result<Option<ClusterIdentity>> {
     let Some(text) = records::read(disk, CLUSTER_ID)? else { return Ok(None) };
     let identity = text.lines().next().and_then(|line| ClusterIdentity::decode(line.as_bytes()));
@@ -149,9 +146,6 @@ pub fn write<D: Disk>(disk: &mut D, identity: &ClusterIdentity) -> io::Result<()
 }
 
 /// The content of the file that a recovery writes before it appends `entry` to the log.
-///
-/// # Errors
-/// When the disk fails.
 pub fn after_recover<D: Disk>(
     disk: &mut D,
     identity: ClusterIdentity,

@@ -248,18 +248,12 @@ pub type KeepPage<'a, P> = dyn Fn(Arc<[u8]>) -> Result<P, String> + 'a;
 
 /// As [`load`], for a node that does not run: it casts no vote, so a lost one does not matter, and the
 /// metadata stays as it is for the start to judge.
-///
-/// # Errors
-/// The reason why the log cannot be read.
 pub fn load_offline<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded<()>, LoadError> {
     load_for(disk, options, &Loading::new(Purpose::Describe, &|_| Ok(()), &|_| Ok(())))
 }
 
 /// As [`load_offline`], for a recovery: a damaged log is cut, and the loss is recorded until a node starts with the
 /// recovery's entry.
-///
-/// # Errors
-/// The reason why the log cannot be read.
 pub fn load_to_recover<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded<()>, LoadError> {
     load_for(disk, options, &Loading::new(Purpose::Recover, &|_| Ok(()), &|_| Ok(())))
 }

@@ -67,9 +67,6 @@ struct Table {
 
 impl PageFile {
     /// Opens the file, or creates an empty one. Call the loader next, then [`Self::adopt`].
-    ///
-    /// # Errors
-    /// The file system's error.
     pub fn open<D: SharedDisk>(disk: &mut D, options: PageFileOptions) -> io::Result<Self> {
         let PageFileOptions { budget, new_id, threads, counters } = options;
         let (header, len) = read::header(disk)?;

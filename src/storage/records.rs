@@ -211,18 +211,12 @@ impl History {
 }
 
 /// Deletes the records of an earlier cluster, where a new one begins in a directory without a log.
-///
-/// # Errors
-/// When the disk fails.
 pub fn forget<D: Disk>(disk: &mut D) -> io::Result<()> {
     delete(disk, |name| FILES.contains(&name)).map(drop)
 }
 
 /// Makes the history that will begin with `entry` a new one; call it before a recovery appends the entry. A node may have
 /// started with the same entry before the log was cut or replaced.
-///
-/// # Errors
-/// When the disk fails.
 pub fn expect_recovery<D: Disk>(disk: &mut D, entry: RecoveryEntry) -> io::Result<()> {
     if is_recorded(disk, entry)? { disk.unlink(LAST_RECOVERY) } else { Ok(()) }
 }
@@ -232,9 +226,6 @@ fn is_recorded<D: Disk>(disk: &mut D, entry: RecoveryEntry) -> io::Result<bool> 
 }
 
 /// Deletes the moves, once they are committed or superseded.
-///
-/// # Errors
-/// When the disk fails.
 pub fn end_moves<D: Disk>(disk: &mut D) -> io::Result<()> {
     delete(disk, |name| name == MOVED_MEMBERS)?;
     // Else a crash brings back moves that would undo a later change of address.
@@ -242,9 +233,6 @@ pub fn end_moves<D: Disk>(disk: &mut D) -> io::Result<()> {
 }
 
 /// Stores which archives are expected, if any.
-///
-/// # Errors
-/// When the disk fails.
 pub fn expect_archive<D: Disk>(disk: &mut D, expected: Option<&str>) -> io::Result<()> {
     match expected {
         Some(text) => write(disk, ARCHIVE_EXPECTED, text),
@@ -258,17 +246,11 @@ pub fn expected_archives<D: Disk>(disk: &mut D) -> Option<String> {
 }
 
 /// Stores why the log's history has diverged from the cluster's.
-///
-/// # Errors
-/// When the disk fails.
 pub fn write_divergence<D: Disk>(disk: &mut D, reason: &str) -> io::Result<()> {
     write(disk, DIVERGED, &format!("{reason}\n"))
 }
 
 /// That reason, if one is stored. It is deleted if the log has been.
-///
-/// # Errors
-/// When the disk fails.
 pub fn settle_divergence<D: Disk>(disk: &mut D, last_index: Index) -> io::Result<Option<String>> {
     match read(disk, DIVERGED)? {
         Some(_) if last_index <= Index(1) => disk.unlink(DIVERGED).map(|()| None),
@@ -305,9 +287,6 @@ pub fn read_verdict<D: Disk>(disk: &mut D) -> Option<StoredVerdict> {
 }
 
 /// Replaces the verdict durably.
-///
-/// # Errors
-/// When the disk fails.
 pub fn write_verdict<D: Disk>(disk: &mut D, verdict: &StoredVerdict) -> io::Result<()> {
     write(disk, LAST_VERIFY, &verdict.encode())
 }
@@ -319,9 +298,6 @@ pub fn read_outvoted<D: Disk>(disk: &mut D) -> Option<Outvoted> {
 }
 
 /// Replaces or deletes that record.
-///
-/// # Errors
-/// When the disk fails.
 pub fn write_outvoted<D: Disk>(disk: &mut D, record: Option<&Outvoted>) -> io::Result<()> {
     match record {
         Some(record) => write(disk, OUTVOTED, &outvoted::encode(record)),

@@ -48,9 +48,6 @@ pub fn complete_snapshots(listing: &[(String, u64)]) -> Vec<SnapshotName> {
 }
 
 /// The form of a snapshot's data file.
-///
-/// # Errors
-/// The file cannot be read.
 pub fn data_form<D: Disk>(disk: &mut D, file: &D::File) -> io::Result<DataForm> {
     let mut head = [0; DataForm::HEAD_BYTES];
     disk.read_at(file, 0, &mut head)?;

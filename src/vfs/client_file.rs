@@ -80,9 +80,6 @@ impl ClientFile {
     }
 
     /// Begins to write on the newest version. An open transaction ends.
-    ///
-    /// # Errors
-    /// The reason why the write lock was refused.
     pub fn write(&mut self) -> Result<(), WriteLockError> {
         self.end();
         let mut refusal = WriteLockError::Busy;

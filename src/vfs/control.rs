@@ -238,9 +238,6 @@ impl Control {
 
     /// Takes the write lock before SQLite asks for it, on the pinned version or else the newest.
     /// [`Self::release_unused_lock`] must follow.
-    ///
-    /// # Errors
-    /// The reason why the lock was refused.
     pub fn lock_ahead(&self) -> Result<(), WriteLockError> {
         let version = self.pinned_version().unwrap_or_else(|| self.database.pin(View::Head));
         self.database.reserve(self.who, &version)

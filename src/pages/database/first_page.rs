@@ -18,9 +18,6 @@ impl Database {
     }
 
     /// Reads page 1 back if it was evicted, and keeps it.
-    ///
-    /// # Errors
-    /// It cannot be read.
     pub fn use_first_page(self: &Arc<Self>) -> Result<FirstPageUse, PageError> {
         self.chain().first_page().begin_use();
         let used = FirstPageUse(Arc::clone(self));

@@ -24,9 +24,6 @@ impl Database {
     }
 
     /// Whether a connection that pinned `pinned` would get the write lock now.
-    ///
-    /// # Errors
-    /// The reason why not.
     pub fn check_reserve(&self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
         self.chain().check_reserve(who, pinned)
     }

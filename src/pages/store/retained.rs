@@ -64,9 +64,6 @@ impl PageStore {
 
     /// Evicts all pages of these versions but the first of each, and reserves their slots. Versions of databases
     /// that are not attached stay as they are.
-    ///
-    /// # Errors
-    /// The file system's error.
     pub fn write_out<'a>(
         self: &Arc<Self>,
         versions: impl IntoIterator<Item = &'a mut Version>,
@@ -131,9 +128,6 @@ impl RetainedSlots {
 impl Import {
     /// Takes a page, and writes it to the file unless it is among the first. One of another size than a slot stays
     /// in memory.
-    ///
-    /// # Errors
-    /// The file system's error.
     pub fn add(&self, page: Page) -> io::Result<StoredPage> {
         let less = |left: usize| left.checked_sub(1);
         let is_held = || self.held_max.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
@@ -158,9 +152,6 @@ impl Import {
     }
 
     /// The image of a page that was written to the file.
-    ///
-    /// # Errors
-    /// The reason why it cannot be read back.
     pub fn read(&self, address: PageAddress) -> Result<Page, String> {
         self.slots.store.load(address).map_err(|why| format!("page file, slot {}: {why}", address.slot()))
     }

@@ -80,9 +80,6 @@ pub fn bootstrap<D: Disk>(disk: &mut D, id: NodeId, address: &str) -> Result<boo
 
 /// Returns whether the directory has neither a log nor a vote. If so, deletes what an interrupted restore has left:
 /// temporary files, and one of the two files of its snapshot.
-///
-/// # Errors
-/// When the disk fails.
 pub fn make_new<D: Disk>(disk: &mut D) -> Result<bool, LoadError> {
     let files = list(disk)?;
     let listing = Listing::new(&files);

@@ -21,9 +21,6 @@ pub trait PageThreads: Send + Sync {
 
     /// Runs `read`, which waits for the disk, and lets other threads do meanwhile what this one holds up. The disk
     /// was asked for the page at `asked_ns`.
-    ///
-    /// # Errors
-    /// That of `read`.
     fn wait(&self, _asked_ns: u64, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         read()
     }

@@ -55,9 +55,6 @@ impl PageFile {
 
 /// Deletes a page file that an earlier run has left, in a directory without page tables that the loader has synced.
 /// Another program's file of that name stays.
-///
-/// # Errors
-/// The file system's error.
 pub fn delete_unused<D: Disk>(disk: &mut D) -> io::Result<()> {
     if read::header(disk)?.0.is_some() { disk.unlink(PAGES) } else { Ok(()) }
 }

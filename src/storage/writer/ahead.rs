@@ -31,9 +31,6 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 
     /// Takes back what [`DirectoryWriter::take_preparation`] gave, finished or not.
-    ///
-    /// # Errors
-    /// As [`StorageError`] says.
     pub fn give_back(
         &mut self,
         preparation: Preparation<D::File>,

@@ -85,9 +85,6 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 
     /// Frees space as requested, then measures. Deletions for which the disk has no space are left to the next request.
-    ///
-    /// # Errors
-    /// As [`StorageError`] says.
     pub fn free_space(&mut self, request: SpaceRequest) -> Result<FileUsage, StorageError> {
         self.is_unreserved = request.unreserves;
         // Deleted files become free a little later: they are counted here.
