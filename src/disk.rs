@@ -9,7 +9,6 @@ use crate::base::Part;
 pub mod copy_on_write;
 mod deferred;
 pub mod directory;
-mod folders;
 mod pending;
 pub mod real;
 pub mod seam;
@@ -19,9 +18,8 @@ pub mod simulated;
 
 pub use deferred::open_or_create;
 pub use directory::{DirectoryError, DirectoryLock, LockError, check_directory, probe};
-pub use folders::Folders;
 pub use real::RealDisk;
-pub use seam::{Disk, is_full, is_no_space, lacking_resource};
+pub use seam::{Disk, Folders, is_full, is_no_space, lacking_resource};
 pub use shared::{SharedDisk, SharedFile};
 #[cfg(feature = "test-doubles")]
 pub use simulated::SimulatedDisk;

@@ -4,11 +4,9 @@
 //! process is created: a Go program configures SQLite at its start, and could not any more.
 
 mod bindings;
-mod cache_limit;
 pub mod codes;
 mod columns;
 mod conn;
-mod counters;
 mod depth;
 mod effects;
 pub mod extensions;
@@ -27,7 +25,6 @@ mod statements;
 mod static_mutexes;
 mod stmt;
 pub mod threads;
-mod value;
 
 pub use codes::SqlError;
 pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
@@ -36,7 +33,54 @@ pub use repeatable::HostFunctions;
 pub use stack::set_stack;
 pub use statements::StmtId;
 pub use stmt::{Prepared, Step};
-pub use value::{Value, ValueRef};
+
+/// A value that owns its bytes.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Value {
+    Integer(i64),
+    Float(f64),
+    /// A text; its bytes are not checked.
+    Text(Vec<u8>),
+    Blob(Vec<u8>),
+    Null,
+}
+
+/// A value that borrows its bytes: from a statement's row, or from what is to be bound.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum ValueRef<'a> {
+    Integer(i64),
+    Float(f64),
+    /// A text; its bytes are not checked, and may hold NULs.
+    Text(&'a [u8]),
+    Blob(&'a [u8]),
+    Null,
+}
+
+impl Value {
+    /// The same value, borrowed.
+    pub fn view(&self) -> ValueRef<'_> {
+        match self {
+            Self::Integer(value) => ValueRef::Integer(*value),
+            Self::Float(value) => ValueRef::Float(*value),
+            Self::Text(text) => ValueRef::Text(text),
+            Self::Blob(blob) => ValueRef::Blob(blob),
+            Self::Null => ValueRef::Null,
+        }
+    }
+}
+
+impl ValueRef<'_> {
+    /// A copy that owns its bytes.
+    pub fn to_value(self) -> Value {
+        match self {
+            Self::Integer(value) => Value::Integer(value),
+            Self::Float(value) => Value::Float(value),
+            Self::Text(text) => Value::Text(text.to_vec()),
+            Self::Blob(blob) => Value::Blob(blob.to_vec()),
+            Self::Null => Value::Null,
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests;

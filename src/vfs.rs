@@ -11,7 +11,6 @@
 mod client_file;
 mod control;
 mod erasure;
-mod growth;
 mod journal;
 mod lending;
 mod main_file;
@@ -20,7 +19,6 @@ mod read_ahead;
 mod read_set;
 mod register;
 mod temp;
-mod temp_directories;
 mod write_set;
 
 #[cfg(test)]
@@ -31,4 +29,4 @@ pub use control::{Control, Staged, set_read_hook, set_yield_hook, while_staging,
 pub use read_ahead::allow_read_ahead;
 pub use read_set::ReadSet;
 pub use register::{VFS_NAME, register};
-pub use temp_directories::{TempFallback, unlinked_file};
+pub use temp::{TempFallback, unlinked_file};

@@ -15,9 +15,8 @@ use std::time::Duration;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::{Errno, retry_on_intr};
 
-use super::folders::Folders;
 use super::pending::Pending;
-use super::seam::{Disk, is_no_space};
+use super::seam::{Disk, Folders, is_no_space};
 use super::shared::{SharedDisk, SharedFile};
 use crate::base::counters::DiskCounters;
 use crate::platform;

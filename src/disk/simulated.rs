@@ -6,7 +6,6 @@
 //! cuts and names, in any order. After a failed sync the same is decided at once. What is lost then stays
 //! lost whatever is synced later, while reads go on showing it: operating systems do this.
 
-mod folders;
 mod model;
 mod shared;
 #[cfg(test)]
@@ -17,7 +16,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::seam::Disk;
+use super::seam::{Disk, Folders};
 use crate::base::lock;
 use model::{Model, NameChange};
 
@@ -162,6 +161,16 @@ impl SimulatedDisk {
         let copy = Self::new(seed);
         copy.state().model = self.state().model.fork(seed);
         copy
+    }
+
+    /// The name of one of this directory's files in the model.
+    fn path(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// Makes hard links fail, as on a file system without them.
+    pub fn refuse_links(&self) {
+        self.state().refuses_links = true;
     }
 }
 
@@ -382,5 +391,42 @@ impl Disk for SimulatedDisk {
         let inode = found.ok_or_else(|| not_found(name))?;
         let change = NameChange { gone: Some((name.to_owned(), inode)), there: None };
         state.change_names(format!("unlink {name}"), change)
+    }
+}
+
+/// Each subdirectory is an inode with a name, and its files are named `INODE/NAME` in the model.
+impl Folders for SimulatedDisk {
+    fn folders(&mut self, is_wanted: fn(&str) -> bool) -> io::Result<Vec<String>> {
+        let state = self.state();
+        let names = state.model.list(&self.prefix, true).into_iter().map(|(name, _)| name);
+        if state.off { Err(power_is_off()) } else { Ok(names.filter(|name| is_wanted(name)).collect()) }
+    }
+
+    fn create_folder(&mut self, name: &str) -> io::Result<()> {
+        let folder = self.create(name)?;
+        self.state().model.make_folder(folder.inode);
+        Ok(())
+    }
+
+    fn open_folder(&mut self, name: &str) -> io::Result<Self> {
+        let folder = self.open(name)?;
+        Ok(Self { prefix: format!("{}/", folder.inode), ..self.clone() })
+    }
+
+    fn remove_folder(&mut self, name: &str) -> io::Result<()> {
+        if !self.open_folder(name)?.list()?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        self.unlink(name)
+    }
+
+    fn link(&mut self, name: &str, folder: &mut Self) -> io::Result<()> {
+        let mut state = self.state();
+        if state.refuses_links {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let original = state.model.find(&self.path(name)).ok_or_else(|| not_found(name))?;
+        let there = Some((folder.path(name), state.model.new_link(original)));
+        state.change_names(format!("link {name}"), NameChange { gone: None, there })
     }
 }

@@ -3,8 +3,6 @@
 mod evict;
 mod first_page;
 mod publish;
-mod readers;
-mod refresh;
 mod watch;
 
 use std::fmt;
@@ -12,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use super::chain::{Chain, Finished, advanced};
-use super::pins::Pins;
+use super::pins::{Pin, Pinned, Pins};
 use super::tree::Tree;
 use super::{
     ApplyError, CommitDenied, CommitOutcome, Garbage, Group, PAGE_NO_MAX, Page, PageError, PageStore,
@@ -400,6 +398,67 @@ impl Database {
     /// How many finished transactions are not committed yet.
     pub fn speculative_count(&self) -> usize {
         self.chain().speculative_count()
+    }
+
+    /// A place for a connection's pin, to be returned with [`Self::forget_pins_of`].
+    pub fn note_pins_of(&self, who: WriterId) -> Pinned {
+        self.pins.add(who)
+    }
+
+    /// The connection is closed.
+    pub fn forget_pins_of(&self, pinned: &Pinned) {
+        self.pins.remove(pinned);
+    }
+
+    /// The pin of a client that runs SQLite itself, while a version is kept for it.
+    pub fn kept_pin(&self, who: WriterId) -> Option<Arc<Pin>> {
+        self.pins.keeping(who)
+    }
+
+    /// All connections that have pinned a version now, with the version and a number that changes with each new
+    /// pin of the connection.
+    pub fn pins(&self) -> Vec<(WriterId, u64, u64)> {
+        self.pins.seqs()
+    }
+
+    /// The connections whose pins keep more than `limit` bytes of replaced pages in memory, together with all
+    /// newer pins that count. With the version and the bytes, which are counted only a little beyond the limit. That is a
+    /// quarter of the memory budget at most.
+    pub fn pins_beyond(
+        &self,
+        limit: u64,
+        counts: &dyn Fn(WriterId, u64) -> bool,
+    ) -> Vec<(WriterId, u64, u64)> {
+        let page_bytes = u64::from(self.page_size);
+        let limit = self.store.get().map_or(limit, |store| limit.min(store.unspilled_bytes_max()));
+        let pages = usize::try_from(limit / page_bytes.max(1)).unwrap_or(usize::MAX);
+        let held = self.pins.held(&self.pin(View::Committed), pages, counts);
+        let bytes = held.into_iter().map(|(who, seq, pages)| (who, seq, pages as u64 * page_bytes));
+        bytes.filter(|(.., bytes)| *bytes > limit).collect()
+    }
+
+    /// What happens to overtaken transactions.
+    pub fn read_check(&self) -> ReadCheck {
+        self.read_check.get().copied().unwrap_or_default()
+    }
+
+    /// Sets [`Self::read_check`] once, before any client opens the database.
+    pub fn set_read_check(&self, check: ReadCheck) {
+        self.read_check.get_or_init(|| check);
+    }
+
+    /// The schema cookie of the version that [`Self::pin`] would return.
+    pub fn schema_cookie(&self, view: View) -> u32 {
+        let chain = self.chain();
+        match view {
+            View::Committed => chain.committed().schema_cookie(),
+            View::Head => chain.head().schema_cookie(),
+        }
+    }
+
+    /// Whether a connection that pinned `pinned` would get the write lock now.
+    pub fn check_reserve(&self, who: WriterId, pinned: &Version) -> Result<(), WriteLockError> {
+        self.chain().check_reserve(who, pinned)
     }
 }
 

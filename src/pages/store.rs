@@ -25,7 +25,6 @@ mod space;
 mod spill;
 #[cfg(test)]
 mod tests;
-mod writer_cache;
 
 use std::fmt;
 use std::io;
@@ -34,14 +33,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::{Database, Page, View};
-use crate::base::limits::PEER_PAYLOAD_BYTES_MAX;
+use crate::base::limits::{PEER_PAYLOAD_BYTES_MAX, WRITER_CACHE_BYTES};
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_pool, slot_offset};
 use cache::PageCache;
 use outside::OutsideReaders;
 pub use retained::{Import, RetainedSlots, StoredPage};
 pub use scrub::{PageDamage, PageScrub};
 use space::{Claim, FreeSpace, Usage};
-pub use writer_cache::CacheShare;
 
 /// The memory budget of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +62,11 @@ impl MemoryBudget {
     /// Whether a snapshot of databases with so many bytes has a page table.
     pub fn wants_table(self, database_bytes: u64) -> bool {
         database_bytes > self.table_above
+    }
+
+    /// What the caches of all writers may keep between their requests: a sixteenth, and enough for eight of them.
+    fn writer_cache_bytes(self) -> usize {
+        (self.bytes / 16).min(8 * WRITER_CACHE_BYTES)
     }
 }
 
@@ -333,4 +336,42 @@ impl PageStore {
 /// Three quarters of the budget are for the cache, and for those of writers.
 fn cache_pages(budget: MemoryBudget) -> usize {
     budget.bytes / SLOT_BYTES * 3 / 4 - budget.writer_cache_bytes() / SLOT_BYTES
+}
+
+/// One connection's share of the memory budget for SQLite's own page caches, which only writers fill.
+#[derive(Debug)]
+pub struct CacheShare {
+    store: Arc<PageStore>,
+    bytes: usize,
+}
+
+impl CacheShare {
+    pub(super) fn new(store: Arc<PageStore>) -> Self {
+        Self { store, bytes: 0 }
+    }
+
+    /// The size for the connection's cache. Two full ones fit.
+    pub fn cache_bytes(&self) -> usize {
+        (self.store.budget.writer_cache_bytes() / 2).min(WRITER_CACHE_BYTES)
+    }
+
+    /// Asks to keep so many bytes, in place of those so far. `false`: they do not fit, and none are counted.
+    pub fn keep(&mut self, bytes: usize) -> bool {
+        if bytes == self.bytes {
+            return true;
+        }
+        let used = &self.store.writer_caches;
+        let limit = self.store.budget.writer_cache_bytes();
+        used.fetch_sub(self.bytes, Ordering::Relaxed);
+        let add = |others: usize| others.checked_add(bytes).filter(|sum| *sum <= limit);
+        let fits = used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
+        self.bytes = if fits { bytes } else { 0 };
+        fits
+    }
+}
+
+impl Drop for CacheShare {
+    fn drop(&mut self) {
+        self.keep(0);
+    }
 }

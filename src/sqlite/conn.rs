@@ -17,8 +17,7 @@ use super::hooks::{self, Shared};
 use super::invalidation::Invalidation;
 use super::recursion::{FORGETS_SCHEMA_SINCE, Guard};
 use super::statements::{Statements, StmtId};
-use super::threads;
-use super::{cache_limit, rules};
+use super::{rules, threads};
 use crate::base::limits;
 use crate::vfs::{self, Control};
 
@@ -218,7 +217,7 @@ impl Conn {
         let rows = self.run_all(b"PRAGMA cache_size")?;
         let found = rows.first().and_then(|text| str::from_utf8(text).ok()?.parse().ok());
         Ok(match found {
-            Some(size) if size != SQLITE_DEFAULT_CACHE_SIZE => cache_limit::clamp(size),
+            Some(size) if size != SQLITE_DEFAULT_CACHE_SIZE => rules::clamp_cache_size(size),
             _ => {
                 let kib = options.cache_budget.unwrap_or(limits::WRITER_CACHE_BYTES).div_ceil(1024);
                 -i64::try_from(kib).unwrap_or(i64::MAX)

@@ -10,24 +10,24 @@
 
 mod access;
 mod convert;
-pub(super) mod read;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use super::snapshots::{self, FinishedSnapshot, SnapshotHeader};
+use super::snapshots::{self, FinishedSnapshot, SnapshotHeader, complete_snapshots, data_form};
 use crate::base::counters::PageCounters;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock};
 use crate::disk::{Disk, SharedDisk, open_or_create};
 use crate::format::names::{self, PAGES, SnapshotName};
-use crate::format::page_file::PageFileHeader;
+use crate::format::page_file::{self, HEADER_BYTES, PageFileHeader};
 use crate::format::page_table::{PageTable, TableDatabase};
+use crate::format::snapshot::DataForm;
+use crate::format::{Class, FormatError};
 use crate::pages::{MemoryBudget, Page, PageError, PageEvent, PageIo, PageStore, RetainedSlots, Version};
 use access::Access;
 pub use access::PageThreads;
 pub use convert::delete_unused;
-pub use read::table_snapshots;
 
 /// How to open a page file.
 pub struct PageFileOptions {
@@ -69,7 +69,7 @@ impl PageFile {
     /// Opens the file, or creates an empty one. Call the loader next, then [`Self::adopt`].
     pub fn open<D: SharedDisk>(disk: &mut D, options: PageFileOptions) -> io::Result<Self> {
         let PageFileOptions { budget, new_id, threads, counters } = options;
-        let (header, len) = read::header(disk)?;
+        let (header, len) = read_header(disk)?;
         let file = open_or_create(disk, PAGES)?;
         let access = Arc::new(Access {
             file,
@@ -108,7 +108,7 @@ impl PageFile {
         let mut names = table_snapshots(disk).map_err(in_words)?;
         names.extend(loaded.filter(|loaded| !names.contains(loaded)));
         for name in names {
-            match read::checked_table(disk, &names::snapshot_name(name)) {
+            match checked_table(disk, &names::snapshot_name(name)) {
                 Ok(table) => {
                     let slots = self.store.reserve(table.slots());
                     tables.kept.push(Table { name, generation: table.generation, slots });
@@ -117,7 +117,7 @@ impl PageFile {
                 Err(error) => log::warn!("an older snapshot is unusable: {error}"),
             }
         }
-        if let Some(header) = read::header(disk).map_err(in_words)?.0
+        if let Some(header) = read_header(disk).map_err(in_words)?.0
             && !tables.kept.is_empty()
         {
             tables.header = header;
@@ -292,4 +292,40 @@ fn table_of(
     let images = (1..=held).map(image).collect::<Result<_, _>>()?;
     let addresses = (held..n_pages).map(|before| version.address(PageNo(before + 1)));
     Ok(TableDatabase { name: name.to_vec(), page_size, images, addresses })
+}
+
+/// The complete snapshots that have a page table, ascending. One that cannot be read is the loader's business.
+///
+/// # Errors
+/// The directory cannot be listed.
+pub fn table_snapshots<D: Disk>(disk: &mut D) -> io::Result<Vec<SnapshotName>> {
+    let mut found = complete_snapshots(&disk.list()?);
+    found.retain(|name| {
+        disk.open(&names::snapshot_name(*name))
+            .and_then(|file| data_form(disk, &file))
+            .is_ok_and(|form| form == DataForm::Table)
+    });
+    Ok(found)
+}
+
+/// The header of the page file, if it has one, and its length; 0 where there is no file.
+fn read_header<D: Disk>(disk: &mut D) -> io::Result<(Option<PageFileHeader>, u64)> {
+    let Some((_, len)) = disk.list()?.into_iter().find(|(name, _)| name == PAGES) else {
+        return Ok((None, 0));
+    };
+    let file = disk.open(PAGES)?;
+    let mut bytes = [0; HEADER_BYTES];
+    disk.read_at(&file, 0, &mut bytes)?;
+    Ok((PageFileHeader::decode(&bytes), len))
+}
+
+/// Reads the page table in the file `name`, and checks that the page file belongs to it.
+pub(super) fn checked_table<D: Disk>(disk: &mut D, name: &str) -> Result<PageTable, FormatError> {
+    let failed = |name: &str, error| FormatError::new(Class::Io, format!("read {name}: {error}"));
+    let named = |error: FormatError| error.within(&format!("{name}: "));
+    let table =
+        PageTable::decode(&disk.read_all(name).map_err(|error| failed(name, error))?).map_err(named)?;
+    let (header, len) = read_header(disk).map_err(|error| failed(PAGES, error))?;
+    page_file::check(header.as_ref(), len, &table).map_err(named)?;
+    Ok(table)
 }

@@ -16,7 +16,6 @@
 mod ahead;
 mod begin;
 mod install;
-mod keep;
 mod room;
 #[cfg(test)]
 pub(super) mod tests;
@@ -24,14 +23,17 @@ mod truncate;
 
 use std::collections::VecDeque;
 
+use super::dropped::{self, LogFiles};
 use super::io::{Io, StorageError};
 use super::loader::Loaded;
+use super::records;
 use super::segment_file::{Closing, OpenSegment, Preparation};
+use super::snapshots::complete_snapshots;
 use crate::base::limits::{BATCH_ENTRIES_MAX, SEGMENT_BYTES, WRITE_BYTES_MAX};
-use crate::base::{Entry, Index, NodeId, Term};
-use crate::disk::Disk;
+use crate::base::{Entry, Index, Lineage, NodeId, Term};
+use crate::disk::{Disk, Folders};
 use crate::format::metadata::Metadata;
-use crate::format::names;
+use crate::format::names::{self, FileName};
 use crate::format::segment::{Before, batch_bytes, batch_data, encode_batch_head, imitates_head};
 
 /// Bytes per write call, unless one part of a payload has more. A buffer of this size stays in the processor's cache.
@@ -290,6 +292,17 @@ impl<D: Disk> DirectoryWriter<D> {
         }
         Ok(())
     }
+
+    /// Stores the history that the log belongs to.
+    pub fn set_lineage(&mut self, lineage: Lineage) -> Result<(), StorageError> {
+        self.begin()?;
+        let text = records::encode_lineage(lineage);
+        let temporary = names::temporary_name(records::LINEAGE);
+        self.with_room(text.len() as u64, |writer| writer.io.write_temporary(&temporary, text.as_bytes()))?;
+        self.io.rename(&temporary, records::LINEAGE)?;
+        // Before the entries of that history: else a crash leaves them under the name of another one.
+        self.io.sync_dir()
+    }
 }
 
 /// Splits batches as they are written: none has more entries than can be read back. Nor many bytes, since all of a
@@ -337,4 +350,36 @@ fn write_in_pieces<D: Disk>(
         }
     }
     flush(buffer)
+}
+
+impl<D: Folders> DirectoryWriter<D> {
+    /// Keeps a durable copy of the log and its snapshot, and returns the name of its folder.
+    ///
+    /// # Errors
+    /// [`StorageError::Refused`] if the copy could not be made. The log is as before.
+    pub fn keep_copy(&mut self) -> Result<String, StorageError> {
+        self.begin()?;
+        // An open segment still changes.
+        self.finish_current()?;
+        let files = self.log_files()?;
+        let kept = dropped::keep(self.io.disk(), &files);
+        let name = kept.map_err(|error| StorageError::Refused { text: error.to_string() })?;
+        // Before anything is dropped: else a crash can leave the copy under the name that a start deletes.
+        self.io.sync_dir()?;
+        Ok(name)
+    }
+
+    fn log_files(&mut self) -> Result<LogFiles, StorageError> {
+        let mut listing = self.io.list()?;
+        let snapshot = self.newest_of(&complete_snapshots(&listing));
+        listing.retain(|(name, _)| match FileName::parse(name) {
+            FileName::SnapshotData(found) | FileName::SnapshotMeta(found) => Some(found) == snapshot,
+            FileName::Closed(first, last) => {
+                last > self.snapshot_index && self.closed.contains(&(first, last))
+            }
+            _ => false,
+        });
+        let table = if self.snapshot_is_table { snapshot.map(names::snapshot_name) } else { None };
+        Ok(LogFiles { immutable: listing, table })
+    }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::control::Control;
-use super::growth::commit_bytes;
+use super::write_set::commit_bytes;
 use crate::base::{CommitId, PageNo, Part, memory};
 use crate::pages::{Changes, CommitDenied, Database, Page, Version, View, WriteLockError, WriterId, page1};
 use crate::pages::{PAGE_NO_MAX, pending_page};

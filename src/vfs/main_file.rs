@@ -10,9 +10,8 @@ use libsqlite3_sys as ffi;
 
 use super::control::{Control, report_many_reads};
 use super::erasure::Erasure;
-use super::growth::commit_bytes;
 use super::lending::Lending;
-use super::write_set::{fill, grow, locate, untouched};
+use super::write_set::{commit_bytes, fill, grow, locate, untouched};
 use crate::base::{PageNo, memory};
 use crate::pages::{Changes, PAGE_NO_MAX, Page, Version, View};
 use crate::pages::{page1, pending_page};

@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -15,9 +16,8 @@ use libsqlite3_sys as ffi;
 
 use super::control::Control;
 use super::main_file::Code;
-use super::temp_directories::unlinked_file;
 use crate::base::limits::{TEMPORARY_BYTES_MAX, UNDO_BYTES_MAX, is_reserved_descriptor};
-use crate::base::memory;
+use crate::base::{ProcessMutex, memory};
 use crate::platform;
 
 const CHUNK: usize = 8 << 10;
@@ -308,4 +308,45 @@ fn write_code(error: &io::Error) -> Code {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ffi::SQLITE_FULL,
         _ => ffi::SQLITE_IOERR_WRITE,
     }
+}
+
+/// The data directories of this process, which are tried after SQLite's usual temporary directories. In a
+/// container with a read-only root, nothing else is writable.
+static FALLBACKS: ProcessMutex<Vec<Arc<Path>>> = ProcessMutex::new(Vec::new());
+
+/// Allows temporary files in a data directory until it is dropped.
+#[derive(Debug)]
+pub struct TempFallback(Arc<Path>);
+
+impl TempFallback {
+    pub fn new(directory: &Path) -> Self {
+        // The host may change its working directory.
+        let directory: Arc<Path> = std::path::absolute(directory).as_deref().unwrap_or(directory).into();
+        FALLBACKS.lock().push(Arc::clone(&directory));
+        Self(directory)
+    }
+}
+
+impl Drop for TempFallback {
+    fn drop(&mut self) {
+        FALLBACKS.lock().retain(|directory| !Arc::ptr_eq(directory, &self.0));
+    }
+}
+
+/// A file without a name, in the first directory that takes one.
+///
+/// # Errors
+/// None of them does.
+pub fn unlinked_file() -> io::Result<File> {
+    let named = ["SQLITE_TMPDIR", "TMPDIR"].into_iter().filter_map(std::env::var_os).map(PathBuf::from);
+    let usual = ["/var/tmp", "/tmp", "."].into_iter().map(PathBuf::from);
+    let fallbacks = FALLBACKS.lock().clone();
+    let mut outcome = Err(io::ErrorKind::NotFound.into());
+    for directory in named.chain(usual).map(Arc::from).chain(fallbacks) {
+        outcome = platform::unlinked_file(&directory);
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
 }

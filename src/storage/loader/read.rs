@@ -15,7 +15,7 @@ use crate::format::snapshot::{DataForm, SnapshotDatabase, SnapshotReader};
 use crate::format::{Class, FormatError, segment, snapshot};
 use crate::storage::entries;
 use crate::storage::io::FileReader;
-use crate::storage::page_file::read::{checked_table, table_snapshots};
+use crate::storage::page_file::{checked_table, table_snapshots};
 use crate::storage::snapshots::data_form;
 
 const CHUNK_BYTES: usize = 256 << 10;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{PageFile, read, table_snapshots};
+use super::{PageFile, read_header, table_snapshots};
 use crate::disk::Disk;
 use crate::format::names::{self, PAGES, SnapshotName};
 use crate::pages::Version;
@@ -56,5 +56,5 @@ impl PageFile {
 /// Deletes a page file that an earlier run has left, in a directory without page tables that the loader has synced.
 /// Another program's file of that name stays.
 pub fn delete_unused<D: Disk>(disk: &mut D) -> io::Result<()> {
-    if read::header(disk)?.0.is_some() { disk.unlink(PAGES) } else { Ok(()) }
+    if read_header(disk)?.0.is_some() { disk.unlink(PAGES) } else { Ok(()) }
 }

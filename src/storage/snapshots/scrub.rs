@@ -9,7 +9,7 @@ use crate::format::names::{self, SnapshotName};
 use crate::format::snapshot::{DataForm, SnapshotReader, data_checksum, decode_meta};
 use crate::pages::PageScrub;
 use crate::storage::io::FileReader;
-use crate::storage::page_file::{PageFile, read};
+use crate::storage::page_file::{PageFile, checked_table};
 
 /// What reading a snapshot back needs beside the directory.
 pub struct SnapshotScrub<'a> {
@@ -49,7 +49,7 @@ impl SnapshotScrub<'_> {
 
     fn check_table<D: Disk>(&mut self, disk: &mut D, name: SnapshotName) -> io::Result<()> {
         let reserved = self.page_file.and_then(|file| Some((file.store(), file.slots_of(name)?)));
-        let table = read::checked_table(disk, &names::snapshot_name(name)).map_err(io::Error::other)?;
+        let table = checked_table(disk, &names::snapshot_name(name)).map_err(io::Error::other)?;
         let (store, _slots) =
             reserved.ok_or_else(|| io::Error::other("the page file does not have its pages"))?;
         for database in &table.databases {
