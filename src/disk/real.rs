@@ -124,7 +124,7 @@ impl RealDisk {
     }
 
     /// Writes with `write`, and once more if there was no room before all deleted files were closed.
-    fn with_room(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    fn retry_after_deletions(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let write = || self.pending.run(&write);
         match (write(), self.deletions) {
             (Err(error), Some(deletions)) if is_no_space(&error) => {
@@ -139,7 +139,7 @@ impl RealDisk {
         if let Some(meter) = &self.meter {
             meter.bytes.add(bytes.len() as u64);
         }
-        self.with_room(|| file.write_all_at(bytes, offset))
+        self.retry_after_deletions(|| file.write_all_at(bytes, offset))
     }
 
     fn timed(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
@@ -218,7 +218,7 @@ impl Disk for RealDisk {
     }
 
     fn preallocate(&mut self, file: &mut File, len: u64) -> io::Result<()> {
-        self.with_room(|| match retry_on_intr(|| platform::preallocate(file, len)) {
+        self.retry_after_deletions(|| match retry_on_intr(|| platform::preallocate(file, len)) {
             Ok(()) => Ok(()),
             Err(error) if platform::is_unavailable(error) => extend_with_zeros(file, len),
             Err(error) => Err(error.into()),
@@ -413,8 +413,10 @@ mod tests {
         let finish = || ROOM.store(true, Ordering::Relaxed);
         let disk = RealDisk::open(place.path()).unwrap().deleting_by(Deletions { close: drop, finish });
         let write = || if ROOM.load(Ordering::Relaxed) { Ok(()) } else { Err(Errno::NOSPC.into()) };
-        disk.with_room(write).unwrap();
-        assert!(disk.with_room(|| Err(Errno::NOSPC.into())).is_err_and(|error| is_no_space(&error)));
+        disk.retry_after_deletions(write).unwrap();
+        assert!(
+            disk.retry_after_deletions(|| Err(Errno::NOSPC.into())).is_err_and(|error| is_no_space(&error))
+        );
     }
 
     #[test]

@@ -211,7 +211,7 @@ impl State {
     }
 
     /// Whether there is space for these bytes of a file; if not, the error is the end of those that have it.
-    fn room(&self, inode: usize, bytes: Range<u64>) -> Result<(), u64> {
+    fn check_space(&self, inode: usize, bytes: Range<u64>) -> Result<(), u64> {
         let now = self.model.len(inode);
         let grown = bytes.end.saturating_sub(now);
         let holes = self.model.hole_bytes(inode, bytes.clone());
@@ -286,7 +286,7 @@ impl Disk for SimulatedDisk {
         let inode = state.inode(file)?;
         let line = format!("write {} {offset}+{}", state.model.name(inode), bytes.len());
         let fault = state.begin(line)?;
-        let (done, refused) = match (fault, state.room(inode, offset..offset + bytes.len() as u64)) {
+        let (done, refused) = match (fault, state.check_space(inode, offset..offset + bytes.len() as u64)) {
             (None, Ok(())) => (bytes, None),
             (None, Err(end)) => {
                 let fits = usize::try_from(end.saturating_sub(offset)).unwrap_or(0);
@@ -321,7 +321,7 @@ impl Disk for SimulatedDisk {
         let line = format!("preallocate {} {len}", state.model.name(inode));
         let mut fault = state.begin(line)?;
         // As ext4 does it: the space that was taken before the disk was full stays taken.
-        let got = match (fault, state.room(inode, 0..len)) {
+        let got = match (fault, state.check_space(inode, 0..len)) {
             (None | Some(Fault::PowerOff), Ok(())) => len,
             (None | Some(Fault::PowerOff), Err(end)) => {
                 fault = fault.or(Some(Fault::NoSpace));

@@ -103,7 +103,7 @@ fn describe(
     // The marks of this library's batches show such damage to the planner. Those of the C library have none.
     let has_unplaced = |file: &&SegmentFile| {
         (is_renamed(file) && !file.entries.is_empty())
-            || is_mutilated(file)
+            || lacks_start_or_end(file)
             || file.behind.iter().any(|it| it.good && it.mark.is_none())
     };
     let incomplete = log.closed.iter().filter(|segment| segment.last > last).map(|segment| &segment.file);
@@ -119,7 +119,7 @@ fn describe(
 
 /// Whether an open segment has lost its beginning or its end. A start takes that for an unfinished write, as C does,
 /// but it is also what a bad sector or an interrupted copy leaves.
-fn is_mutilated(file: &SegmentFile) -> bool {
+fn lacks_start_or_end(file: &SegmentFile) -> bool {
     let is_cut = file.end.as_ref().is_err_and(|error| error.class == Class::Io);
     !file.blank && (!file.format_good || (is_cut && !file.tail_zero))
 }

@@ -357,7 +357,7 @@ impl Chain {
         version.seq = seq;
         version.counter = counter;
         self.recent.note(seq, version.n_pages, &changes.pages);
-        self.arrive();
+        self.finish_remote_version();
         Ok(garbage)
     }
 
@@ -370,7 +370,7 @@ impl Chain {
         version.counter = self.fresh_counter();
         self.recent.restart(version.seq, version.n_pages);
         old.push(std::mem::replace(&mut self.committed, Arc::new(version)));
-        self.arrive();
+        self.finish_remote_version();
         old
     }
 
@@ -405,7 +405,7 @@ impl Chain {
 
     /// A version from the log or a snapshot is the newest now. A writer on an older one can not publish any
     /// more.
-    fn arrive(&mut self) {
+    fn finish_remote_version(&mut self) {
         self.taken = self.next_seq;
         self.next_seq += 1;
         self.break_lock();

@@ -336,7 +336,7 @@ impl Database {
             Some(count) => count,
         };
         // A leader that has forgotten the deleted database begins with the first cookie again.
-        let begins_anew =
+        let restarts_schema =
             first.is_some_and(|(_, new)| page1::is_marker(new.as_slice()) || page1::is_marker(base.first()));
         let changes = Finished { pages, n_pages, deletes: false, prepared: None, id: None };
         let large = changes.pages.len() > IN_PLACE_PAGES_MAX;
@@ -344,7 +344,7 @@ impl Database {
         // The store has the only reference then, so a small change can reuse its nodes.
         drop(base);
         let garbage = self.change_committed(|chain| chain.apply(&changes, built))?;
-        if begins_anew {
+        if restarts_schema {
             self.schema_epoch.fetch_add(1, Ordering::Release);
         }
         self.note_committed(changes.pages.len());

@@ -100,7 +100,7 @@ impl Pin {
         let page_bytes = u64::from(version.page_size());
         let pages = usize::try_from(limit / page_bytes).unwrap_or(usize::MAX).saturating_add(1);
         PinCost {
-            memory: version.tree.count_beside(&committed.tree, pages) as u64 * page_bytes,
+            memory: version.tree.count_unshared(&committed.tree, pages) as u64 * page_bytes,
             file: version.access.as_deref().map_or(0, StoreAccess::kept_bytes),
         }
     }
@@ -113,7 +113,7 @@ impl Pin {
 }
 
 fn garbage(version: Arc<Version>, committed: &Version) -> Garbage {
-    let pages = version.tree.count_beside(&committed.tree, LARGE_PAGES + 1);
+    let pages = version.tree.count_unshared(&committed.tree, LARGE_PAGES + 1);
     Garbage { versions: vec![version], records: Vec::new(), pages }
 }
 
@@ -202,7 +202,7 @@ impl Pins {
         let mut held = Vec::with_capacity(old.len());
         for (who, version) in &old {
             if pages <= limit {
-                pages += version.tree.count_beside(&newer, limit.saturating_sub(pages).saturating_add(1));
+                pages += version.tree.count_unshared(&newer, limit.saturating_sub(pages).saturating_add(1));
             }
             // An older pin may share what this one has passed with the versions after it. What was read out of turn
             // counts for the older pin, though a newer one may have it.

@@ -257,7 +257,7 @@ impl Tree {
 
     /// The number of pages in memory that this tree has and `other` does not share, counted until there are
     /// `limit`.
-    pub(super) fn count_beside(&self, other: &Self, limit: usize) -> usize {
+    pub(super) fn count_unshared(&self, other: &Self, limit: usize) -> usize {
         let mut mine = Some(&self.root);
         let mut theirs = Some(&other.root);
         let mut level = self.level;
@@ -271,12 +271,12 @@ impl Tree {
         for _ in level..other.level {
             theirs = first_child(theirs);
         }
-        found + mine.map_or(0, |node| count_beside(node, theirs, limit.saturating_sub(found)))
+        found + mine.map_or(0, |node| count_unshared(node, theirs, limit.saturating_sub(found)))
     }
 
     /// The number of pages in memory.
     pub(super) fn count_held(&self) -> usize {
-        count_beside(&self.root, None, usize::MAX)
+        count_unshared(&self.root, None, usize::MAX)
     }
 
     /// How many pages are present.
@@ -362,12 +362,12 @@ fn first_child(node: Option<&Arc<Node>>) -> Option<&Arc<Node>> {
 fn beyond_first(node: Option<&Arc<Node>>, limit: usize) -> usize {
     let Some(Node::Inner(inner)) = node.map(|node| &**node) else { return 0 };
     let rest = inner.children.iter().skip(1).flatten();
-    rest.fold(0, |found, child| found + count_beside(child, None, limit.saturating_sub(found)))
+    rest.fold(0, |found, child| found + count_unshared(child, None, limit.saturating_sub(found)))
 }
 
 /// The number of pages in memory under `mine` that `theirs` does not share at the same place, counted until there
 /// are `limit`.
-fn count_beside(mine: &Arc<Node>, theirs: Option<&Arc<Node>>, limit: usize) -> usize {
+fn count_unshared(mine: &Arc<Node>, theirs: Option<&Arc<Node>>, limit: usize) -> usize {
     if limit == 0 || theirs.is_some_and(|theirs| Arc::ptr_eq(mine, theirs)) {
         return 0;
     }
@@ -388,7 +388,7 @@ fn count_beside(mine: &Arc<Node>, theirs: Option<&Arc<Node>>, limit: usize) -> u
                     Some(Node::Inner(others)) => others.children.get(at).and_then(Option::as_ref),
                     _ => None,
                 };
-                found += count_beside(child, other, limit.saturating_sub(found));
+                found += count_unshared(child, other, limit.saturating_sub(found));
             }
             found
         }

@@ -83,7 +83,7 @@ impl<D: Disk> Io<D> {
         StorageError::Failed { text }
     }
 
-    fn sort<T>(&mut self, done: io::Result<T>, what: impl FnOnce() -> String) -> Result<T, StorageError> {
+    fn classify<T>(&mut self, done: io::Result<T>, what: impl FnOnce() -> String) -> Result<T, StorageError> {
         done.map_err(|error| {
             let text = format!("{}: {error}", what());
             match lacking_resource(&error) {
@@ -101,19 +101,19 @@ impl<D: Disk> Io<D> {
         if done.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists) {
             done = self.disk.unlink(name).and_then(|()| self.disk.create(name));
         }
-        self.sort(done, || format!("create {name}"))
+        self.classify(done, || format!("create {name}"))
     }
 
     pub fn list(&mut self) -> Result<Vec<(String, u64)>, StorageError> {
         self.check()?;
         let done = self.disk.list();
-        self.sort(done, || "list the data directory".to_owned())
+        self.classify(done, || "list the data directory".to_owned())
     }
 
     pub fn read_all(&mut self, name: &str) -> Result<Vec<u8>, StorageError> {
         self.check()?;
         let done = self.disk.read_all(name);
-        self.sort(done, || format!("read {name}"))
+        self.classify(done, || format!("read {name}"))
     }
 
     pub fn write_at(
@@ -126,13 +126,13 @@ impl<D: Disk> Io<D> {
         self.check()?;
         let done = self.disk.write_at(file, at, bytes);
         self.bytes_written += bytes.len() as u64;
-        self.sort(done, || format!("write {} bytes at {at} of {name}", bytes.len()))
+        self.classify(done, || format!("write {} bytes at {at} of {name}", bytes.len()))
     }
 
     pub fn set_len(&mut self, name: &str, file: &mut D::File, len: u64) -> Result<(), StorageError> {
         self.check()?;
         let done = self.disk.set_len(file, len);
-        self.sort(done, || format!("truncate {name} to {len} bytes"))
+        self.classify(done, || format!("truncate {name} to {len} bytes"))
     }
 
     /// Reserves a file that has `from` bytes up to `len`; on a full disk it keeps those it has.
@@ -146,7 +146,8 @@ impl<D: Disk> Io<D> {
         self.check()?;
         let done = self.disk.preallocate(file, len);
         // C's text comes first: programs know it.
-        let done = self.sort(done, || format!("not enough space to allocate {len} bytes: reserve {name}"));
+        let done =
+            self.classify(done, || format!("not enough space to allocate {len} bytes: reserve {name}"));
         if matches!(done, Err(StorageError::NoSpace { .. })) {
             // ext4 leaves the file all that it got before the disk was full: then no other write would
             // succeed, not even of a term.
@@ -189,7 +190,7 @@ impl<D: Disk> Io<D> {
         self.check()?;
         self.names_changed = true;
         let done = self.disk.rename(from, to);
-        self.sort(done, || format!("rename {from} to {to}"))
+        self.classify(done, || format!("rename {from} to {to}"))
     }
 
     /// Deletes a name; it is no error if it is gone already.
@@ -198,7 +199,7 @@ impl<D: Disk> Io<D> {
         self.names_changed = true;
         match self.disk.unlink(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => self.sort(done, || format!("delete {name}")),
+            done => self.classify(done, || format!("delete {name}")),
         }
     }
 

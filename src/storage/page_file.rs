@@ -105,7 +105,7 @@ impl PageFile {
     /// The directory or that snapshot cannot be read any more.
     pub fn adopt<D: Disk>(&self, disk: &mut D, loaded: Option<SnapshotName>) -> Result<(), String> {
         let mut tables = lock(&self.tables);
-        let mut names = table_snapshots(disk).map_err(in_words)?;
+        let mut names = table_snapshots(disk).map_err(describe_error)?;
         names.extend(loaded.filter(|loaded| !names.contains(loaded)));
         for name in names {
             match checked_table(disk, &names::snapshot_name(name)) {
@@ -117,7 +117,7 @@ impl PageFile {
                 Err(error) => log::warn!("an older snapshot is unusable: {error}"),
             }
         }
-        if let Some(header) = read_header(disk).map_err(in_words)?.0
+        if let Some(header) = read_header(disk).map_err(describe_error)?.0
             && !tables.kept.is_empty()
         {
             tables.header = header;
@@ -145,10 +145,10 @@ impl PageFile {
         let mut tables = lock(&self.tables);
         self.release_deleted(disk, &mut tables);
         let slots =
-            self.store.write_out(databases.iter_mut().map(|(_, version)| version)).map_err(in_words)?;
+            self.store.write_out(databases.iter_mut().map(|(_, version)| version)).map_err(describe_error)?;
         let generation = tables.header.generations.end;
         tables.header.generations.end = generation.saturating_add(1);
-        self.access.write(0, &tables.header.encode()).map_err(in_words)?;
+        self.access.write(0, &tables.header.encode()).map_err(describe_error)?;
         // Before the table exists: else a crash can leave it with slots that have other pages.
         self.sync(&tables)?;
         let databases = databases.iter().map(|(name, version)| table_of(name, version));
@@ -208,7 +208,7 @@ impl PageFile {
             self.release_deleted(disk, &mut tables);
         }
         let released = self.store.release().map(PageEvent::Released);
-        let full = self.store.spill().err().map(|error| PageEvent::Full(in_words(error)));
+        let full = self.store.spill().err().map(|error| PageEvent::Full(describe_error(error)));
         let spilled = self.store.take_awaited().then_some(PageEvent::Spilled);
         let damaged =
             std::mem::take(&mut *lock(&self.access.failed_reads)).into_values().map(PageEvent::Damaged);
@@ -267,7 +267,7 @@ impl PageFile {
     }
 }
 
-fn in_words(error: io::Error) -> String {
+fn describe_error(error: io::Error) -> String {
     format!("page file: {error}")
 }
 

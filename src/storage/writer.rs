@@ -16,7 +16,7 @@
 mod ahead;
 mod begin;
 mod install;
-mod room;
+mod space;
 #[cfg(test)]
 pub(super) mod tests;
 mod truncate;
@@ -160,8 +160,8 @@ impl<D: Disk> DirectoryWriter<D> {
     /// [`StorageError::NoSpace`]: none of them is on disk, and the log is as before. After any other error
     /// the writer is of no use any more, and any of them may be on disk.
     pub fn append(&mut self, batches: &[Vec<Entry>]) -> Result<(), StorageError> {
-        let bytes = in_parts(batches).map(batch_bytes).sum();
-        self.with_room(bytes, |writer| writer.try_append(batches, bytes))
+        let bytes = split_batches(batches).map(batch_bytes).sum();
+        self.retry_after_freeing_space(bytes, |writer| writer.try_append(batches, bytes))
     }
 
     /// Appends batches that have so many bytes.
@@ -247,7 +247,9 @@ impl<D: Disk> DirectoryWriter<D> {
         // Never in place, as C does it: a write that fails halfway would leave a new version with an old
         // vote.
         let temporary = names::temporary_name(name);
-        self.with_room(bytes.len() as u64, |writer| writer.io.write_temporary(&temporary, &bytes))?;
+        self.retry_after_freeing_space(bytes.len() as u64, |writer| {
+            writer.io.write_temporary(&temporary, &bytes)
+        })?;
         self.io.rename(&temporary, name)?;
         // Before any message depends on the term or the vote: else a crash lets this node vote twice.
         self.io.sync_dir()?;
@@ -298,7 +300,9 @@ impl<D: Disk> DirectoryWriter<D> {
         self.begin()?;
         let text = records::encode_lineage(lineage);
         let temporary = names::temporary_name(records::LINEAGE);
-        self.with_room(text.len() as u64, |writer| writer.io.write_temporary(&temporary, text.as_bytes()))?;
+        self.retry_after_freeing_space(text.len() as u64, |writer| {
+            writer.io.write_temporary(&temporary, text.as_bytes())
+        })?;
         self.io.rename(&temporary, records::LINEAGE)?;
         // Before the entries of that history: else a crash leaves them under the name of another one.
         self.io.sync_dir()
@@ -307,7 +311,7 @@ impl<D: Disk> DirectoryWriter<D> {
 
 /// Splits batches as they are written: none has more entries than can be read back. Nor many bytes, since all of a
 /// batch is checked whenever one of its entries is read.
-fn in_parts(batches: &[Vec<Entry>]) -> impl Iterator<Item = &[Entry]> {
+fn split_batches(batches: &[Vec<Entry>]) -> impl Iterator<Item = &[Entry]> {
     let entries_max = usize::try_from(BATCH_ENTRIES_MAX).unwrap_or(usize::MAX);
     batches.iter().flat_map(move |batch| batch.chunks(entries_max)).flat_map(|mut rest| {
         std::iter::from_fn(move || {
@@ -328,8 +332,8 @@ fn write_in_pieces<D: Disk>(
     batches: &[Vec<Entry>],
     buffer: &mut Vec<u8>,
 ) -> Result<(), StorageError> {
-    if in_parts(batches).any(|batch| imitates_head(batch_data(batch))) {
-        segment.write_heads(io, in_parts(batches))?;
+    if split_batches(batches).any(|batch| imitates_head(batch_data(batch))) {
+        segment.write_heads(io, split_batches(batches))?;
     }
     let mut at = segment.used;
     let mut flush = |buffer: &mut Vec<u8>| {
@@ -339,7 +343,7 @@ fn write_in_pieces<D: Disk>(
         written
     };
     let mut before = Before::Durable;
-    for batch in in_parts(batches) {
+    for batch in split_batches(batches) {
         encode_batch_head(batch, before, buffer);
         before = Before::SameWrite;
         for part in batch_data(batch) {

@@ -283,7 +283,7 @@ impl Control {
     }
 
     /// The pages that are read belong to an older version, and the pinned one does not change them.
-    pub(super) fn note_renamed(&self, seq: u64) {
+    pub(super) fn note_renumbered(&self, seq: u64) {
         self.pinned.pin().set_seq(Some(seq));
         self.read.store(seq, Ordering::Release);
     }

@@ -390,7 +390,7 @@ impl MainFile {
             // The pin stays: SQLite's cache holds the old content until the lock is released.
             let version = database.publish_delete(who, pin);
             self.control.note_published(&version);
-            self.control.note_renamed(version.seq());
+            self.control.note_renumbered(version.seq());
             self.control.set_deletes(false);
             self.writes = None;
             self.spoil = true;

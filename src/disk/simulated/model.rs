@@ -272,7 +272,7 @@ impl Model {
             file.pending.iter().map(&mut kind).collect()
         });
         let kinds: Vec<&str> = kinds.into_iter().collect();
-        format!("sync {}: {}", without_numbers(self.name(inode)), said(&kinds))
+        format!("sync {}: {}", without_numbers(self.name(inode)), join_kinds(&kinds))
     }
 
     pub fn sync_dir_class(&self, prefix: &str) -> String {
@@ -287,11 +287,11 @@ impl Model {
         let kinds: BTreeSet<String> =
             self.pending_names.iter().filter(|it| it.is_in(prefix)).map(kind).collect();
         let kinds: Vec<&str> = kinds.iter().map(String::as_str).collect();
-        format!("sync_dir: {}", said(&kinds))
+        format!("sync_dir: {}", join_kinds(&kinds))
     }
 }
 
-fn said(kinds: &[&str]) -> String {
+fn join_kinds(kinds: &[&str]) -> String {
     if kinds.is_empty() { "nothing".to_owned() } else { kinds.join(", ") }
 }
 

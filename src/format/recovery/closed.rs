@@ -64,7 +64,7 @@ impl<'a> Planner<'a> {
                 self.put_aside(&segment.file.name, "no entries expected, other bytes found");
             }
         }
-        let chain = self.behind_the_snapshot(chain)?;
+        let chain = self.continuing_the_snapshot(chain)?;
         let mut rest = chain.as_slice();
         while let Some(segment) = rest.first() {
             let same = rest.iter().take_while(|other| other.first == segment.first).count();
@@ -74,7 +74,7 @@ impl<'a> Planner<'a> {
                 self.lose(self.unexpected(segment).text, true);
             }
             if self.plan.loss.is_some() {
-                group.iter().for_each(|segment| self.leave_behind(segment));
+                group.iter().for_each(|segment| self.quarantine_closed(segment));
             } else if segment.first == self.next() {
                 self.take_best(group, chain.iter().all(|other| other.last <= segment.last))?;
             } else {
@@ -85,7 +85,7 @@ impl<'a> Planner<'a> {
     }
 
     /// C's filter: the contiguous segments at the end of the log, if they reach back to the snapshot.
-    fn behind_the_snapshot(
+    fn continuing_the_snapshot(
         &mut self,
         closed: Vec<&'a ClosedSegment>,
     ) -> Result<Vec<&'a ClosedSegment>, FormatError> {
@@ -161,7 +161,7 @@ impl<'a> Planner<'a> {
         let (usable, end) = segment.usable();
         if let Some(why) = segment.misplaced() {
             self.lose(why, true);
-            self.leave_behind(segment);
+            self.quarantine_closed(segment);
             return Ok(());
         }
         if segment.is_complete() {
@@ -178,9 +178,9 @@ impl<'a> Planner<'a> {
         // It was whole and durable when it got its name. Only a segment of C is loaded by C's rule, which
         // drops the end of the log without a word.
         // So is one in a log without marks that is empty, or held only the first configuration.
-        let is_of_c =
-            segment.is_of_c() || (segment.file.size == 0 || segment.last == Index(1)) && !self.has_marks();
-        let damaged = usable < segment.promised() && !is_of_c;
+        let is_written_by_c = segment.is_written_by_c()
+            || (segment.file.size == 0 || segment.last == Index(1)) && !self.has_marks();
+        let damaged = usable < segment.promised() && !is_written_by_c;
         if !(newest || damaged) || !self.settings.auto_recovery || segment.file.malformed() {
             return Err(defect);
         }
@@ -195,7 +195,7 @@ impl<'a> Planner<'a> {
         }
         if damaged {
             self.lose(defect.text, false);
-            self.went_on_in_closed(segment);
+            self.note_lost_in_closed(segment);
         } else {
             self.cut_off = Some(defect);
         }
@@ -203,9 +203,9 @@ impl<'a> Planner<'a> {
     }
 
     /// Renames a segment whose entries follow lost ones, unless the snapshot has them.
-    fn leave_behind(&mut self, segment: &ClosedSegment) {
+    fn quarantine_closed(&mut self, segment: &ClosedSegment) {
         if segment.last > self.snapshot_index() {
-            self.went_on_in_closed(segment);
+            self.note_lost_in_closed(segment);
             self.put_aside(&segment.file.name, "it follows entries that are lost");
         }
     }

@@ -99,7 +99,7 @@ impl SegmentFile {
         };
         let confirmed = match (self.batches.len(), named) {
             (1, Some(named)) => self.first(named) == Some(named),
-            // The place of a single one in the log decides: `Planner::believes`.
+            // The place of a single one in the log decides: `Planner::trusts_mark`.
             _ => self.batches.windows(2).all(follow),
         };
         if !confirmed {
@@ -115,7 +115,7 @@ impl SegmentFile {
     /// The batches behind the defect that belong to this log, each with its first index. `firsts`: where the
     /// segment can begin. A mark counts if the bytes before its batch can hold the entries before its index.
     /// Bytes that C has left there, and segments that a client has stored, name other places.
-    fn own_behind(&self, firsts: &RangeInclusive<Index>) -> Vec<(Index, &Behind)> {
+    fn own_batches_after_defect(&self, firsts: &RangeInclusive<Index>) -> Vec<(Index, &Behind)> {
         let (least, most) = match self.first(*firsts.start()) {
             Some(first) => (after(first, self.entries.len() as u64), after(first, self.entries.len() as u64)),
             None if self.batches.is_empty() => (*firsts.start(), *firsts.end()),
@@ -157,7 +157,7 @@ impl Planner<'_> {
     }
 
     /// Where the next open segment can begin.
-    fn open_firsts(&self) -> RangeInclusive<Index> {
+    fn possible_open_starts(&self) -> RangeInclusive<Index> {
         let next = self.next();
         let covered = self.snapshot_index().next();
         // A snapshot may have been taken in the middle of it.
@@ -176,25 +176,27 @@ impl Planner<'_> {
     pub(super) fn is_damaged(&self, file: &SegmentFile) -> bool {
         let proves =
             |batch: &Behind| batch.offset > file.used && batch.mark.is_some_and(Mark::follows_durable);
-        file.own_behind(&self.open_firsts()).into_iter().any(|(_, batch)| proves(batch))
+        file.own_batches_after_defect(&self.possible_open_starts())
+            .into_iter()
+            .any(|(_, batch)| proves(batch))
     }
 
     /// Records what the log had in an open segment, behind its end.
-    pub(super) fn went_on_in_open(&mut self, file: &SegmentFile) {
+    pub(super) fn note_lost_in_open(&mut self, file: &SegmentFile) {
         let Some(loss) = &self.plan.loss else { return };
         let next = loss.read_to.0.next();
-        self.went_on(file, file.first(next).unwrap_or(next), &self.open_firsts());
+        self.note_lost_entries(file, file.first(next).unwrap_or(next), &self.possible_open_starts());
     }
 
     /// Records what the log had in a closed segment, behind its end.
-    pub(super) fn went_on_in_closed(&mut self, segment: &ClosedSegment) {
-        self.went_on(&segment.file, segment.first, &(segment.first..=segment.first));
+    pub(super) fn note_lost_in_closed(&mut self, segment: &ClosedSegment) {
+        self.note_lost_entries(&segment.file, segment.first, &(segment.first..=segment.first));
         if let Some(loss) = &mut self.plan.loss {
             loss.last = loss.last.max(segment.last);
         }
     }
 
-    fn went_on(&mut self, file: &SegmentFile, mut index: Index, firsts: &RangeInclusive<Index>) {
+    fn note_lost_entries(&mut self, file: &SegmentFile, mut index: Index, firsts: &RangeInclusive<Index>) {
         let Some(loss) = &mut self.plan.loss else { return };
         for entry in &file.entries {
             let change = match entry.kind {
@@ -204,14 +206,14 @@ impl Planner<'_> {
             loss.note(index..=index, entry.term, &change);
             index = index.next();
         }
-        for (first, batch) in file.own_behind(firsts) {
+        for (first, batch) in file.own_batches_after_defect(firsts) {
             loss.note(first..=after(first, batch.count).prev(), batch.term, &batch.change);
         }
     }
 
     /// Whether the only mark of an open segment is this library's: the place that it names is near, and others
     /// are there, or the segment before it has a defect. Bytes that C has left there name any place.
-    fn believes(&self, file: &SegmentFile, first: Index) -> bool {
+    fn trusts_mark(&self, file: &SegmentFile, first: Index) -> bool {
         let is_behind_defect = self.cut_off.is_some() && first >= self.next();
         file.batches.len() > 1
             || first.0.abs_diff(self.next().0) <= NEAR && (is_behind_defect || self.has_marks())
@@ -228,7 +230,9 @@ impl Planner<'_> {
     pub(super) fn place(&mut self, file: &SegmentFile) -> bool {
         let next = self.next();
         let covered = self.snapshot_index().next();
-        let Some(first) = file.first(next).filter(|first| self.believes(file, *first)) else { return true };
+        let Some(first) = file.first(next).filter(|first| self.trusts_mark(file, *first)) else {
+            return true;
+        };
         if first != next
             && first <= covered
             && next <= covered
@@ -255,11 +259,12 @@ impl Planner<'_> {
 impl ClosedSegment {
     /// Whether it has batches of ours.
     pub fn is_marked(&self) -> bool {
-        self.file.first(self.first).is_some() || !self.file.own_behind(&(self.first..=self.first)).is_empty()
+        self.file.first(self.first).is_some()
+            || !self.file.own_batches_after_defect(&(self.first..=self.first)).is_empty()
     }
 
     /// Whether its first head can be read, and is not ours.
-    pub(super) fn is_of_c(&self) -> bool {
+    pub(super) fn is_written_by_c(&self) -> bool {
         let is_first = |batch: &Behind| batch.offset == SEGMENT_HEADER.len() as u64;
         (!self.file.batches.is_empty() || self.file.behind.iter().any(is_first)) && !self.is_marked()
     }

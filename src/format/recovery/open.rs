@@ -11,11 +11,11 @@ impl Planner<'_> {
             if file.unused() {
                 self.unlink(&file.name);
             } else if self.plan.loss.is_some() || !self.place(file) {
-                self.leave_open(file);
+                self.quarantine_open(file);
             } else if let Some(why) = self.cut_off.clone() {
                 if self.is_damaged(file) {
                     self.lose(why.text, false);
-                    self.leave_open(file);
+                    self.quarantine_open(file);
                     continue;
                 }
                 if !self.settings.auto_recovery {
@@ -31,8 +31,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn leave_open(&mut self, file: &SegmentFile) {
-        self.went_on_in_open(file);
+    fn quarantine_open(&mut self, file: &SegmentFile) {
+        self.note_lost_in_open(file);
         self.put_aside(&file.name, "it follows entries that are lost");
     }
 
@@ -44,7 +44,7 @@ impl Planner<'_> {
             let defect = defect.unwrap_or_else(|| FormatError::new(Class::Corrupt, String::new()));
             if is_damaged {
                 self.lose(defect.text, false);
-                self.leave_open(file);
+                self.quarantine_open(file);
                 return Ok(());
             }
             if defect.class != Class::Corrupt || !self.settings.auto_recovery {
@@ -68,7 +68,7 @@ impl Planner<'_> {
         }
         if is_damaged {
             self.lose(why, false);
-            self.went_on_in_open(file);
+            self.note_lost_in_open(file);
         } else if !file.tail_zero {
             let defect = defect.unwrap_or_else(|| FormatError::new(Class::Corrupt, why.clone()));
             self.plan.notes.push(format!("the log ends within {}: {}", file.name, file.defect()));

@@ -100,8 +100,8 @@ impl FreeSpace {
     }
 
     /// A write has shown whether this slot has room on the disk.
-    pub(super) fn note_written(&mut self, slot: u32, has_room: bool) {
-        if has_room { self.on_disk.insert(slot) } else { self.on_disk.remove(slot) }
+    pub(super) fn note_written(&mut self, slot: u32, is_allocated: bool) {
+        if is_allocated { self.on_disk.insert(slot) } else { self.on_disk.remove(slot) }
     }
 
     /// A slot that was just taken is not used after all.

@@ -205,7 +205,13 @@ mod tests {
         let whole = old.clone();
         old.evict(&written);
         let new = Tree::new();
-        assert_eq!((whole.count_beside(&new, usize::MAX), old.count_beside(&new, usize::MAX)), (500, 200));
-        assert_eq!((whole.count_beside(&old, usize::MAX), old.count_beside(&whole, usize::MAX)), (300, 0));
+        assert_eq!(
+            (whole.count_unshared(&new, usize::MAX), old.count_unshared(&new, usize::MAX)),
+            (500, 200)
+        );
+        assert_eq!(
+            (whole.count_unshared(&old, usize::MAX), old.count_unshared(&whole, usize::MAX)),
+            (300, 0)
+        );
     }
 }

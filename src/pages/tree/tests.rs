@@ -24,21 +24,21 @@ fn pages_that_only_one_of_two_trees_has_are_counted_whatever_their_heights() {
             old.set(PageNo(no), page(no.into()));
         }
         let mut new = old.clone();
-        assert_eq!(old.count_beside(&new, usize::MAX), 0);
+        assert_eq!(old.count_unshared(&new, usize::MAX), 0);
         let changed: std::collections::BTreeSet<u32> =
             (0..size / 5).map(|_| 1 + u32::try_from(prng.below(size.into())).unwrap()).collect();
         for no in &changed {
             new.set(PageNo(*no), page(0));
         }
-        assert_eq!(old.count_beside(&new, usize::MAX), changed.len());
-        assert!(old.count_beside(&new, 3) >= 3, "counted up to the limit");
+        assert_eq!(old.count_unshared(&new, usize::MAX), changed.len());
+        assert!(old.count_unshared(&new, 3) >= 3, "counted up to the limit");
         // Higher, and lower.
         new.set(PageNo(size * 70), page(0));
-        assert_eq!(old.count_beside(&new, usize::MAX), changed.len());
-        assert_eq!(new.count_beside(&old, usize::MAX), changed.len() + 1);
+        assert_eq!(old.count_unshared(&new, usize::MAX), changed.len());
+        assert_eq!(new.count_unshared(&old, usize::MAX), changed.len() + 1);
         new.truncate(10);
         let kept = (1..=10).filter(|no| !changed.contains(no)).count();
-        assert_eq!(old.count_beside(&new, usize::MAX), size as usize - kept);
+        assert_eq!(old.count_unshared(&new, usize::MAX), size as usize - kept);
     }
 }
 

@@ -65,14 +65,14 @@ fn prefer_higher<D: Disk, P: LoadedPage>(
     start: Start<P>,
 ) -> Start<P> {
     let index = start.snapshot.as_ref().map_or(Index(0), |snapshot| snapshot.meta.index);
-    let borne_out = |files: &&SnapshotFiles| {
+    let is_confirmed_by_log = |files: &&SnapshotFiles| {
         let same = start.plan.entry(files.name.index).is_some_and(|entry| entry.term == files.name.term);
         files.size > 0
             && files.name.index > index
             && same
             && !start.damaged.iter().any(|(bad, _)| bad == *files)
     };
-    let better = listing.snapshots.iter().filter(borne_out).max_by_key(|files| files.name.index);
+    let better = listing.snapshots.iter().filter(is_confirmed_by_log).max_by_key(|files| files.name.index);
     let Some(files) = better else { return start };
     let plan = recovery::plan_log(log, Some(files), Index(0), settings);
     match (plan, loading.snapshot(disk, files)) {

@@ -45,7 +45,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    fn release_room(&self, release: impl FnOnce() -> io::Result<()>) {
+    fn release_space(&self, release: impl FnOnce() -> io::Result<()>) {
         if !self.ended.load(Ordering::Acquire)
             && let Err(error) = release()
         {
@@ -91,11 +91,11 @@ impl PageIo for Access {
     }
 
     fn punch_hole(&self, bytes: Range<u64>) {
-        self.release_room(|| self.file.punch_hole(bytes));
+        self.release_space(|| self.file.punch_hole(bytes));
     }
 
     fn truncate(&self, len: u64) {
-        self.release_room(|| self.file.set_len(len));
+        self.release_space(|| self.file.set_len(len));
     }
 
     fn request_spill(&self) {

@@ -25,7 +25,7 @@ impl<D: Disk> DirectoryWriter<D> {
         if self.in_preparation.is_some() || self.preparation.as_ref().is_some_and(Preparation::is_done) {
             return Ok(None);
         }
-        let preparation = self.next_ahead()?;
+        let preparation = self.next_preparation()?;
         self.in_preparation = Some(preparation.name().to_owned());
         Ok(Some(preparation))
     }
@@ -66,7 +66,7 @@ impl<D: Disk> DirectoryWriter<D> {
 
     /// The next segment, if it leaves enough room for the writes that come before it is needed. A preparation that found
     /// no room the last time is treated as if it had not begun.
-    fn next_ahead(&mut self) -> Result<Preparation<D::File>, StorageError> {
+    fn next_preparation(&mut self) -> Result<Preparation<D::File>, StorageError> {
         if let Some(reserved) = self.preparation.take_if(|begun| begun.is_reserved()) {
             return Ok(reserved);
         }

@@ -31,8 +31,8 @@ impl<D: Disk> DirectoryWriter<D> {
             return Err(error);
         }
         let snapshot = snap.name;
-        without_room(self.drop_snapshots(snapshot, SNAPSHOTS_KEPT, false))?;
-        without_room(self.drop_segments(snapshot, trailing))
+        ignore_no_space(self.drop_snapshots(snapshot, SNAPSHOTS_KEPT, false))?;
+        ignore_no_space(self.drop_segments(snapshot, trailing))
     }
 
     /// Replaces the whole log by a leader's snapshot, whose last entry the log of this node does not have:
@@ -52,10 +52,10 @@ impl<D: Disk> DirectoryWriter<D> {
         // Beside a page table an older snapshot would keep as much room again, and is of no use without its log.
         let kept = if snap.is_table { 1 } else { SNAPSHOTS_KEPT };
         // A snapshot that C takes for a newer one is deleted before the log which it would need.
-        without_room(self.drop_snapshots(snapshot, kept, true))?;
+        ignore_no_space(self.drop_snapshots(snapshot, kept, true))?;
         let closed = std::mem::take(&mut self.closed);
         self.obsolete.extend(closed.into_iter().map(|(first, last)| names::closed_name(first, last)));
-        without_room(self.delete_obsolete())
+        ignore_no_space(self.delete_obsolete())
     }
 
     fn install(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {
@@ -158,7 +158,7 @@ impl<D: Disk> DirectoryWriter<D> {
 }
 
 /// Deletions may wait until there is room.
-fn without_room(done: Result<(), StorageError>) -> Result<(), StorageError> {
+fn ignore_no_space(done: Result<(), StorageError>) -> Result<(), StorageError> {
     match done {
         Err(StorageError::NoSpace { .. }) => Ok(()),
         other => other,

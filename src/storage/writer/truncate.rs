@@ -16,7 +16,7 @@ impl<D: Disk> DirectoryWriter<D> {
     /// [`DirectoryWriter::next_index`] gives the new end. Call it again when there is room.
     pub fn truncate(&mut self, from: Index) -> Result<(), StorageError> {
         // How much of its segment is copied is not known yet.
-        self.with_room(0, |writer| writer.try_truncate(from))
+        self.retry_after_freeing_space(0, |writer| writer.try_truncate(from))
     }
 
     fn try_truncate(&mut self, from: Index) -> Result<(), StorageError> {

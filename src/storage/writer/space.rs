@@ -30,8 +30,8 @@ impl<D: Disk> DirectoryWriter<D> {
                     self.new_preparation()
                 }
             };
-            let lens = self.lens(0, SEGMENT_HEADER.len() as u64 + bytes);
-            if let Err(error) = preparation.make_usable(&mut self.io, lens) {
+            let candidate_lengths = self.candidate_lengths(0, SEGMENT_HEADER.len() as u64 + bytes);
+            if let Err(error) = preparation.make_usable(&mut self.io, candidate_lengths) {
                 self.preparation = Some(preparation);
                 return Err(error);
             }
@@ -41,11 +41,11 @@ impl<D: Disk> DirectoryWriter<D> {
         if used + bytes <= len {
             return Ok(());
         }
-        let lens = self.lens(len, used + bytes);
+        let candidate_lengths = self.candidate_lengths(len, used + bytes);
         let Some(current) = &mut self.current else {
             return Err(self.io.fail("append: a prepared segment expected, none found".to_owned()));
         };
-        first_that_fits(lens, |len| {
+        first_that_fits(candidate_lengths, |len| {
             self.io.preallocate(&current.name, &mut current.file, current.len, len)?;
             // Before the batch: else a crash can leave its beginning in a file that is too short for the
             // rest, and a C library that starts on this directory dies of it.
@@ -57,7 +57,7 @@ impl<D: Disk> DirectoryWriter<D> {
 
     /// The lengths to try for a segment of `len` bytes that must have `end`: a whole one where that leaves as
     /// much free as it takes, else as long as that allows, and if necessary as short as possible.
-    fn lens(&mut self, len: u64, end: u64) -> [u64; 2] {
+    fn candidate_lengths(&mut self, len: u64, end: u64) -> [u64; 2] {
         let least = self.in_blocks(end);
         let whole = if self.is_unreserved { least } else { self.segment_len().max(least) };
         let free = self.io.free_bytes();
@@ -189,7 +189,7 @@ impl<D: Disk> DirectoryWriter<D> {
 
     /// Does work that writes so many bytes. If the disk is full and obsolete files have the space, deletes them and
     /// does it again: a failed write would end a leadership.
-    pub(super) fn with_room(
+    pub(super) fn retry_after_freeing_space(
         &mut self,
         bytes: u64,
         work: impl Fn(&mut Self) -> Result<(), StorageError>,
