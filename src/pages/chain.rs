@@ -242,6 +242,7 @@ impl Chain {
         self.recent.note(seq, n_pages, &pages);
         self.records.push_back(Record { seq, counter, pages, before, n_pages, deletes, id, prepared });
         self.versions.push_back(Arc::clone(&next));
+        self.debug_assert_invariants();
         next
     }
 
@@ -302,6 +303,7 @@ impl Chain {
             self.pages_held -= record.pages.len();
             self.ids.note_committed(record.id);
             if record.seq > next.seq {
+                debug_assert_eq!(record.before, next.n_pages, "each transaction builds on the one before it");
                 let version = Arc::make_mut(&mut next);
                 version.advance(&record.pages, record.n_pages);
                 version.seq = record.seq;
@@ -310,7 +312,9 @@ impl Chain {
             garbage.note_record(record);
         }
         self.taken = self.taken.max(seq);
+        debug_assert_eq!(next.seq, seq, "the committed version advances to the requested one");
         garbage.versions.push(std::mem::replace(&mut self.committed, next));
+        self.debug_assert_invariants();
         garbage
     }
 
@@ -328,6 +332,7 @@ impl Chain {
         self.recent.restart(self.next_seq, self.committed.n_pages);
         self.break_lock();
         garbage.note_versions(self.versions.drain(..));
+        self.debug_assert_invariants();
         garbage
     }
 
@@ -409,6 +414,22 @@ impl Chain {
         self.taken = self.next_seq;
         self.next_seq += 1;
         self.break_lock();
+        self.debug_assert_invariants();
+    }
+
+    /// Checks both ends of the chain, in constant time. Sequence numbers may have gaps, left by discarded versions.
+    fn debug_assert_invariants(&self) {
+        debug_assert!(
+            self.records.front().is_none_or(|first| first.seq > self.committed.seq),
+            "uncommitted transactions follow the committed version"
+        );
+        debug_assert_eq!(
+            self.head().seq,
+            self.records.back().map_or(self.committed.seq, |last| last.seq),
+            "the newest version is that of the last transaction"
+        );
+        debug_assert!(self.head().seq < self.next_seq, "a sequence number is never reused");
+        debug_assert!(self.head().counter <= self.counter_max, "a change counter is never reused");
     }
 
     fn break_lock(&mut self) {

@@ -214,6 +214,8 @@ impl<D: Disk> DirectoryWriter<D> {
             current.first = self.next_index;
         }
         let end = current.used + bytes;
+        debug_assert!(end <= current.len, "entries go only into the durable length of a segment");
+        debug_assert!(current.dirty_to <= current.used, "a failed write is erased before the next batch");
         let written = write_in_pieces(&mut self.io, current, batches, &mut self.buffer);
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);

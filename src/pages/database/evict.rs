@@ -62,6 +62,7 @@ impl Database {
         let mut chain = self.chain();
         let before = chain.committed().n_pages();
         let changed = change(&mut chain);
+        debug_assert!(chain.committed().seq() >= self.committed_seq(), "the committed version only advances");
         self.committed_seq.store(chain.committed().seq(), Ordering::SeqCst);
         chain.restore_first_page();
         let has_shrunk = chain.committed().n_pages() < before / 2;

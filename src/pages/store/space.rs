@@ -93,6 +93,10 @@ impl FreeSpace {
         self.next_on_disk = on_disk.unwrap_or(u32::MAX);
         let slot = on_disk
             .or_else(|| self.taken.first_missing(self.next, None).inspect(|slot| self.next = *slot))?;
+        debug_assert!(
+            !self.current.contains(slot) && self.old.iter().all(|(_, slots)| !slots.contains(slot)),
+            "slot {slot} is reused while a version or page table may refer to it"
+        );
         self.taken.insert(slot);
         self.current.insert(slot);
         self.taken_since += 1;
