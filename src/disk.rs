@@ -24,14 +24,15 @@ pub use shared::{SharedDisk, SharedFile};
 #[cfg(feature = "test-doubles")]
 pub use simulated::SimulatedDisk;
 
-/// As `Vec::resize`, which writes byte by byte in a build without optimisation: a seventh of the tests' time.
+/// Like `Vec::resize`, but fast in unoptimised builds. There that method writes byte by byte, which would take a
+/// seventh of the tests' time.
 fn resize(content: &mut Vec<u8>, len: usize) {
     let missing = len.saturating_sub(content.len());
     content.truncate(len);
     content.append(&mut vec![0; missing]);
 }
 
-/// Replaces the bytes from `start` on. Where `content` ends before them, it grows.
+/// Replaces the bytes from `start` on. `content` grows if it is too short.
 fn overwrite(content: &mut Vec<u8>, start: usize, bytes: &[u8]) {
     let end = start.saturating_add(bytes.len());
     if content.len() < end {

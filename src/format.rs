@@ -1,7 +1,7 @@
-//! Formats of the files in the data directory, and the decisions of a start. No disk access here.
+//! Formats of the files in the data directory, and the recovery decisions made at startup. This module does no I/O.
 //!
-//! Texts of errors begin with C's, which programs and operators know; the expected value, the found value and
-//! the advice follow.
+//! Error messages begin with the C library's message, which programs and operators know. The expected value, the actual
+//! value and any advice follow. In comments, "C" is short for the C library.
 
 pub mod lz4;
 pub mod metadata;
@@ -32,7 +32,7 @@ pub enum Class {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatError {
     pub class: Class,
-    /// C's text first, where C has one.
+    /// The message. It begins with the C library's, if that has one for this defect.
     pub text: String,
 }
 
@@ -42,7 +42,7 @@ impl FormatError {
         Self { class, text: text.into() }
     }
 
-    /// The same defect, `prefix` before its text.
+    /// Prepends `prefix` to the message.
     #[must_use]
     pub fn within(mut self, prefix: &str) -> Self {
         self.text.insert_str(0, prefix);

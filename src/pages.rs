@@ -9,7 +9,7 @@
 //! * `committed` only moves forward; speculative versions form a chain from it to `head`, without gaps.
 //! * At most one connection holds the write lock, and it has pinned `head`.
 //! * A change counter shown to SQLite stands for one content for the life of the process.
-//! * Groups leave in the order of their versions.
+//! * Groups are proposed in the order of their versions.
 //! * Applying the groups in another store gives equal bytes.
 //! * Page 1 as stored has the header that other nodes expect.
 //!
@@ -72,19 +72,19 @@ pub fn pending_page(page_size: u32) -> PageNo {
 pub struct WriterId(pub u64);
 
 impl WriterId {
-    /// IDs from here on are those of readers in the node's process, which are no clients.
+    /// IDs from here on are those of readers in the node's process, which are not clients.
     pub const FIRST_LOCAL: Self = Self(1 << 63);
 }
 
-/// What happens to a transaction that is overtaken between its first read and its first write.
+/// What happens to a transaction if another one commits between its first read and its first write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadCheck {
     /// It is refused if it has run a query, as by the C library.
     Off,
-    /// It goes on if its reads hold on the newest version.
+    /// It continues if what it has read is unchanged in the newest version.
     #[default]
     On,
-    /// It always goes on: a seeded bug.
+    /// It always continues: a seeded bug.
     Skipped,
 }
 
@@ -93,7 +93,7 @@ pub enum ReadCheck {
 pub enum View {
     /// The newest one that a majority has stored.
     Committed,
-    /// The newest finished transaction, also when its entry is not committed yet.
+    /// The newest finished transaction, even when its entry is not committed yet.
     Head,
 }
 
@@ -110,9 +110,9 @@ pub enum CommitDenied {
     FollowersFull,
     /// The log cannot be written, since the process has no free file descriptors.
     NoDescriptors,
-    /// The transaction is larger than the log takes.
+    /// The transaction is larger than the log accepts.
     TooLarge {
-        /// Bytes of its pages.
+        /// The size of its changed pages, in bytes.
         found: u64,
         max: u64,
     },
@@ -153,7 +153,7 @@ impl fmt::Display for CommitDenied {
 }
 
 impl CommitDenied {
-    /// Whether the log takes no entries for now, so that the same write may succeed later.
+    /// Whether the log accepts no entries for now, so that the same write may succeed later.
     pub fn is_shortage(self) -> bool {
         matches!(self, Self::Full | Self::FollowersFull | Self::NoDescriptors)
     }
@@ -177,7 +177,7 @@ impl CommitDenied {
 /// The reason why the write lock was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriteLockError {
-    /// Another connection has it, or its turn comes first.
+    /// Another connection holds the lock, or is next in line for it.
     Busy,
     /// The pinned version is not the newest any more.
     Stale,
@@ -224,7 +224,7 @@ pub enum ApplyError {
     /// Page 1 has an impossible page count.
     PageCount {
         found: u32,
-        /// How many pages come with it.
+        /// The number of pages in the transaction.
         pages: usize,
     },
     /// A required page is missing.

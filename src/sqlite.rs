@@ -1,7 +1,7 @@
 //! A safe wrapper around SQLite: connections, statements, values, result codes, threading mode.
 //!
-//! Only one thread at a time uses a connection. Nothing here touches SQLite before the first node of the
-//! process is created: a Go program configures SQLite at its start, and could not any more.
+//! Only one thread at a time uses a connection. Nothing here touches SQLite before the first node of the process is
+//! created: a Go program configures SQLite at its start, which is impossible once SQLite is initialised.
 
 mod bindings;
 pub mod codes;

@@ -1,9 +1,9 @@
 //! SQLite's files, over [`crate::pages`]: the main database is a pinned version and a private write set;
 //! journals and temporary files are memory that spills to an unlinked file.
 //!
-//! SQLite runs in rollback-journal mode: taking the SHARED lock pins a version,
-//! RESERVED takes the write lock, the control call at the commit point publishes. There is no write-ahead
-//! log, no shared memory and no checkpoint; nothing is ever synced here, since durability is the Raft log's.
+//! SQLite runs in rollback-journal mode: taking the SHARED lock pins a version, RESERVED takes the write lock, and the
+//! file control at the commit point publishes. There is no write-ahead log, no shared memory and no checkpoint; nothing
+//! is ever synced here, since durability comes from the Raft log.
 //!
 //! `raw` and `register` hold the C side: pointers become references there and panics stop there. The other
 //! files are safe code. Nothing here touches SQLite before `register` is called.

@@ -21,7 +21,7 @@ pub struct Overlay<D> {
 #[derive(Clone, Debug)]
 enum Place {
     Gone,
-    /// The file that has this name below.
+    /// The file with this name on the underlying disk.
     Below(String),
     Memory(usize),
 }
@@ -29,9 +29,9 @@ enum Place {
 /// An open file.
 #[derive(Debug)]
 pub enum OverlayFile<F> {
-    /// Not changed so far: the file below, and its name there.
+    /// Unchanged so far: the file's name and handle on the underlying disk.
     Below(String, F),
-    /// The place of its content in memory.
+    /// The index of the file's content in `Overlay::contents`.
     Memory(usize),
 }
 

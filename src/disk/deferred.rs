@@ -8,7 +8,8 @@ use super::seam::is_full;
 use super::{SharedDisk, SharedFile};
 use crate::base::lock;
 
-/// Opens or creates a file for many threads. A full XFS creates no files: then the first write that finds space does.
+/// Opens or creates a file that many threads can share. A full XFS cannot create files. In that case the first write
+/// that finds disk space creates it.
 pub fn open_or_create<D: SharedDisk>(disk: &mut D, name: &'static str) -> io::Result<Box<dyn SharedFile>> {
     let file = match disk.open(name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(name),
@@ -79,7 +80,7 @@ impl<D: SharedDisk> SharedFile for Deferred<D> {
     fn sync(&self) -> io::Result<()> {
         let Some(file) = self.file.get() else { return Ok(()) };
         file.sync()?;
-        // The caller synced the directory before the file had a name: a crash could lose that.
+        // The caller synced the directory before this file was created, so a crash could still lose its name.
         let mut disk = lock(&self.disk).clone();
         disk.sync_dir()
     }

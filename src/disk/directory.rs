@@ -1,6 +1,6 @@
 //! Checks of the data directory before it is used, and the lock that keeps a second node out.
 //!
-//! The texts are those of `dqlite_node_create` and `dqlite_node_start` of the C library, byte for byte.
+//! The error messages are those of `dqlite_node_create` and `dqlite_node_start` of the C library, byte for byte.
 
 use std::fmt;
 use std::fs::File;
@@ -32,9 +32,9 @@ pub enum DirectoryError {
     TooLong,
     /// The path does not exist.
     Missing(PathBuf),
-    /// The path, or a part of it, is no directory.
+    /// The path, or a part of it, is not a directory.
     NotADirectory(PathBuf),
-    /// The owner has no write permission; the bits decide, also for root.
+    /// The owner has no write permission. Only the mode bits are checked, even for root.
     NotWritable(PathBuf),
     /// A directory on the path may not be searched.
     NoAccess(PathBuf),
@@ -110,9 +110,9 @@ pub fn check_directory(path: &Path) -> Result<(), DirectoryError> {
 pub fn probe(disk: &mut RealDisk) -> Result<(), DirectoryError> {
     match disk.create(PROBE_NAME) {
         Ok(_) => {}
-        // Left by a process that was killed within those microseconds.
+        // Left by a process that was killed during its probe.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-        // A full XFS or Btrfs creates not even an empty file. The node starts, and refuses writes.
+        // A full XFS or Btrfs cannot create even an empty file. The node starts, and refuses writes.
         Err(error) if is_full(&error) => return Ok(()),
         Err(error) => return Err(DirectoryError::Probe(error)),
     }
@@ -122,7 +122,7 @@ pub fn probe(disk: &mut RealDisk) -> Result<(), DirectoryError> {
 /// The reason why the lock could not be taken.
 #[derive(Debug)]
 pub enum LockError {
-    /// Another node, in this process or another one, has it.
+    /// Another node, in this process or another one, holds the lock.
     Held {
         directory: PathBuf,
         /// The process that has it, if the system reports it.

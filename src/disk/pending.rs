@@ -12,11 +12,11 @@ pub(super) struct Pending(Mutex<Operations>);
 #[derive(Debug, Default)]
 struct Operations {
     begun: u64,
-    /// Ascending; at most one for each thread.
+    /// The numbers of the running operations, ascending; at most one for each thread.
     running: Vec<u64>,
 }
 
-/// Ends an operation, also after a panic.
+/// Marks an operation as finished when dropped, even after a panic.
 struct Running<'a>(&'a Pending, u64);
 
 impl Pending {

@@ -21,8 +21,8 @@ use super::shared::{SharedDisk, SharedFile};
 use crate::base::counters::DiskCounters;
 use crate::platform;
 
-/// The size from which on a deleted file is closed by a background thread. Closing frees its blocks: for a
-/// gigabyte that takes as long as a hundred syncs.
+/// A deleted file of at least this size is closed by a background thread. Closing frees its blocks: for a gigabyte that
+/// takes as long as a hundred syncs.
 const LARGE_BYTES: u64 = 1 << 20;
 
 /// Zeros written per call where a file system cannot reserve space.
@@ -32,7 +32,7 @@ static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 #[derive(Clone, Copy, Debug)]
 pub struct Deletions {
     pub close: fn(File),
-    /// Returns when all are closed.
+    /// Waits until all files that were passed to `close` are closed.
     pub finish: fn(),
 }
 
@@ -98,7 +98,7 @@ impl RealDisk {
         }
     }
 
-    /// The same directory; writes and syncs through this value are counted there.
+    /// The same directory; writes and syncs through this value are counted in `meter`.
     pub fn metered(&self, meter: &Arc<DiskCounters>) -> Self {
         Self { meter: Some(Arc::clone(meter)), ..self.clone() }
     }
@@ -115,7 +115,8 @@ impl RealDisk {
         Self { deletions: Some(deletions), ..self }
     }
 
-    /// A large file that will be deleted, and the function that closes it.
+    /// Opens a file that is about to be deleted, if it is large. Returns it with the function that closes it in the
+    /// background.
     fn hold(&self, name: &str) -> Option<(fn(File), File)> {
         let close = self.deletions?.close;
         let file = self.open_with(name, OFlags::RDONLY | OFlags::NONBLOCK).ok()?;
@@ -123,7 +124,8 @@ impl RealDisk {
         is_large.then_some((close, file))
     }
 
-    /// Writes with `write`, and once more if there was no room before all deleted files were closed.
+    /// Runs `write`. If the disk is full, waits until all deleted files are closed, which frees their space, and
+    /// retries once.
     fn retry_after_deletions(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         let write = || self.pending.run(&write);
         match (write(), self.deletions) {
@@ -310,7 +312,7 @@ impl SharedFile for Shared {
 
     fn prefetch(&self, bytes: Range<u64>) {
         if let Some(len) = NonZeroU64::new(bytes.end - bytes.start) {
-            // Only advice: the read itself reports what is wrong.
+            // This is only a hint. The read itself will report any error.
             let _ = platform::prefetch(&self.file, bytes.start, len);
         }
     }
@@ -332,12 +334,13 @@ impl SharedFile for Shared {
     }
 
     fn sync(&self) -> io::Result<()> {
-        // No pending operation: it may take minutes on a sound disk. Writers that wait for it have a deadline.
+        // Not tracked as a pending operation, since it may take minutes on a healthy disk. Writers that wait for it
+        // have their own deadline.
         self.disk.timed(|| platform::sync_data(&self.file))
     }
 }
 
-/// Reserves by writing, where there is no other way: the space is taken and its blocks are written.
+/// Preallocates by writing zeros, for file systems that have no other way.
 fn extend_with_zeros(file: &File, len: u64) -> io::Result<()> {
     let mut end = file.metadata()?.len();
     while end < len {

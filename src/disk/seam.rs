@@ -42,11 +42,11 @@ pub trait Disk {
     /// The file system's error; an unknown part of the bytes may have been written then.
     fn write_at(&mut self, file: &mut Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Cuts or extends (with zeros) the file.
+    /// Truncates or extends (with zeros) the file.
     fn set_len(&mut self, file: &mut Self::File, len: u64) -> io::Result<()>;
 
-    /// Free bytes for new content; `u64::MAX` where the file system does not report them. Zero may be true
-    /// for others only: some file systems keep a part for root.
+    /// Free bytes for new content; `u64::MAX` where the file system does not report them. Writes may succeed even at
+    /// zero, since some file systems reserve space for root.
     fn free_bytes(&mut self) -> io::Result<u64> {
         Ok(u64::MAX)
     }
@@ -86,7 +86,7 @@ pub trait Disk {
             let Some(read) = chunk.get(..len).filter(|read| !read.is_empty()) else {
                 return Ok(content);
             };
-            // Files can be larger than the free memory; without the reserve that would end the process.
+            // A file can be larger than the free memory, and an infallible allocation would then abort the process.
             content.try_reserve(read.len()).map_err(|_| io::ErrorKind::OutOfMemory)?;
             content.extend_from_slice(read);
         }
@@ -145,7 +145,7 @@ impl<D: Disk + ?Sized> Disk for &mut D {
     }
 }
 
-/// Whether an error means that the disk is full, so that the same may succeed later. File descriptors count
+/// Whether an error means that the disk is full, so that a retry may succeed later. A lack of file descriptors counts
 /// too: clients can use up a process's descriptors, and nothing is written when a file is not opened.
 pub fn is_no_space(error: &io::Error) -> bool {
     lacking_resource(error).is_some()
@@ -156,7 +156,7 @@ pub fn is_full(error: &io::Error) -> bool {
     lacking_resource(error) == Some(Resource::DiskSpace)
 }
 
-/// What is lacking, if [`is_no_space`].
+/// The resource that has run out, if [`is_no_space`] holds for the error.
 pub fn lacking_resource(error: &io::Error) -> Option<Resource> {
     if matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE)) {
         return Some(Resource::FileDescriptors);
@@ -168,7 +168,7 @@ pub fn lacking_resource(error: &io::Error) -> Option<Resource> {
     no_space.then_some(Resource::DiskSpace)
 }
 
-/// A directory that can have others in it. [`Disk::rename`] and [`Disk::sync_dir`] cover their names too.
+/// A directory that can contain subdirectories. [`Disk::rename`] and [`Disk::sync_dir`] also apply to their names.
 pub trait Folders: Disk + Sized {
     /// The names of the subdirectories that `is_wanted` accepts.
     fn folders(&mut self, is_wanted: fn(&str) -> bool) -> io::Result<Vec<String>>;
@@ -182,6 +182,6 @@ pub trait Folders: Disk + Sized {
     /// Deletes an empty subdirectory.
     fn remove_folder(&mut self, name: &str) -> io::Result<()>;
 
-    /// Gives a file the same name in `folder` too. Some file systems cannot.
+    /// Creates a hard link to a file in `folder`, under the same name. Not all file systems support that.
     fn link(&mut self, name: &str, folder: &mut Self) -> io::Result<()>;
 }

@@ -8,14 +8,14 @@ use super::Disk;
 
 /// A disk whose files can be shared.
 pub trait SharedDisk: Disk + Clone + Send + 'static {
-    /// The same file, for many threads.
+    /// Converts an open file into one that many threads can use.
     fn share(&self, file: Self::File) -> Box<dyn SharedFile>;
 }
 
-/// See the module's description. Durability is as for [`Disk`].
+/// An open file that many threads use at the same time. Durability is as for [`Disk`].
 pub trait SharedFile: fmt::Debug + Send + Sync {
-    /// Fills `out` from `offset` on, if the system has these bytes in memory. `false`: that needs
-    /// [`Self::read`], which may wait for the disk.
+    /// Fills `out` from `offset` on, if the system has these bytes in memory. Otherwise returns `false`, and the caller
+    /// needs [`Self::read`], which may wait for the disk.
     fn try_read(&self, offset: u64, out: &mut [u8]) -> bool;
 
     /// Fills `out` from `offset` on.
@@ -24,16 +24,16 @@ pub trait SharedFile: fmt::Debug + Send + Sync {
     /// The file system's error; `UnexpectedEof` beyond the end.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
 
-    /// Lets the system begin to read these bytes.
+    /// Asks the operating system to start reading these bytes in the background.
     fn prefetch(&self, bytes: Range<u64>);
 
     /// As [`Disk::write_at`].
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes these bytes zeros that take no room. The length stays.
+    /// Deallocates these bytes, which then read as zeros. The file's length does not change.
     ///
     /// # Errors
-    /// The file system's error: not all have holes.
+    /// Not all file systems support holes.
     fn punch_hole(&self, bytes: Range<u64>) -> io::Result<()>;
 
     /// As [`Disk::free_bytes`].

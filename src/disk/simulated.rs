@@ -1,10 +1,10 @@
 //! Simulated disk: a directory in memory that loses, tears and refuses writes on request.
 //!
 //! It separates what a program sees from what would survive a crash. Bytes and lengths become durable by
-//! [`Disk::sync`], names by [`Disk::sync_dir`], nothing earlier and nothing else. [`SimulatedDisk::crash`]
-//! takes the power away and decides, from the seed, what of the rest survived: any set of 512-byte sectors,
-//! cuts and names, in any order. After a failed sync the same is decided at once. What is lost then stays
-//! lost whatever is synced later, while reads go on showing it: operating systems do this.
+//! [`Disk::sync`], names by [`Disk::sync_dir`], nothing earlier and nothing else. [`SimulatedDisk::crash`] simulates a
+//! power failure and decides, from the seed, which unsynced changes survive: any set of 512-byte sectors, truncations
+//! and names, in any order. After a failed sync the same is decided at once. What is lost then stays lost whatever is
+//! synced later, while reads still return it, as on real operating systems.
 
 mod model;
 mod shared;
@@ -35,9 +35,9 @@ pub enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Survival {
     Nothing,
-    /// All of it, as after the kill of a process.
+    /// All changes survive, as when only the process is killed.
     Everything,
-    /// Each sector, cut and name by chance.
+    /// Each sector, truncation and name change survives or not at random.
     Torn,
 }
 
@@ -66,7 +66,7 @@ struct State {
 #[derive(Clone)]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
-    /// What the names of its files begin with in the model: nothing, unless it is a subdirectory.
+    /// The prefix of its files' names in the model. It is empty, except for a subdirectory.
     prefix: String,
 }
 
@@ -93,7 +93,7 @@ impl SimulatedDisk {
         lock(&self.state)
     }
 
-    /// The `number`-th operation from now on, counted from 0, meets `fault`. Reads and lists do not count.
+    /// Injects `fault` into the `number`-th operation from now, counted from 0. Reads and listings do not count.
     pub fn fail_at(&self, number: u64, fault: Fault) {
         let mut state = self.state();
         let at = state.operations + number;
@@ -135,8 +135,8 @@ impl SimulatedDisk {
         std::mem::take(&mut self.state().trace)
     }
 
-    /// Takes the power away if it is still on, decides what survived, and switches on again: all files are
-    /// closed, all faults are removed.
+    /// Simulates a power failure and a reboot: decides which unsynced changes survive, closes all files and removes all
+    /// faults.
     pub fn crash(&self, survival: Survival) {
         let mut state = self.state();
         state.model.crash(survival);
@@ -197,7 +197,7 @@ impl State {
         Ok(file.inode)
     }
 
-    /// An operation on names. It is atomic: with a broken medium it did not happen.
+    /// Changes directory entries atomically: if the medium is broken, nothing changes.
     fn change_names(&mut self, line: String, change: NameChange) -> io::Result<()> {
         match self.begin(line)? {
             None => self.model.change_names(change),
@@ -210,7 +210,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether there is space for these bytes of a file; if not, the error is the end of those that have it.
+    /// Checks that there is disk space for this range of a file. The error is the offset at which the space runs out.
     fn check_space(&self, inode: usize, bytes: Range<u64>) -> Result<(), u64> {
         let now = self.model.len(inode);
         let grown = bytes.end.saturating_sub(now);

@@ -1,7 +1,7 @@
 //! One LZ4 frame with the parameters that every reader of the C library accepts: linked blocks of 64 KiB,
 //! content size, content checksum (FLG `4C`, BD `40`). Any frame with a content size is read.
 //!
-//! Streams in both directions: memory is a few blocks, whatever size a header announces.
+//! Both directions are streamed. They need memory for a few blocks, whatever size a header claims.
 
 use std::io::{self, Cursor, Read, Write};
 
@@ -39,7 +39,7 @@ pub fn compress(mut reader: impl Read, content_size: u64, writer: impl Write) ->
 /// Decompresses the frame in `reader`; bytes after the frame are not read.
 ///
 /// # Errors
-/// Errors of reader and writer, and when the frame is damaged or cut: C's text first.
+/// Errors of reader and writer, and when the frame is damaged or cut: the C library's message first.
 pub fn decompress(reader: impl Read, mut writer: impl Write) -> io::Result<()> {
     copy(&mut Lz4Reader::open(reader)?, &mut writer).map(drop)
 }
@@ -56,7 +56,7 @@ fn copy(reader: &mut impl Read, writer: &mut impl Write) -> io::Result<u64> {
     }
 }
 
-/// Reader of a frame's content. Its end is reached only when size and checksum are right.
+/// Reader of a frame's content. It reports end of file only if the size and the checksum are correct.
 pub struct Lz4Reader<R: Read> {
     decoder: FrameDecoder<Tail<io::Chain<Cursor<Vec<u8>>, R>>>,
     content_size: u64,
@@ -144,7 +144,8 @@ impl<R: Read> Read for Lz4Reader<R> {
         let len = self.decoder.read(buf).map_err(|error| self.explain(error))?;
         self.given = self.given.saturating_add(len as u64);
         if len == 0 {
-            // The decoder takes an end of file between blocks, and an empty block, for the end.
+            // The decoder also stops at an end of file between blocks and at an empty block, so check that the frame is
+            // complete.
             let tail = self.decoder.get_ref();
             if tail.at_end || !tail.last.starts_with(&[0; 4]) || self.given != self.content_size {
                 return Err(self.cut());

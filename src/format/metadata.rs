@@ -29,8 +29,8 @@ impl Metadata {
     }
 }
 
-/// Decodes the content of the metadata file `name`. `None`: too short, which counts as absent, since a crash
-/// between creating and writing leaves just that.
+/// Decodes the content of the metadata file `name`. Returns `None` if the file is too short. Such a file counts as
+/// absent, since a crash between creating and writing leaves just that.
 ///
 /// # Errors
 /// The defect that C calls corrupt or malformed.
@@ -56,7 +56,7 @@ pub fn decode(name: &str, bytes: &[u8]) -> Result<Option<Metadata>, FormatError>
     Ok(Some(Metadata { version, term: Term(term), voted_for: NodeId(voted_for) }))
 }
 
-/// The newer one of both files.
+/// The metadata with the higher version.
 ///
 /// # Errors
 /// When both claim to be the same version.
@@ -71,11 +71,12 @@ pub fn newer(first: Option<Metadata>, second: Option<Metadata>) -> Result<Option
     Ok(Some(if a.version > b.version { a } else { b }))
 }
 
-/// An older file whose term is further ahead has a damaged term. It would spread to all nodes, and may leave no next one.
+/// If the older file's term exceeds the newer file's by more than this, it is considered damaged. Such a term would
+/// spread to all nodes, and might leave no higher term to move to.
 const TERMS_APART_MAX: u64 = 1 << 32;
 
-/// As [`newer`], with the term and vote that were stored last whatever the versions say: a term never goes
-/// back, and a vote is never taken back within its term. So a damaged version forgets neither.
+/// Like [`newer`], but returns the term and vote that were stored last, regardless of the versions. A term never
+/// decreases, and a vote is never withdrawn within its term. So a damaged version number loses neither.
 ///
 /// # Errors
 /// As [`newer`].

@@ -6,9 +6,9 @@ use crate::base::{Index, Term};
 
 /// The lock file: empty, never deleted.
 pub const LOCK: &str = "dqlite-lock";
-/// The two halves of the metadata; odd versions go to the first, even ones to the second.
+/// The two metadata files; odd versions go to the first, even ones to the second.
 pub const METADATA: [&str; 2] = ["metadata1", "metadata2"];
-/// From this length on C ignores a name.
+/// The C library ignores names of this length or longer.
 const NAME_BYTES_MAX: usize = 128;
 const META_SUFFIX: &str = ".meta";
 
@@ -28,9 +28,9 @@ pub struct SnapshotName {
 pub enum FileName {
     /// A metadata file: `metadata1` or `metadata2`.
     Metadata(u8),
-    /// A segment under construction, with its counter.
+    /// An open segment, with its counter.
     Open(u64),
-    /// A finished segment: its first and last index.
+    /// A closed segment: its first and last index.
     Closed(Index, Index),
     /// The metadata of a snapshot.
     SnapshotMeta(SnapshotName),
@@ -50,7 +50,7 @@ pub enum FileName {
 }
 
 impl FileName {
-    /// Returns the kind of a file with this name. The whole name must match; widths do not matter.
+    /// Returns the kind of a file with this name. The whole name must match; numbers may have any number of digits.
     pub fn parse(name: &str) -> Self {
         if name.len() >= NAME_BYTES_MAX {
             return Self::Other;
@@ -96,7 +96,7 @@ fn parse_snapshot(rest: &str) -> Option<SnapshotName> {
     Some(SnapshotName { term: Term(decimal(term)?), index: Index(decimal(index)?), time: decimal(time)? })
 }
 
-/// Digits and nothing else: `u64::from_str` would take a sign.
+/// Parses digits only. `u64::from_str` alone would also accept a sign.
 fn decimal(text: &str) -> Option<u64> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -104,12 +104,12 @@ fn decimal(text: &str) -> Option<u64> {
     text.parse().ok()
 }
 
-/// The name of the segment under construction with this counter.
+/// The name of the open segment with this counter.
 pub fn open_name(counter: u64) -> String {
     format!("open-{counter}")
 }
 
-/// The name of the finished segment with these indexes, both included.
+/// The name of the closed segment with these indexes, both included.
 pub fn closed_name(first: Index, last: Index) -> String {
     format!("{:016}-{:016}", first.0, last.0)
 }

@@ -1,4 +1,4 @@
-//! The file `outvoted`: one line with the entry of the comparison, a zero, and the bytes of the
+//! The file `outvoted`: one line with the log index at which the replicas were compared, a zero, and the bytes of the
 //! database's name, all as decimal numbers.
 
 use crate::codec::client::verify::Outvoted;
@@ -12,12 +12,12 @@ pub fn encode(outvoted: &Outvoted) -> String {
 pub fn decode(text: &str) -> Option<Outvoted> {
     let mut words = text.strip_suffix('\n')?.split(' ');
     let index = words.next()?.parse().ok()?;
-    // Release 6 stores the difference of the digests there, and overwrites a page unless it is zero.
+    // Release 6 stores the difference of the digests in the second field, and overwrites a page unless it is zero.
     let _difference: u64 = words.next()?.parse().ok()?;
     Some(Outvoted { index, database: words.map(|word| word.parse().ok()).collect::<Option<_>>()? })
 }
 
-/// The record as a finding of an offline command.
+/// Describes the record for the output of an offline command.
 pub fn describe(record: &Outvoted) -> String {
     match record.database.as_slice() {
         [] => "a verification has found that this node's data differs from the majority's".to_owned(),

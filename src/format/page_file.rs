@@ -7,8 +7,8 @@
 //! | 8, 8 | the first generation whose pages are there, and the one after the last |
 //! | 8 | checksum of all before |
 //!
-//! Each page table has the next generation. So a start notices a page file that was copied before its snapshot
-//! was taken, or after its slots were free.
+//! Each new page table gets the next generation. So the loader detects a page file that was copied before its snapshot
+//! was taken, or after that snapshot's slots were freed.
 
 use std::ops::Range;
 
@@ -24,11 +24,12 @@ const FORMAT: u64 = 1;
 /// The length of a header.
 pub const HEADER_BYTES: usize = 48;
 
-/// See the module's description.
+/// The header in slot 0 of the page file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageFileHeader {
     pub id: u64,
-    /// The page tables whose pages the file has. Without any its content is worthless.
+    /// The generations of the page tables whose pages are in the file. If the range is empty, the content is not
+    /// needed.
     pub generations: Range<u64>,
 }
 
@@ -41,7 +42,7 @@ impl PageFileHeader {
         writer.into_bytes()
     }
 
-    /// The header with which `bytes` begin, if they do.
+    /// Decodes the header at the start of `bytes`; `None` if there is no valid one.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes.get(16..)?);
         let mut field = || reader.u64("").ok();

@@ -26,16 +26,16 @@ const FORMAT: u64 = 1;
 /// Bytes of a table for each page.
 pub const ADDRESS_BYTES: usize = 8;
 
-/// Name, page size, two numbers of pages.
+/// The smallest encoded database: its name, its page size and two page counts.
 const DATABASE_BYTES_MIN: usize = 32;
 
 /// Bytes that are encoded before they are written.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Pages of each kind at most: together they are counted in 32 bits.
+/// The limit for images, and that for addresses, of one database. Their sum must fit in 32 bits.
 const PAGES_MAX: u64 = (1 << 31) - 1;
 
-/// A page table. `A` gives the addresses of one database: a table that is written need not be in memory.
+/// A page table. `A` yields the addresses of one database, so a table that is being written need not be in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageTable<A = Vec<Option<PageAddress>>> {
     pub file_id: u64,
@@ -59,8 +59,8 @@ impl TableDatabase {
         u32::try_from(self.images.len() + self.addresses.len()).unwrap_or(u32::MAX)
     }
 
-    /// Without the pages beyond the size in page 1. Up to release 6 a table may list such, if the C library had shrunk the
-    /// database.
+    /// The page count, excluding pages beyond the size stated in page 1. Tables written by release 6 or earlier may
+    /// list such pages, if the C library had shrunk the database.
     pub fn n_pages_in_use(&self) -> u32 {
         let stated = self.images.first().and_then(|first| dqlite_formats::btree::header::page_count(first));
         self.n_pages().min(stated.unwrap_or(u32::MAX))

@@ -1,10 +1,10 @@
 //! Recovery plan: which files belong to the log, what must be repaired, or why not to start. Nothing is
 //! changed here: the result is a plan, or an error before any change.
 //!
-//! A start succeeds wherever every entry that can have been acknowledged is still there, also where C
-//! refuses. With auto-recovery it also succeeds where C starts although entries are lost. Bytes of a segment
-//! that do not become part of the log stay in a file `corrupt-...`, unless they are all zero. Error texts begin
-//! with C's; the expected and the found value follow.
+//! A start succeeds wherever every entry that can have been acknowledged is still there, even where C refuses. With
+//! auto-recovery it also succeeds where C starts although entries are lost. Bytes of a segment that do not become part
+//! of the log stay in a file `corrupt-...`, unless they are all zero. Error texts begin with C's; the expected and the
+//! found value follow.
 
 mod closed;
 mod loss;
@@ -25,7 +25,7 @@ use crate::codec::command;
 pub struct Listing {
     /// Unfinished files, to be deleted.
     pub temporary: Vec<String>,
-    /// Half a snapshot: left by an interrupted creation or deletion.
+    /// Snapshot files whose counterpart is missing, after an interrupted creation or deletion.
     pub orphans: Vec<String>,
     /// Whole snapshots, the newest first in C's order: term before index before time.
     pub snapshots: Vec<SnapshotFiles>,
@@ -33,11 +33,11 @@ pub struct Listing {
     pub closed: Vec<(String, Index, Index)>,
     /// Open segments, by their counter.
     pub open: Vec<String>,
-    /// Terms and indexes of entries that the log held once.
+    /// The term and index in the name of each `lacking-*` file: the last entry of a loss.
     pub lacking: Vec<(Term, Index)>,
     /// The highest time of any snapshot.
     pub newest_time: u64,
-    /// Above the time of every file that was renamed to `corrupt-...`.
+    /// A timestamp later than that in any existing `corrupt-...` name.
     pub aside_ns: u64,
 }
 
@@ -122,7 +122,7 @@ pub struct SegmentFile {
     pub blank: bool,
     /// Whether nothing but zeros follows `used`.
     pub tail_zero: bool,
-    /// Whether it begins as a segment does.
+    /// Whether the file begins with a valid format word.
     pub format_good: bool,
     /// Batches from the defect on, as far as they can be found.
     pub behind: Vec<Behind>,
@@ -211,30 +211,30 @@ pub struct Log {
 /// Options of a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoverySettings {
-    /// Whether to start although entries are missing that a segment's name promises.
+    /// Whether to start even if a closed segment lacks entries that its name includes.
     pub auto_recovery: bool,
-    /// Nanoseconds for names of `corrupt-...` files: no such file has it or a later one.
+    /// The timestamp for new `corrupt-...` names, in nanoseconds. It is later than that in any existing one.
     pub aside_ns: u64,
 }
 
 /// One change of the directory. They are carried out in order, each durable before the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryStep {
-    /// Keeps a copy under another name, before the file is cut.
+    /// Keeps a copy under another name, before the file is truncated.
     Copy {
         from: String,
         /// The name of the copy.
         to: String,
     },
-    /// As [`RecoveryStep::Copy`], for the last write, which is torn as by a power failure. A full disk does not
-    /// prevent a start for the sake of these bytes.
+    /// Like [`RecoveryStep::Copy`], when only the last write is torn, as after a power failure. The node starts even if
+    /// the disk is too full for this copy.
     CopyTorn {
         from: String,
         to: String,
         /// Where the last good batch ends.
         used: u64,
     },
-    /// Cuts a segment behind its last good batch and renames it accordingly.
+    /// Truncates a segment after its last good batch and renames it accordingly.
     Cut {
         name: String,
         len: u64,
@@ -256,14 +256,14 @@ pub enum RecoveryStep {
 pub struct LogPlan {
     /// The index of the first entry; of the next one when there is none.
     pub first_index: Index,
-    /// The entries in a row.
+    /// The entries, with consecutive indexes.
     pub entries: Vec<Entry>,
     /// The closed segments that will hold them.
     pub closed: Vec<(Index, Index)>,
     pub steps: Vec<RecoveryStep>,
     /// Descriptions of the repairs.
     pub notes: Vec<String>,
-    /// Lost entries that the log must have had behind these.
+    /// Entries that must once have followed these, and are lost.
     pub loss: Option<Loss>,
 }
 
@@ -280,11 +280,11 @@ impl LogPlan {
     }
 }
 
-/// Selects the part of `log` that follows `snapshot`. Segments whose place is certain must reach `reach`: the
-/// index of a newer snapshot that is damaged.
+/// Selects the part of `log` that follows `snapshot`. The segments whose position in the log is certain must extend to
+/// `reach`, the index of a newer snapshot that is damaged.
 ///
 /// # Errors
-/// The reason why this log cannot be used; C's text first, where C has one.
+/// The reason why this log cannot be used; the C library's message first, where C has one.
 pub fn plan_log(
     log: &Log,
     snapshot: Option<&SnapshotFiles>,
@@ -308,14 +308,14 @@ struct Planner<'a> {
     snapshot: Option<&'a SnapshotFiles>,
     settings: RecoverySettings,
     plan: LogPlan,
-    /// The reason why later open segments have no certain place in the log.
+    /// The reason why later open segments have no known position in the log.
     cut_off: Option<FormatError>,
-    /// The last entry whose index is confirmed by more than counting.
+    /// The last entry whose index is confirmed by a file name or a mark, and not just by counting entries.
     certain: Index,
 }
 
 impl Planner<'_> {
-    /// The index after what was taken so far.
+    /// The index after the entries that are in the plan so far.
     fn next(&self) -> Index {
         self.plan.last_index().next()
     }

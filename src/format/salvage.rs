@@ -1,7 +1,7 @@
 //! Salvage plan: how far the log can be replayed from each snapshot, also in a directory with which no node would start.
 //!
 //! `recovery` decides where entries belong. Where it refuses a log, this drops segments from the end until it accepts
-//! the rest, so an entry is never applied at a place that a start would not give it.
+//! the rest, so an entry is never applied at an index that a starting node would not assign to it.
 
 use std::borrow::Cow;
 
@@ -44,7 +44,8 @@ pub fn plans(files: &[(String, u64)], listing: &Listing, log: &Log) -> Vec<Repla
         _ => None,
     };
     let halves: Vec<SnapshotFiles> = orphans.filter_map(half).collect();
-    // Half a snapshot proves no entry: an interrupted transfer leaves one, too.
+    // A single file of a snapshot does not prove that its entries existed here: an interrupted transfer leaves one,
+    // too.
     let ends = listing.snapshots.iter().map(|it| it.name.index).chain(log.closed.iter().map(|it| it.last));
     let known = ends.max().unwrap_or_default();
     let candidates = listing.snapshots.iter().map(Some).chain([None]).chain(halves.iter().map(Some));
@@ -56,8 +57,8 @@ pub fn plans(files: &[(String, u64)], listing: &Listing, log: &Log) -> Vec<Repla
     plans.filter(|plan| plan.last > Index(0)).collect()
 }
 
-/// The plan for the longest beginning of the log that has one, and why the whole log has none. `reach` is the index of
-/// a newer snapshot: an open segment without marks may belong behind that.
+/// The plan for the longest prefix of the log that recovery accepts, and the reason why it refused the whole log.
+/// `reach` is the index of a newer snapshot, which an open segment without marks may follow.
 fn accepted(log: &Log, snapshot: Option<&SnapshotFiles>, reach: Index) -> (LogPlan, Option<String>) {
     let mut log = Cow::Borrowed(log);
     let mut refusal = None;
@@ -74,7 +75,7 @@ fn accepted(log: &Log, snapshot: Option<&SnapshotFiles>, reach: Index) -> (LogPl
     }
 }
 
-/// Drops the defect of the last segment, or else the segment. Returns whether there was one.
+/// Drops the damaged tail of the last segment, or else the whole segment. Returns `false` if no segment was left.
 fn shorten(log: &mut Log) -> bool {
     let Some(file) = log.open.pop() else { return log.closed.pop().is_some() };
     if file.end.is_err() && !file.entries.is_empty() {
@@ -100,7 +101,8 @@ fn describe(
     let is_renamed = |file: &SegmentFile| {
         plan.steps.iter().any(|step| matches!(step, RecoveryStep::Rename { from, .. } if *from == file.name))
     };
-    // The marks of this library's batches show such damage to the planner. Those of the C library have none.
+    // The planner detects such damage by the marks of this library's batches. The C library's batches have no marks, so
+    // check here.
     let has_unplaced = |file: &&SegmentFile| {
         (is_renamed(file) && !file.entries.is_empty())
             || lacks_start_or_end(file)
@@ -117,7 +119,7 @@ fn describe(
     ReplayPlan { snapshot: snapshot.cloned(), segments: segments.collect(), last, known, gap, torn }
 }
 
-/// Whether an open segment has lost its beginning or its end. A start takes that for an unfinished write, as C does,
+/// Whether an open segment has lost its beginning or its end. Recovery treats that as an unfinished write, as C does,
 /// but it is also what a bad sector or an interrupted copy leaves.
 fn lacks_start_or_end(file: &SegmentFile) -> bool {
     let is_cut = file.end.as_ref().is_err_and(|error| error.class == Class::Io);
@@ -131,7 +133,7 @@ fn defect(file: &SegmentFile) -> String {
     }
 }
 
-/// The file that the plan would make the closed segment with these entries.
+/// The current name of the file that the plan would turn into the closed segment with these entries.
 fn present_name(plan: &LogPlan, first: Index, last: Index) -> String {
     let closed = names::closed_name(first, last);
     let source = plan.steps.iter().find_map(|step| match step {

@@ -23,9 +23,9 @@ const ENTRY_HEADER_BYTES: u64 = 16;
 /// The position of a batch in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchInfo {
-    /// From the start of the file.
+    /// The offset from the start of the file.
     pub offset: u64,
-    /// Checksums, headers and data.
+    /// The length of the checksums, headers and data.
     pub len: u64,
     /// The entries in it, at least one.
     pub count: u64,
@@ -96,7 +96,7 @@ pub fn batch_data(entries: &[Entry]) -> impl Iterator<Item = &[u8]> {
     entries.iter().flat_map(|entry| entry.payload.parts())
 }
 
-/// Appends all of a batch but its data; `before` as for [`encode_batch`].
+/// Appends the head of a batch to `out`; `before` is as for [`encode_batch`].
 ///
 /// # Panics
 /// When there is no entry or more than [`BATCH_ENTRIES_MAX`], or a payload is not a multiple of 8 bytes below
@@ -196,7 +196,7 @@ fn decode_batch<'a>(reader: &mut Reader<'a>, segment: &mut Segment<'a>) -> Resul
     Ok(())
 }
 
-/// The head of a batch: all before its data.
+/// The head of a batch: its checksums, entry count and entry headers, which precede its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchHead {
     /// Term, kind and length of each entry, of which there is at least one.

@@ -27,7 +27,7 @@ const FORMAT: u64 = 1;
 const META_HEADER_BYTES: usize = 32;
 const DATA_CHECKSUM: Range<usize> = 12..16;
 
-/// One database of a snapshot. `P` is what became of a page: its image, unless the reader puts it elsewhere.
+/// One database of a snapshot. `P` represents a page: its image, unless the reader puts it elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotDatabase<P = Arc<[u8]>> {
     /// The name that clients open, byte for byte.
@@ -53,7 +53,7 @@ pub fn encode_meta(configuration_index: Index, configuration: &[u8]) -> Vec<u8> 
 /// term of the snapshot are in the file's name only.
 ///
 /// # Errors
-/// The defect, C's text first.
+/// The defect, the C library's message first.
 pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), FormatError> {
     let short = |found: usize, wanted: u64| {
         let text = format!("short read: {found} bytes instead of {wanted}: {name} is truncated");
@@ -90,8 +90,8 @@ pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), F
     Ok((configuration, Index(configuration_index)))
 }
 
-/// Adds the checksum of an uncompressed data file, which has none of its own, to the content of its `.meta`
-/// file. Its place is the upper half of the word with the checksum of that file, which C ignores.
+/// Adds the checksum of an uncompressed data file, which has none of its own, to the content of its `.meta` file. It is
+/// stored in the upper half of the `.meta` file's own checksum word, which C ignores.
 pub fn set_data_checksum(meta: &mut [u8], sum: u32) {
     if let Some(place) = meta.get_mut(DATA_CHECKSUM) {
         place.copy_from_slice(&sum.to_le_bytes());
@@ -121,12 +121,12 @@ pub fn encode_database_header(name: &[u8], main_size: u64) -> Vec<u8> {
 /// and a few blocks in memory, never the whole file. For data without a `.meta` file, such as a leader's.
 ///
 /// # Errors
-/// The defect, C's text first; nothing of the data may be used then.
+/// The defect, the C library's message first; nothing of the data may be used then.
 pub fn decode_data(data: impl Read, len: u64) -> Result<Vec<SnapshotDatabase>, FormatError> {
     decode_data_with(data, len, Ok)
 }
 
-/// As [`decode_data`]; `keep` takes each page as it comes, or says why it cannot.
+/// Like [`decode_data`]; `keep` takes each page as it comes, or says why it cannot.
 ///
 /// # Errors
 /// As [`decode_data`].

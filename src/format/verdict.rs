@@ -21,7 +21,7 @@ impl StoredVerdict {
         self.findings.iter().filter(move |(of, _)| *of == check).map(|(_, text)| text.as_str())
     }
 
-    /// A check has run, and has these findings of one line each.
+    /// Replaces the findings of a check that has just run. Each finding is one line.
     pub fn replace(&mut self, check: Check, findings: Vec<String>, time: u64) {
         self.findings.retain(|(of, _)| *of != check);
         self.findings.extend(findings.into_iter().map(|text| (check, text)));
@@ -30,7 +30,7 @@ impl StoredVerdict {
         }
     }
 
-    /// In place of one that cannot be read, and may have had findings.
+    /// The substitute for a stored verdict that cannot be read, and that may have had findings.
     pub fn lost(why: &str) -> Self {
         let text = format!("the result of the last verification is lost: {why}; run dqlite-node verify");
         Self { time: 0, findings: vec![(Check::Storage, text)] }

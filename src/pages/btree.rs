@@ -1,12 +1,12 @@
 //! B-tree check: which pages SQLite may read in place.
 //!
-//! SQLite relies on readable memory behind each page. Where a cell or a record of a damaged page claims to be
-//! longer than it is, SQLite notices that some bytes too late. Older releases notice it up to a quarter of a
-//! page too late. Its own buffers have room there. Ours end with the page, since that room would make every
-//! page 6 % larger. So a page is lent only if everything that SQLite follows ends within it. SQLite copies
-//! all others into a buffer of its own.
+//! SQLite relies on readable memory after each page. If a cell or a record of a damaged page claims to be longer than
+//! it is, SQLite reads some bytes past the end before it notices; older releases up to a quarter of a page. Its own
+//! buffers have padding for that. Ours have none, since it would make every page 6 % larger. So a page is *lent*, which
+//! means that SQLite reads it in place through `xFetch`, only if all its cells and records end within it. SQLite copies
+//! all other pages into a buffer of its own.
 
-/// The bytes that SQLite reads at most behind a record that contradicts itself: by its own count 74.
+/// A bound for how far SQLite reads past an inconsistent record, in bytes. SQLite's own figure is 74.
 const RECORD_REACH: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -17,8 +17,8 @@ enum Kind {
     IndexLeaf,
 }
 
-/// Whether SQLite reads nothing behind the end of this page. Not for page 1, nor for databases that reserve
-/// bytes at the end of their pages.
+/// Whether SQLite reads nothing past the end of this page. The check is not valid for page 1, nor for databases that
+/// reserve bytes at the end of their pages.
 pub(super) fn ends_within(page: &[u8]) -> bool {
     let (kind, header) = match page.first() {
         Some(2) => (Kind::IndexInner, 12),
@@ -43,7 +43,7 @@ fn number(bytes: &[u8]) -> usize {
 
 /// The bytes after a cell in its page, if the cell and all that SQLite reads for it end there.
 fn end<'a>(kind: Kind, local: &Local, cell: &'a [u8]) -> Option<&'a [u8]> {
-    // No cell is shorter, also where its content is.
+    // A cell occupies at least 4 bytes, even if its content is shorter.
     let _shortest = cell.get(..4)?;
     let (len, rest) = match kind {
         Kind::TableInner => return skip_row_number(cell.get(4..)?),
@@ -60,13 +60,13 @@ fn end<'a>(kind: Kind, local: &Local, cell: &'a [u8]) -> Option<&'a [u8]> {
     (rest.len() >= RECORD_REACH || record_len(record) == Some(len)).then_some(rest)
 }
 
-/// Skips a row number: nine bytes at most, of which the ninth is always the last.
+/// Skips the varint of a rowid: nine bytes at most, of which the ninth is always the last.
 fn skip_row_number(bytes: &[u8]) -> Option<&[u8]> {
     let before_last = bytes.iter().take(8).take_while(|byte| **byte >= 0x80).count();
     bytes.get(before_last + 1..)
 }
 
-/// Decodes a length or a type, and returns the bytes after it.
+/// Decodes the varint of a length or a serial type, and returns the bytes after it.
 fn short_number(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut number = 0u32;
     for (at, byte) in bytes.iter().enumerate() {
@@ -124,7 +124,7 @@ impl Local {
         if len <= self.max {
             return len;
         }
-        // So many bytes that the last overflow page is full, if they fit.
+        // The cell keeps just enough bytes to leave the last overflow page full, if they fit.
         let filling = self.min + (len - self.min) % self.overflow_page;
         if filling <= self.max { filling } else { self.min }
     }

@@ -22,8 +22,8 @@ use crate::base::{CommitId, PageNo};
 use deltas::ChangeMasks;
 use first_page::FirstPage;
 
-/// Remembered ranges of discarded versions: one for each loss of leadership with writes in flight. A reply
-/// would have to be held across this many losses to be taken for a committed one.
+/// The limit for remembered ranges of discarded versions. There is one for each loss of leadership with writes in
+/// flight. A reply would have to be held across this many losses to be mistaken for a committed one.
 const DISCARDED_RANGES_MAX: usize = 1024;
 
 /// Why a version will never be committed.
@@ -36,9 +36,9 @@ pub(super) enum DiscardCause {
 
 struct WriteLock {
     who: WriterId,
-    /// The versions below were discarded, for this reason: this writer can never publish.
+    /// Set, with the reason, if the writer's base version was discarded. The writer can then never publish.
     broken: Option<CommitDenied>,
-    /// The transaction takes no page from the versions below.
+    /// The transaction replaces the whole database, and keeps no page of earlier versions.
     is_replacement: bool,
 }
 
@@ -53,14 +53,14 @@ pub(super) struct Finished {
 
 pub(super) struct Chain {
     committed: Arc<Version>,
-    /// The ends of groups in flight, and the newest version last. Others between are not kept: a connection
-    /// that pinned one holds it, and the records can rebuild it.
+    /// The last version of each group in flight, followed by the newest version. Versions in between are not kept: a
+    /// connection that pinned one holds it, and the records can rebuild it.
     versions: VecDeque<Arc<Version>>,
     /// Each speculative transaction, oldest first.
     records: VecDeque<Record>,
     /// The last version that was handed out in a group.
     taken: u64,
-    /// The same, but never lowered by a discard.
+    /// Like `taken`, but never lowered by a discard.
     logged: u64,
     next_seq: u64,
     /// The highest change counter of any version, or that any writer may have written.
@@ -195,8 +195,8 @@ impl Chain {
 
     /// Adds a transaction on top of `pinned`. `built` is the version it makes, when that was done beforehand.
     ///
-    /// This cannot fail, since SQLite already takes the transaction for committed. So if the versions below
-    /// it were discarded in the last moment, its version counts as discarded from the start.
+    /// This cannot fail, since SQLite already considers the transaction committed. So if the versions below it were
+    /// discarded at the last moment, its version counts as discarded from the start.
     pub(super) fn publish(
         &mut self,
         who: WriterId,
@@ -216,8 +216,8 @@ impl Chain {
         self.next_seq += 1;
         self.masks.note(&pinned, seq, &finished);
         let before = self.head().n_pages;
-        // The counter that SQLite wrote itself, so that it keeps its cache; unless a discarded transaction
-        // had that one.
+        // Use the counter that SQLite wrote itself, so that it keeps its cache, unless a discarded transaction has used
+        // that value.
         let expected = self.head().counter + 1;
         let counter = if self.counter_max > expected { self.fresh_counter() } else { expected };
         self.counter_max = counter;
@@ -225,7 +225,7 @@ impl Chain {
         // it, the new one reuses its nodes.
         let replaced = if self.head().seq > self.taken { self.versions.pop_back() } else { None };
         let mut next = match built {
-            // It names no page that the newest version does not name.
+            // The newest version's store access suffices, since `built` refers to no other evicted pages.
             Some(version) => Arc::new(Version { access: self.head().access.clone(), ..version }),
             None => {
                 let mut base = replaced.unwrap_or_else(|| Arc::clone(self.head()));
@@ -255,7 +255,8 @@ impl Chain {
         version.seq = self.next_seq;
         version.counter = self.fresh_counter();
         self.next_seq += 1;
-        // One more, so that the next writer's counter, which may be this one, counts as used.
+        // Skip one more value, so that the counter which the next writer writes counts as used: it may equal this
+        // version's.
         self.counter_max += 1;
         self.note_discarded((version.seq, version.seq, cause));
         Arc::new(version)
@@ -283,7 +284,7 @@ impl Chain {
         Some(group)
     }
 
-    /// Moves the watermark, and returns garbage, which must be dropped without the mutex.
+    /// Advances the committed version to `seq`, and returns garbage, which must be dropped without the mutex.
     pub(super) fn commit_to(&mut self, seq: u64) -> Garbage {
         let mut garbage = Garbage::default();
         if seq <= self.committed.seq {
@@ -336,8 +337,8 @@ impl Chain {
         garbage
     }
 
-    /// Makes the next committed version of this one's pages and the changes, which the caller has checked, or
-    /// takes the one that was `built` so beforehand.
+    /// Creates the next committed version by applying the changes, which the caller has checked. `built` is that
+    /// version, if the caller has built it beforehand.
     pub(super) fn apply(
         &mut self,
         changes: &Finished,
@@ -384,7 +385,7 @@ impl Chain {
         let written = match written {
             [(PageNo(1), ..), rest @ ..] if !self.is_idle() => rest,
             [(PageNo(1), ..), ..] => {
-                // There are many databases.
+                // Page 1 is evicted only if there are many databases, so free the memory of the empty queues too.
                 self.versions = VecDeque::new();
                 self.records = VecDeque::new();
                 written
@@ -397,7 +398,8 @@ impl Chain {
         }
     }
 
-    /// Gives a new store access to all versions, and returns what they were. Later versions name no pages but theirs.
+    /// Gives a new store access to all versions, and returns the versions as they were before. Later versions refer to
+    /// no slots but theirs.
     pub(super) fn renew_access(&mut self, access: &Arc<StoreAccess>) -> Vec<Arc<Version>> {
         let before = std::iter::once(&self.committed).chain(&self.versions).cloned().collect();
         self.all_mut().for_each(|version| version.access = Some(Arc::clone(access)));
@@ -408,8 +410,8 @@ impl Chain {
         std::iter::once(&mut self.committed).chain(&mut self.versions).map(Arc::make_mut)
     }
 
-    /// A version from the log or a snapshot is the newest now. A writer on an older one can not publish any
-    /// more.
+    /// Updates the chain after a version from the log or a snapshot has become the newest. A writer on an older version
+    /// can no longer publish.
     fn finish_remote_version(&mut self) {
         self.taken = self.next_seq;
         self.next_seq += 1;
@@ -461,7 +463,7 @@ impl Chain {
         self.discarded.iter().find(|(first, last, _)| (*first..=*last).contains(&seq)).map(|range| range.2)
     }
 
-    /// The client's commits of the database.
+    /// The IDs of clients' commits to this database.
     pub(super) fn ids(&mut self) -> &mut CommitIds {
         &mut self.ids
     }
@@ -479,7 +481,7 @@ impl Chain {
         }
     }
 
-    /// The pages that differ between two versions; `None`: any page may.
+    /// The pages that differ between two versions; `None` if any page may differ.
     pub(super) fn changed_between(&mut self, from: u64, to: u64) -> Option<Vec<PageNo>> {
         let newest = (self.head().seq, self.head().n_pages);
         self.recent.between(from, to, newest)

@@ -1,7 +1,7 @@
 //! Commit ids: which transactions of clients that run SQLite themselves are committed. A client whose response
 //! was lost asks for its commit by its id.
 //!
-//! Invariant: an id that was called lost is never committed afterwards.
+//! Invariant: an id that was reported as lost is never committed afterwards.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,11 +10,11 @@ use crate::base::CommitId;
 /// Ids kept for one database; older ones are forgotten.
 const IDS_MAX: usize = 65_536;
 
-/// The fate of a commit.
+/// The outcome of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitOutcome {
     Committed,
-    /// It is this version, which is not committed yet.
+    /// The commit has created this version, which is not committed yet.
     UnderWay(u64),
     /// It is not committed and never will be.
     Lost,
@@ -25,13 +25,13 @@ pub enum CommitOutcome {
 /// A set of ids that forgets the oldest ones.
 #[derive(Debug, Default)]
 struct Ids {
-    /// With the log entry of each.
+    /// The IDs, oldest first, each with the index of its log entry.
     order: VecDeque<(CommitId, u64)>,
     set: BTreeSet<CommitId>,
 }
 
 impl Ids {
-    /// Returns the entry of the id that was forgotten.
+    /// Adds an ID. If that evicts the oldest one, returns the index of that one's log entry.
     fn insert(&mut self, id: CommitId, entry: u64) -> Option<u64> {
         if !self.set.insert(id) {
             return None;
@@ -51,14 +51,14 @@ impl Ids {
 pub(super) struct CommitIds {
     committed: Ids,
     lost: Ids,
-    /// Ids in later log entries are all known.
+    /// All IDs in log entries after this index are known.
     known_from: u64,
     /// The last log entry that may have changed the database: after a snapshot, that of the snapshot.
     entry: u64,
 }
 
 impl CommitIds {
-    /// A log entry that changes the database is committed.
+    /// Records that a log entry which changes the database is committed.
     pub(super) fn note_entry(&mut self, entry: u64) {
         self.entry = entry;
     }
@@ -70,7 +70,7 @@ impl CommitIds {
         }
     }
 
-    /// The database is that of a snapshot at this entry.
+    /// Records that the database was restored from a snapshot at this entry.
     pub(super) fn note_snapshot(&mut self, entry: u64) {
         self.known_from = self.known_from.max(entry);
         self.entry = entry;
@@ -84,7 +84,7 @@ impl CommitIds {
         self.lost.set.contains(&id)
     }
 
-    /// The fate of a commit that is not under way. `entry`: one before it.
+    /// The outcome of a commit that is not in flight. `entry` is the index of a log entry that precedes it.
     pub(super) fn outcome(&mut self, id: CommitId, entry: u64) -> CommitOutcome {
         if self.committed.set.contains(&id) {
             return CommitOutcome::Committed;

@@ -1,4 +1,4 @@
-//! Content digest: a number for all that SQLite can read of a database, to compare replicas and archives.
+//! Content digest: a hash of everything that SQLite can read of a database, to compare replicas and archives.
 //!
 //! It leaves out what correct replicas may disagree on, above all if they have run the C library:
 //! * a database that was only opened, or is deleted;
@@ -19,7 +19,7 @@ use crate::base::{PageNo, Prng, crc};
 /// and the trunks of the freelist, and `checksum` for the [`crc::page_checksum`] of the pages that count, in order.
 ///
 /// # Errors
-/// The first of `image` or `checksum`.
+/// The first error from `image` or `checksum`.
 pub fn content_digest<E>(
     stored: u32,
     image: impl Fn(PageNo) -> Result<Vec<u8>, E>,

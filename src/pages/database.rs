@@ -38,12 +38,12 @@ pub struct Database {
     schema_epoch: AtomicU64,
     takes_pages: AtomicBool,
     read_check: OnceLock<ReadCheck>,
-    /// Takes the pages that the memory budget leaves no room for.
+    /// The store for pages that exceed the memory budget.
     store: OnceLock<Arc<PageStore>>,
 }
 
 impl Database {
-    /// A new database with only the base page, as each node makes it when it first meets the name.
+    /// A new database with only the base page, as each node makes it when it first sees the name.
     ///
     /// # Panics
     /// If `page_size` is not one of SQLite's: a power of two from 512 to 65536.
@@ -90,7 +90,7 @@ impl Database {
         ))
     }
 
-    /// A database of its own with the committed pages of this one. Its readers are unknown to the node.
+    /// An independent database with the committed pages of this one. Its readers are unknown to the node.
     ///
     /// # Errors
     /// Page 1 cannot be read.
@@ -130,8 +130,8 @@ impl Database {
         self.page_size
     }
 
-    /// A random number that tells this database's versions apart from those of other databases and of other
-    /// runs of the node.
+    /// A random number that distinguishes this database's versions from those of other databases and of other runs of
+    /// the node.
     pub fn instance(&self) -> u64 {
         self.instance.load(Ordering::Relaxed)
     }
@@ -147,7 +147,7 @@ impl Database {
         self.schema_epoch.load(Ordering::Acquire)
     }
 
-    /// Whether clients may write pages, which only SQLite could check in full.
+    /// Whether clients may commit raw pages, which only SQLite could fully validate.
     pub fn takes_pages(&self) -> bool {
         self.takes_pages.load(Ordering::Relaxed)
     }
@@ -185,12 +185,13 @@ impl Database {
         self.chain().check_commit(who, bytes)
     }
 
-    /// The fate of a client's commit; final, once it is called lost. `entry`: a log entry before it, or 0.
+    /// The outcome of a client's commit. Once reported as lost, it stays lost. `entry` is the index of a log entry that
+    /// precedes it, or 0.
     pub fn commit_outcome(&self, id: CommitId, entry: u64) -> CommitOutcome {
         self.chain().outcome(id, entry)
     }
 
-    /// Whether this commit was called lost.
+    /// Whether this commit was reported as lost.
     pub fn is_lost(&self, id: CommitId) -> bool {
         self.chain().ids().is_lost(id)
     }
@@ -200,7 +201,8 @@ impl Database {
         self.chain().entry_of(seq)
     }
 
-    /// A log entry of another leader, which changes the database, is applied next. `ids`: the commits in it.
+    /// Records that another leader's log entry, which changes the database, is about to be applied. `ids` are the
+    /// commits in it.
     pub fn note_applied(&self, entry: u64, ids: impl IntoIterator<Item = CommitId>) {
         self.keep_for_watches();
         let mut chain = self.chain();
@@ -208,7 +210,7 @@ impl Database {
         chain.ids().note_committed(ids);
     }
 
-    /// The database is that of a snapshot at this log entry.
+    /// Records that the database was restored from a snapshot at this log entry.
     pub fn note_snapshot(&self, entry: u64) {
         self.chain().ids().note_snapshot(entry);
     }
@@ -223,7 +225,8 @@ impl Database {
         self.chain().lock_holder()
     }
 
-    /// While a connection is named here, every other one is refused as busy even if the write lock is free.
+    /// Reserves the write lock for `who`: all other connections are refused as busy, even while the lock is free.
+    /// `None` ends that.
     pub fn grant_only(&self, who: Option<WriterId>) {
         self.chain().grant_only(who);
     }
@@ -248,17 +251,17 @@ impl Database {
         self.chain().check_writable()
     }
 
-    /// The newest version's position in the order.
+    /// The newest version's sequence number.
     pub fn head_seq(&self) -> u64 {
         self.chain().head().seq
     }
 
-    /// The committed version's position in the order. This takes no lock.
+    /// The committed version's sequence number. This takes no lock.
     pub fn committed_seq(&self) -> u64 {
         self.committed_seq.load(Ordering::SeqCst)
     }
 
-    /// The pages that differ between two versions, ascending; `None`: any page may. Works for versions after
+    /// The pages that differ between two versions, ascending; `None` if any page may differ. Works for versions after
     /// the first call.
     pub fn changed_between(&self, from: u64, to: u64) -> Option<Vec<PageNo>> {
         self.chain().changed_between(from, to)
@@ -270,7 +273,7 @@ impl Database {
         self.chain().discard_cause(seq).is_some()
     }
 
-    /// Whether this version may be in the log, committed or not, or will be. If not, it is lost for good.
+    /// Whether this version may be in the log, committed or not, or will be. If not, it is lost permanently.
     pub fn may_be_logged(&self, seq: u64) -> bool {
         self.chain().may_be_logged(seq)
     }
@@ -281,19 +284,21 @@ impl Database {
         self.chain().take_group(max_pages, max_bytes)
     }
 
-    /// Moves the watermark up to a version, since the entry that holds it is committed. A version at or below
-    /// the watermark changes nothing. Returns the garbage.
+    /// Advances the committed version to `seq`, since the entry that holds it is committed. A version that is already
+    /// committed changes nothing. Returns the garbage.
     ///
     /// # Panics
-    /// If the version is neither: an entry that was discarded must be applied from its bytes.
+    /// If the version is neither committed nor speculative. An entry whose versions were discarded must be applied from
+    /// its bytes.
     pub fn commit_to(&self, seq: u64) -> Garbage {
         let garbage = self.change_committed(|chain| chain.commit_to(seq));
         self.note_committed(garbage.pages());
         garbage
     }
 
-    /// The same for the versions that log entry `entry` holds. In one step: a reader that is told the entry of the
-    /// version before may go on with its transaction on another leader, over the changes of this one.
+    /// Like [`Self::commit_to`], and atomically records that log entry `entry` holds these versions. Otherwise a reader
+    /// could see a version together with the wrong entry, and continue its transaction on another leader without
+    /// noticing this entry's changes.
     pub fn commit_entry(&self, entry: u64, seq: u64) -> Garbage {
         self.keep_for_watches();
         let garbage = self.change_committed(|chain| {
@@ -351,7 +356,7 @@ impl Database {
         Ok(garbage)
     }
 
-    /// The same with images that it copies.
+    /// Like [`Self::apply_pages`], but copies the images.
     #[cfg(test)]
     pub fn apply(&self, pages: &[(PageNo, &[u8])]) -> Result<Garbage, ApplyError> {
         self.apply_pages(pages.iter().map(|(no, image)| (*no, Page::from_slice(image))).collect())
@@ -373,7 +378,7 @@ impl Database {
         Ok(old)
     }
 
-    /// Acts as if so many versions more had come and gone.
+    /// Advances the change counter as if this many more versions had existed.
     #[cfg(test)]
     pub fn age(&self, versions: u64) {
         self.chain().age(versions);
@@ -384,8 +389,8 @@ impl Database {
         self.chain().speculative_bytes()
     }
 
-    /// Whether so many bytes are finished and not committed, or committed and not in the page file, that no
-    /// transaction should add to them.
+    /// Whether new transactions should wait, because too much data is waiting to be committed or to be written to the
+    /// page file.
     pub fn is_overloaded(&self) -> bool {
         if self.store.get().is_some_and(|store| store.is_behind()) {
             return true;
@@ -400,12 +405,12 @@ impl Database {
         self.chain().speculative_count()
     }
 
-    /// A place for a connection's pin, to be returned with [`Self::forget_pins_of`].
+    /// Registers a connection's pin. Unregister it with [`Self::forget_pins_of`].
     pub fn note_pins_of(&self, who: WriterId) -> Pinned {
         self.pins.add(who)
     }
 
-    /// The connection is closed.
+    /// Unregisters the pin of a connection that is closing.
     pub fn forget_pins_of(&self, pinned: &Pinned) {
         self.pins.remove(pinned);
     }
@@ -421,9 +426,9 @@ impl Database {
         self.pins.seqs()
     }
 
-    /// The connections whose pins keep more than `limit` bytes of replaced pages in memory, together with all
-    /// newer pins that count. With the version and the bytes, which are counted only a little beyond the limit. That is a
-    /// quarter of the memory budget at most.
+    /// The connections whose pins, together with all newer pins that `counts` accepts, keep more than `limit` bytes of
+    /// replaced pages in memory. Each comes with its version and that number of bytes; counting stops shortly after the
+    /// limit. The limit is capped at a quarter of the memory budget.
     pub fn pins_beyond(
         &self,
         limit: u64,
@@ -437,7 +442,7 @@ impl Database {
         bytes.filter(|(.., bytes)| *bytes > limit).collect()
     }
 
-    /// What happens to overtaken transactions.
+    /// What happens to a transaction if another one commits between its first read and its first write.
     pub fn read_check(&self) -> ReadCheck {
         self.read_check.get().copied().unwrap_or_default()
     }

@@ -6,11 +6,11 @@
 use super::{PAGE_NO_MAX, Page, page1, pending_page};
 use crate::base::PageNo;
 
-/// What the pages of a transaction or a group must fit.
+/// The properties against which the pages of a transaction or a group are checked.
 #[derive(Clone, Copy)]
 pub(super) struct EntryShape {
     pub(super) page_size: u32,
-    /// The page count before.
+    /// The page count before the change.
     pub(super) before: u32,
     pub(super) n_pages: u32,
     pub(super) deletes: bool,

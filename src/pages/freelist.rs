@@ -1,7 +1,7 @@
 //! Freelist: the pages of a version that hold nothing. They may still have deleted data, which a dump leaves out.
 //!
 //! Page 1 names the first trunk page. Each trunk names the next one, and lists leaf pages. SQLite never reads a leaf,
-//! nor a trunk behind its list.
+//! nor a trunk after its list.
 
 use super::{Page, Version, page1};
 use crate::base::PageNo;
@@ -49,12 +49,12 @@ impl Freelist {
         }
     }
 
-    /// The page that has to be in memory for [`Self::read`] to go on; `None` when all is read.
+    /// The page that has to be in memory for [`Self::read`] to continue; `None` when all is read.
     pub fn wanted(&self) -> Option<PageNo> {
         self.next
     }
 
-    /// Reads on, up to the first evicted page. A damaged list counts as empty: its pages may be in use.
+    /// Continues reading up to the first evicted page. A damaged list counts as empty: its pages may be in use.
     pub fn read(&mut self, version: &Version) {
         while let Some(no) = self.next.take() {
             if version.address(no).is_some() {
@@ -65,21 +65,21 @@ impl Freelist {
         }
     }
 
-    /// Reads on with the image of the wanted page.
+    /// Continues reading with the image of the wanted page.
     pub fn read_wanted(&mut self, image: Option<&[u8]>) {
         if let Some(no) = self.next.take() {
             self.add_page(no, image);
         }
     }
 
-    /// A later version has written this page. It may be in use there, so it is not blanked.
+    /// Records that a later version has written this page. It may be in use there, so it is not blanked.
     pub fn note_written(&mut self, no: PageNo) {
         if no.0 <= self.n_pages {
             self.written.insert(no.0);
         }
     }
 
-    /// Whether later versions no longer have the wanted page as this list needs it.
+    /// Whether a later version has overwritten the page that this list needs next.
     pub fn is_overtaken(&self) -> bool {
         self.next.is_some_and(|no| self.written.contains(no.0))
     }
@@ -118,7 +118,7 @@ impl Freelist {
         (is_new && (2..=self.n_pages).contains(&no)).then_some(())
     }
 
-    /// Whether nothing of this page is ever read.
+    /// Whether this page is a freelist leaf, whose content SQLite never reads.
     pub fn is_leaf(&self, no: PageNo) -> bool {
         self.leaves.contains(no.0)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Version;
 use super::group::Record;
 
-/// So many pages are freed in less than a millisecond.
+/// Freeing this many pages takes less than a millisecond.
 pub(super) const LARGE_PAGES: usize = 1024;
 
 /// Versions and finished transactions that a database has replaced. The thread with the last reference to a
@@ -18,7 +18,7 @@ pub struct Garbage {
 }
 
 impl Garbage {
-    /// The garbage of a version that was read for long, and that may be the last to hold its pages.
+    /// The garbage of a version that was read for a long time, and that may be the last to hold its pages.
     pub fn of_reader(version: Arc<Version>) -> Self {
         let pages = version.n_pages() as usize;
         Self { versions: vec![version], records: Vec::new(), pages }
@@ -43,7 +43,7 @@ impl Garbage {
     pub(super) fn note_record(&mut self, record: Record) {
         let cut = record.before.saturating_sub(record.n_pages) as usize;
         self.pages = self.pages.saturating_add(record.pages.len()).saturating_add(cut);
-        // Most are small: dropped at once, without a place in a list.
+        // Most records are small, and are dropped at once instead of being collected.
         if record.pages.len() > LARGE_PAGES {
             self.records.push(record);
         }

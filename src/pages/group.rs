@@ -13,13 +13,13 @@ pub(super) struct Record {
     pub(super) counter: u64,
     /// Ascending, in stored form, none above `n_pages`.
     pub(super) pages: Vec<(PageNo, Page)>,
-    /// The page count before.
+    /// The page count before the transaction.
     pub(super) before: u32,
     pub(super) n_pages: u32,
     pub(super) deletes: bool,
-    /// The client's number for the commit.
+    /// The client's ID for the commit.
     pub(super) id: Option<CommitId>,
-    /// A second list of the pages, for the log entry, if they are too many to share one.
+    /// A copy of `pages` for the log entry, made in advance if the transaction is too large to share an entry.
     pub(super) prepared: Option<Vec<(PageNo, Page)>>,
 }
 
@@ -34,7 +34,7 @@ pub struct Group {
     pub n_pages: u32,
     /// The number of its transactions that changed a page.
     pub transactions: u32,
-    /// The clients' numbers for its commits.
+    /// The clients' IDs for its commits.
     pub ids: Vec<CommitId>,
 }
 
@@ -81,8 +81,8 @@ pub(super) fn merge<'a>(
         ids.extend(next.id);
         last = next;
     }
-    // Cut off by one transaction and not written by the later one that grew the database again: zeros here. A
-    // follower sees only the merged entry, and would keep the old page.
+    // A page that one transaction truncated, and that a later one did not write when it grew the database again, is all
+    // zeros here. A follower sees only the merged entry, and would keep the old page.
     let regrown = floor.saturating_add(1)..=before.min(last.n_pages);
     for no in regrown.map(PageNo).filter(|no| *no != pending_page(page_size)) {
         pages.entry(no).or_insert_with(|| Page::zeroed(page_size));

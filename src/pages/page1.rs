@@ -55,7 +55,7 @@ pub fn is_base(image: &[u8]) -> bool {
 
 /// Copies the bytes of page 1 from `at` on into `out`, as SQLite must see them.
 ///
-/// The part of `out` behind the end of the page is not changed.
+/// The part of `out` past the end of the page is not changed.
 pub fn present(stored: &[u8], counter: u32, at: usize, out: &mut [u8]) {
     let tail = stored.part(at..);
     out.iter_mut().zip(tail).for_each(|(to, from)| *to = *from);
@@ -98,7 +98,8 @@ pub fn marker(previous: &[u8]) -> Page {
     };
     set_field(&mut image, COUNTER, counter);
     set_field(&mut image, VALID_FOR, DELETED);
-    // Page count and freelist; default cache size and largest root; user version, vacuum mode, application.
+    // Clear the page count and freelist; the default cache size and largest root page; the user version, vacuum mode
+    // and application ID.
     put(&mut image, PAGE_COUNT, &[0; 12]);
     put(&mut image, CACHE_SIZE, &[0; 8]);
     put(&mut image, USER_VERSION, &[0; 12]);

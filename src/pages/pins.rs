@@ -1,9 +1,9 @@
 //! Pins: which connection has pinned which version, and how much memory that keeps.
 //!
-//! A pinned version keeps the pages that later versions replaced. Each connection records its pin in a place
-//! of its own, without a lock that others wait for; a query reads all places.
+//! A pinned version keeps the pages that later versions replaced. Each connection records its pin in a [`Pin`] of its
+//! own, without a contended lock. Queries read all of them.
 //!
-//! For a client that runs SQLite itself, the place also *keeps* the version. So the node can replace or release it
+//! For a client that runs SQLite itself, the `Pin` also *keeps* the version. So the node can replace or release it
 //! between two requests, without running anything on the client's connection.
 
 use std::collections::BTreeMap;
@@ -17,12 +17,12 @@ use crate::base::lock;
 
 const NONE: u64 = u64::MAX;
 
-/// The place for one connection's pin.
+/// The record of which version one connection has pinned.
 #[derive(Debug)]
 pub struct Pin {
     who: WriterId,
     seq: AtomicU64,
-    /// Number of pins so far: tells two pins of the same version apart.
+    /// The number of pins so far, which distinguishes two pins of the same version.
     times: AtomicU64,
     /// Does not keep the version alive: the connection does.
     version: Mutex<Weak<Version>>,
@@ -30,38 +30,39 @@ pub struct Pin {
     kept: Mutex<Option<Arc<Version>>>,
 }
 
-/// What a kept version costs beside the committed one, in bytes.
+/// What a kept version costs in addition to the committed one, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PinCost {
     pub memory: u64,
-    /// Slots of the page file, of any database, that are not free because of this version and newer old ones.
+    /// Slots of the page file, of any database, that are not free because of this version and later superseded ones.
     pub file: u64,
 }
 
 impl Pin {
-    /// The connection has pinned this version now.
+    /// Records that the connection has pinned this version.
     pub fn set(&self, version: &Arc<Version>) {
         self.set_rest(version);
         self.times.fetch_add(1, Ordering::Relaxed);
         self.set_seq(Some(version.seq()));
     }
 
-    /// The connection has passed some pages of the pinned version, and this is left ([`Version::pass`]).
+    /// Replaces the pinned version by what remains of it after the connection has dropped the pages that it has read
+    /// ([`Version::pass`]).
     pub fn set_rest(&self, version: &Arc<Version>) {
         *lock(&self.version) = Arc::downgrade(version);
     }
 
-    /// The pinned version is now called `seq`, though its pages are the same; `None`: nothing is pinned.
+    /// Changes the sequence number of the pinned version, but not its pages. `None` means that nothing is pinned.
     pub fn set_seq(&self, seq: Option<u64>) {
         self.seq.store(seq.unwrap_or(NONE), Ordering::Release);
     }
 
-    /// The version's position in the order of its database.
+    /// The sequence number of the pinned version, if there is one.
     pub fn seq(&self) -> Option<u64> {
         Some(self.seq.load(Ordering::Acquire)).filter(|seq| *seq != NONE)
     }
 
-    /// Holds the pinned version for the connection; `None`: none any more.
+    /// Keeps the pinned version alive for the connection. `None` releases it.
     pub fn keep(&self, version: Option<Arc<Version>>) {
         let _before = std::mem::replace(&mut *lock(&self.kept), version);
     }
@@ -127,7 +128,7 @@ struct Places {
     all: BTreeMap<(WriterId, u64), Weak<Pin>>,
 }
 
-/// A connection's place among the pins of its database; free again when dropped.
+/// A connection's registration among the pins of its database. It ends when this is dropped.
 #[derive(Debug)]
 pub struct Pinned {
     pin: Arc<Pin>,
@@ -135,7 +136,7 @@ pub struct Pinned {
 }
 
 impl Pinned {
-    /// The connection's place.
+    /// The connection's pin.
     pub fn pin(&self) -> &Pin {
         &self.pin
     }
@@ -157,12 +158,12 @@ impl Pins {
         let mut places = lock(&self.0);
         places.all.remove(&pinned.key);
         if places.all.is_empty() {
-            // An empty map keeps a node.
+            // An empty `BTreeMap` keeps one node allocated, so replace it.
             places.all = BTreeMap::new();
         }
     }
 
-    /// The connection's place that keeps a version.
+    /// The connection's pin that keeps a version alive, if it has one.
     pub(super) fn keeping(&self, who: WriterId) -> Option<Arc<Pin>> {
         let places = lock(&self.0);
         let mut own = places.all.range((who, 0)..=(who, u64::MAX)).filter_map(|(_, pin)| pin.upgrade());
@@ -204,8 +205,8 @@ impl Pins {
             if pages <= limit {
                 pages += version.tree.count_unshared(&newer, limit.saturating_sub(pages).saturating_add(1));
             }
-            // An older pin may share what this one has passed with the versions after it. What was read out of turn
-            // counts for the older pin, though a newer one may have it.
+            // This reader may have dropped pages that an older pin shares with newer versions, so fill those in. Pages
+            // that it took out of order are charged to the older pin, although a newer one may have them too.
             newer = version.tree.with_front_of(&newer);
             held.push((*who, version.seq(), pages));
         }

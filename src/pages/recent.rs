@@ -1,7 +1,7 @@
 //! Recent changes: which pages each of the last versions changed. A client that keeps pages of an old version
 //! needs to drop only these.
 //!
-//! Numbers only: no old page stays in memory for the sake of an idle client.
+//! Only page numbers are recorded, so no old page stays in memory for the sake of an idle client.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::base::PageNo;
 /// Page numbers kept for one database; older versions are forgotten.
 const NUMBERS_MAX: usize = 65_536;
 
-/// Pages that a client is told one by one; with more it drops all.
+/// The most pages that are reported to a client individually. If more have changed, it drops its whole cache.
 const CHANGED_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    /// Version `seq` was added on top of the newest one.
+    /// Records that version `seq` was added on top of the newest one.
     pub(super) fn note(&mut self, seq: u64, n_pages: u32, pages: &[(PageNo, Page)]) {
         if self.base.is_none() {
             return;
@@ -59,8 +59,8 @@ impl Recent {
         }
     }
 
-    /// What is known of versions below `seq` is void: they were discarded, or the database has another
-    /// content. Without any query so far, nothing is recorded.
+    /// Forgets the versions before `seq`, because they were discarded, or the database has another content. Without any
+    /// query so far, nothing is recorded.
     pub(super) fn restart(&mut self, seq: u64, n_pages: u32) {
         if self.base.is_some() {
             self.begin(seq, n_pages);
@@ -71,9 +71,9 @@ impl Recent {
         *self = Self { base: Some((seq, n_pages)), ..Self::default() };
     }
 
-    /// The pages that differ between versions `from` and `to`, ascending. `None`: any page may, because they
-    /// are too many, or the versions are too old. `newest`: number and page count of the newest version, from
-    /// which on changes are recorded after the first query.
+    /// The pages that differ between versions `from` and `to`, ascending. `None` means that any page may, because they
+    /// are too many, or the versions are too old. `newest`: number and page count of the newest version, from which on
+    /// changes are recorded after the first query.
     pub(super) fn between(&mut self, from: u64, to: u64, newest: (u64, u32)) -> Option<Vec<PageNo>> {
         self.unasked = 0;
         let Some((base, base_pages)) = self.base else {
@@ -90,7 +90,7 @@ impl Recent {
         let first = after(from);
         let end = after(to);
         let before = first.checked_sub(1).and_then(|at| self.changes.get(at));
-        // Pages that a version cut off and a later one brought back may be zeros now, which no list contains.
+        // Pages that a version truncated and a later one brought back may be zeros now, which no list contains.
         let mut kept = before.map_or(base_pages, |change| change.n_pages);
         let mut pages = Vec::new();
         for change in self.changes.range(first..end) {

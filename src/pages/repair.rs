@@ -8,7 +8,7 @@ use crate::base::{PageNo, crc};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DamagedPage {
     pub no: PageNo,
-    /// The checksum that the database has recorded. With another one, the page has been written since.
+    /// The checksum that the database has recorded. If it has a different one now, the page has been written since.
     pub checksum: u32,
 }
 
@@ -42,7 +42,7 @@ impl Database {
         self.chain().set_damaged(is_damaged);
     }
 
-    /// The transaction of `who`, who has the write lock, replaces all pages by those of a file.
+    /// Declares that the transaction of `who`, which holds the write lock, replaces all pages by those of a file.
     pub fn declare_replacement(&self, who: WriterId) {
         self.chain().declare_replacement(who);
     }

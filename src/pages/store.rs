@@ -1,15 +1,15 @@
-//! Page store: the pages of all databases that a memory budget leaves no room for.
+//! Page store: the pages of all databases that exceed the memory budget.
 //!
-//! They lie in one page file, behind a cache. The file holds images and nothing else: which image belongs to
+//! They are stored in one page file, behind a cache. The file holds images and nothing else: which image belongs to
 //! which page is known to the versions, and to the page tables of snapshots.
 //!
 //! Invariants:
-//! * A slot of the file is written only while no version and no [`RetainedSlots`] names it. So an address stands
+//! * A slot of the file is written only while no version and no [`RetainedSlots`] refers to it. So an address stands
 //!   for one image, as long as anything can reach it.
-//! * The cache has lost the image that a slot had before, when a version names the slot.
+//! * A slot's old page leaves the cache before any version refers to the reused slot.
 //! * One thread at a time writes to the file.
 //! * Other processes are told before a slot is written again: see `outside`.
-//! * An image with a wrong checksum is given to nobody.
+//! * An image with a wrong checksum is never returned.
 
 mod cache;
 #[cfg(test)]
@@ -44,7 +44,7 @@ use space::{Claim, FreeSpace, Usage};
 /// The memory budget of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
-    /// What the pages of all databases may take in memory.
+    /// The memory that the pages of all databases may use.
     pub bytes: usize,
     /// Snapshots of more bytes than this have a page table in place of the pages.
     pub table_above: u64,
@@ -54,17 +54,19 @@ impl MemoryBudget {
     /// The budget where one is needed and none is set.
     pub const DEFAULT: Self = Self::new(256 << 20);
 
-    /// A budget whose snapshots are the C library's, as long as that takes them from a peer.
+    /// A budget under which snapshots use the C library's format, up to the size that the C library accepts from a
+    /// peer.
     pub const fn new(bytes: usize) -> Self {
         Self { bytes, table_above: PEER_PAYLOAD_BYTES_MAX }
     }
 
-    /// Whether a snapshot of databases with so many bytes has a page table.
+    /// Whether a snapshot of databases with this many bytes has a page table.
     pub fn wants_table(self, database_bytes: u64) -> bool {
         database_bytes > self.table_above
     }
 
-    /// What the caches of all writers may keep between their requests: a sixteenth, and enough for eight of them.
+    /// The memory that all writers' SQLite caches may keep between requests: a sixteenth of the budget, and at most
+    /// eight full caches.
     fn writer_cache_bytes(self) -> usize {
         (self.bytes / 16).min(8 * WRITER_CACHE_BYTES)
     }
@@ -72,17 +74,17 @@ impl MemoryBudget {
 
 /// The page file, as the store uses it. Reads come from many threads, writes from one at a time.
 pub trait PageIo: fmt::Debug + Send + Sync {
-    /// Fills `out` from `offset` on. Before it waits for the disk, it lets other threads do what this one holds
-    /// up.
+    /// Fills `out` from `offset` on. Before it waits for the disk, it lets other threads take over the work that this
+    /// one would block.
     ///
     /// # Errors
     /// The file system's error; `UnexpectedEof` beyond the end.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
 
-    /// These bytes will be read soon.
+    /// Hints that these bytes will be read soon.
     fn prefetch(&self, bytes: Range<u64>);
 
-    /// Writes all of `bytes` at `offset`, where the file may end. Nothing is synced.
+    /// Writes all of `bytes` at `offset`, extending the file if necessary. Nothing is synced.
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// The free space of the disk, if that is known.
@@ -90,16 +92,16 @@ pub trait PageIo: fmt::Debug + Send + Sync {
         None
     }
 
-    /// Returns the room of these bytes to the file system, if it can take it back.
+    /// Returns the disk space of these bytes to the file system, if that supports holes.
     fn punch_hole(&self, bytes: Range<u64>);
 
-    /// The same for all bytes from `len` on.
+    /// Truncates the file to `len` bytes, to return the disk space of the rest.
     fn truncate(&self, len: u64);
 
     /// Wakes the thread that calls [`PageStore::spill`].
     fn request_spill(&self);
 
-    /// An image could not be read, or is damaged.
+    /// Reports that an image could not be read, or is damaged.
     fn note_error(&self, read: FailedRead);
 }
 
@@ -133,10 +135,10 @@ pub struct FailedRead {
     pub error: PageError,
 }
 
-/// News of the page file for the node.
+/// An event of the page file that the node must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PageEvent {
-    /// What had to wait for a spill may go on, or is refused.
+    /// A spill has ended. Writers that waited for it can now continue, or be refused.
     Spilled,
     /// The free slots were returned to the file system, as requested.
     Released(PageUsage),
@@ -151,7 +153,7 @@ pub enum PageEvent {
 /// What a snapshot would change in the file, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PageUsage {
-    /// Slots that page tables name, and no database does.
+    /// Slots that page tables refer to, and no database does.
     pub for_tables: u64,
     /// Committed pages that have no slot yet.
     pub unwritten: u64,
@@ -161,49 +163,49 @@ pub struct PageUsage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PageStats {
     pub cached: u64,
-    /// Committed pages in memory beside the cache.
+    /// Committed pages in memory outside the cache.
     pub held: u64,
-    /// The room that the file takes on the disk.
+    /// The disk space that the file uses.
     pub file: u64,
     /// The part of it that can be written again.
     pub free: u64,
     pub cache_hits: u64,
 }
 
-/// See the module's description.
+/// The evicted pages of all databases: the page file, its free space and its cache.
 #[derive(Debug)]
 pub struct PageStore {
     file: Arc<dyn PageIo>,
     budget: MemoryBudget,
     cache: PageCache,
-    /// Pages that were committed since the last spill, and so are in memory beside the cache. A page counts
-    /// once for each commit.
+    /// Pages that were committed since the last spill, and so are in memory outside the cache. A page counts once for
+    /// each commit.
     unspilled: AtomicUsize,
     /// The bytes of all [`CacheShare`]s.
     writer_caches: AtomicUsize,
-    /// Writers wait for a spill.
+    /// Whether writers are waiting for a spill.
     awaited: AtomicBool,
-    /// The last write failed.
+    /// Whether the last spill failed to write.
     full: AtomicBool,
-    /// A database is gone since the last sweep, or most of one.
+    /// Whether a database, or most of its pages, was dropped since the last sweep.
     sweep_wanted: AtomicBool,
     /// All free slots are to be returned to the file system.
     release_wanted: AtomicBool,
-    /// A snapshot needs the free space of the disk.
+    /// Set while a snapshot needs the disk's free space.
     spills_paused: AtomicBool,
     databases: Mutex<Vec<Weak<Database>>>,
     /// Held by the thread that writes.
     space: Mutex<FreeSpace>,
-    /// As of the last spill, for callers that cannot wait for the next one to end.
+    /// The usage as of the last spill, for callers that cannot wait for the next one to end.
     usage: Mutex<Usage>,
-    /// Held by the versions that are new since the last sweep.
+    /// The claim that all versions since the last sweep share.
     claim: Mutex<Arc<Claim>>,
     outside: OutsideReaders,
     #[cfg(test)]
     seeded_bug: Option<seeded_bugs::SeededBug>,
 }
 
-/// A version's access to evicted pages. As long as it exists, no slot that the version names is written.
+/// A version's access to evicted pages. As long as it exists, no slot that the version refers to is written.
 #[derive(Debug)]
 pub(super) struct StoreAccess {
     pub(super) store: Arc<PageStore>,
@@ -213,7 +215,8 @@ pub(super) struct StoreAccess {
 }
 
 impl StoreAccess {
-    /// Bytes of the file that are not free because of the versions with this store access, and newer old ones.
+    /// Bytes of the file that are not free because of the versions with this store access, and later superseded
+    /// versions.
     pub(super) fn kept_bytes(&self) -> u64 {
         bytes_of_slots(self.claim.kept.load(Ordering::Relaxed))
     }
@@ -276,7 +279,7 @@ impl PageStore {
         PageStats { cached, held: bytes(held), file: bytes(on_disk), free: bytes(free), cache_hits }
     }
 
-    /// Committed pages in memory beside the cache.
+    /// Committed pages in memory outside the cache.
     fn count_held(&self) -> usize {
         self.databases().into_iter().map(|it| it.pin(View::Committed).tree.count_held()).sum()
     }
@@ -284,7 +287,7 @@ impl PageStore {
     /// The image at this address, which is this page of this database, from the cache or the file.
     ///
     /// # Errors
-    /// [`PageError`], which the file was told.
+    /// [`PageError`], which is also reported to [`PageIo::note_error`].
     pub(super) fn read(
         &self,
         (database, no): (&[u8], PageNo),
@@ -322,7 +325,7 @@ impl PageStore {
         address.verify(page.as_slice()).map(|()| page)
     }
 
-    /// These images will be read soon.
+    /// Hints that these images will be read soon.
     pub(super) fn prefetch(&self, addresses: impl Iterator<Item = PageAddress>) {
         let mut slots: Vec<u32> = addresses.map(PageAddress::slot).collect();
         slots.sort_unstable();
@@ -333,7 +336,7 @@ impl PageStore {
     }
 }
 
-/// Three quarters of the budget are for the cache, and for those of writers.
+/// The capacity of the cache. It shares three quarters of the budget with the SQLite caches of writers.
 fn cache_pages(budget: MemoryBudget) -> usize {
     budget.bytes / SLOT_BYTES * 3 / 4 - budget.writer_cache_bytes() / SLOT_BYTES
 }
@@ -350,12 +353,12 @@ impl CacheShare {
         Self { store, bytes: 0 }
     }
 
-    /// The size for the connection's cache. Two full ones fit.
+    /// The size for the connection's cache. The budget allows at least two of that size.
     pub fn cache_bytes(&self) -> usize {
         (self.store.budget.writer_cache_bytes() / 2).min(WRITER_CACHE_BYTES)
     }
 
-    /// Asks to keep so many bytes, in place of those so far. `false`: they do not fit, and none are counted.
+    /// Changes this share to `bytes`. Returns `false` if they exceed the budget; the share is then zero.
     pub fn keep(&mut self, bytes: usize) -> bool {
         if bytes == self.bytes {
             return true;

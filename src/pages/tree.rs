@@ -28,8 +28,8 @@ enum Slot {
     Evicted(Option<PageAddress>),
 }
 
-// As large as an optional page: a database that is all in memory takes no more for its tree. On 32 bits an address alone
-// is as large as that.
+// A slot is no larger than an optional page, so a database that is all in memory takes no more for its tree. On 32-bit
+// systems an address alone is as large as that.
 #[cfg(target_pointer_width = "64")]
 const _: () = assert!(size_of::<Slot>() == size_of::<Option<Page>>());
 
@@ -64,7 +64,7 @@ enum Node {
 #[derive(Clone)]
 struct Inner {
     children: [Option<Arc<Node>>; FANOUT],
-    /// A bit for each child below which pages may be in memory. Without it there are none.
+    /// A bit for each child below which pages may be in memory. If the bit is clear, there are none.
     holding: u64,
     sum: Sum,
 }
@@ -104,8 +104,8 @@ impl Leaf {
         }
     }
 
-    /// Whether SQLite reads nothing behind the end of `page`, which is the one at `at`. That is checked once for
-    /// each image.
+    /// Whether SQLite reads nothing past the end of `page`, which is the one at `at`. That is checked once for each
+    /// image.
     pub(super) fn may_lend(&self, at: usize, page: &Page) -> bool {
         if self.lendable.load(Ordering::Relaxed) & 1 << at == 0 {
             if !btree::ends_within(page.as_slice()) {
@@ -163,7 +163,7 @@ impl Tree {
         leaf.slots.get(at)?.held()
     }
 
-    /// The leaf for the page, and its place there.
+    /// The leaf for the page, and the page's position in it.
     pub(super) fn find(&self, no: PageNo) -> Option<(&Leaf, usize)> {
         let key = no.0.checked_sub(1)?;
         if u64::from(key) >= width(self.level + 1) {
@@ -184,7 +184,7 @@ impl Tree {
         self.put(no, Slot::Held(page));
     }
 
-    /// As [`Self::set`], for a page that may be in the page file.
+    /// Like [`Self::set`], for a page that may be in the page file.
     pub(super) fn set_stored(&mut self, no: PageNo, page: StoredPage) {
         match page {
             StoredPage::Held(page) => self.set(no, page),
@@ -395,7 +395,7 @@ fn count_unshared(mine: &Arc<Node>, theirs: Option<&Arc<Node>>, limit: usize) ->
     }
 }
 
-/// The places of the bits that are set, ascending.
+/// The positions of the bits that are set, ascending.
 fn bits(mut set: u64) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
         let at = set.trailing_zeros();

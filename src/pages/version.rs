@@ -9,7 +9,7 @@ use super::tree::{Found, Tree};
 use super::{Page, page1};
 use crate::base::{PageAddress, PageNo};
 
-/// Evicted pages that the system is asked for at a time, ahead of a caller that reads a whole database.
+/// The number of evicted pages that are prefetched at a time, for a caller that reads a whole database.
 const PREFETCH_PAGES: u32 = 128;
 
 /// One immutable state of a database, shared by all connections that pinned it.
@@ -18,7 +18,7 @@ pub struct Version {
     pub(super) seq: u64,
     pub(super) n_pages: u32,
     pub(super) page_size: u32,
-    /// Wider than the counter that SQLite sees, so that it never wraps.
+    /// The change counter. It is wider than the one that SQLite sees, so that it never wraps.
     pub(super) counter: u64,
     pub(super) changes: bool,
     pub(super) tree: Tree,
@@ -26,7 +26,7 @@ pub struct Version {
     pub(super) access: Option<Arc<StoreAccess>>,
 }
 
-/// A page of a version, or what was read for it.
+/// A page that is borrowed from a version, or was read from the page store.
 #[derive(Clone, Debug)]
 pub enum PageRef<'a> {
     Held(&'a Page),
@@ -45,7 +45,7 @@ impl Deref for PageRef<'_> {
 }
 
 impl Version {
-    /// Its position in the order of this database's versions, from 0 for a new database; never used twice.
+    /// Its sequence number among this database's versions, from 0 for a new database; never used twice.
     pub fn seq(&self) -> u64 {
         self.seq
     }
@@ -71,7 +71,7 @@ impl Version {
         u32::from_be_bytes([a, b, c, d])
     }
 
-    /// The change counter before it is cut to SQLite's 32 bits: it only grows.
+    /// The change counter before it is truncated to SQLite's 32 bits: it only grows.
     pub fn full_counter(&self) -> u64 {
         self.counter
     }
@@ -89,10 +89,11 @@ impl Version {
         self.read_with(no, Caching::Keep)
     }
 
-    /// As [`Self::read`], for a caller that reads all pages once, in order: others keep theirs in the cache.
+    /// Like [`Self::read`], for a caller that reads all pages once, in order. It does not displace other pages from the
+    /// cache.
     ///
     /// # Errors
-    /// As [`Self::read`], and when the page has changed in memory: a snapshot would give it a checksum that fits.
+    /// Like [`Self::read`], and when the page has changed in memory: a snapshot would give it a checksum that fits.
     pub fn scan(&self, no: PageNo) -> Result<Option<PageRef<'_>>, PageError> {
         if self.tree.has_changed(no) {
             return Err(PageError(format!("page {} has changed in memory", no.0)));
@@ -101,7 +102,7 @@ impl Version {
         self.read_with(no, Caching::Bypass)
     }
 
-    /// These pages will be read soon.
+    /// Hints that these pages will be read soon.
     pub fn prefetch(&self, numbers: Range<u32>) {
         if let Some(access) = &self.access {
             access.store.prefetch(numbers.filter_map(|no| self.address(PageNo(no))));
@@ -176,8 +177,8 @@ impl Version {
         (1..=self.n_pages).map(|no| (PageNo(no), self.tree.held(PageNo(no))))
     }
 
-    /// Drops images up to `no`, for a caller that reads all pages in order and has passed them. Pages beside
-    /// it with lower numbers are dropped when it is the last of its leaf. The page count stays.
+    /// Frees pages for a caller that reads all of them in order, and has finished with page `no`. If that is the last
+    /// page of its leaf, the whole leaf is dropped. The page count does not change.
     pub fn pass(&mut self, no: PageNo) {
         self.tree.drop_leaf_ending_at(no);
     }
@@ -194,12 +195,13 @@ impl Version {
         self.tree.set(no, page);
     }
 
-    /// Removes the image of one page, for a caller that has read it out of turn. `None`: it is not in memory.
+    /// Removes the image of one page, for a caller that has read it out of order. `None` means that it is not in
+    /// memory.
     pub fn take(&mut self, no: PageNo) -> Option<Page> {
         if no.0 > self.n_pages { None } else { self.tree.remove(no) }
     }
 
-    /// The number that SQLite changes with the schema.
+    /// The schema cookie, which SQLite changes with the schema.
     pub fn schema_cookie(&self) -> u32 {
         page1::schema_cookie(self.first())
     }
@@ -221,8 +223,8 @@ impl Version {
         matches!(self.read(no), Ok(Some(page)) if page.as_slice() == image)
     }
 
-    /// A number that stands for the content: equal on all nodes that have the same pages, and never 0. The first call
-    /// for a database reads all of its pages in memory, later ones only those that have changed.
+    /// A hash of the content: equal on all nodes that have the same pages, and never 0. The first call for a database
+    /// reads all of its pages in memory, later ones only those that have changed.
     pub fn digest(&self) -> u64 {
         // Each node makes page 1 of a new database itself, with the version of its own SQLite.
         if self.n_pages == 1 && page1::is_base(self.first()) {
@@ -249,7 +251,7 @@ impl Version {
     }
 }
 
-/// The pages to ask the system for when a caller that reads all in order has come to this one: mostly none.
+/// The pages to prefetch when a sequential scan reaches page `no`. The range is usually empty.
 pub fn prefetched_at(no: PageNo) -> Range<u32> {
     let ahead = |groups: u32| no.0.saturating_add(groups * PREFETCH_PAGES);
     if no.0.is_multiple_of(PREFETCH_PAGES) { ahead(1)..ahead(2) } else { 0..0 }

@@ -19,7 +19,7 @@ const KEPT_MAX: usize = 32;
 /// `SQLITE_UTF8` in the type that the call wants.
 const UTF8: u8 = 1;
 
-/// What SQLite has for a parameter.
+/// The value that is currently bound to a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bound {
     Null,
@@ -76,7 +76,7 @@ impl Bindings {
         }
     }
 
-    /// The statement is about to run.
+    /// Sets kept integers that were not bound again to NULL. Call it just before the statement runs.
     pub(super) fn complete(&mut self) {
         self.set_null(|value| matches!(value, Bound::Kept(_)));
     }

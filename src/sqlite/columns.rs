@@ -40,7 +40,7 @@ impl Conn {
     /// [`SqlError`] when there is no memory for it.
     pub fn column_name(&self, id: StmtId, column: usize) -> Result<Vec<u8>, SqlError> {
         let name = self.column_text(id, column, ffi::sqlite3_column_name)?.unwrap_or_default();
-        // SQLite names the column of a PRAGMA that a VFS answers after the answer; our VFS answers only this
+        // When a VFS answers a PRAGMA, SQLite uses the answer as the column name. Our VFS returns a row only for this
         // one.
         Ok(if name == JOURNAL_MODE && self.is_pragma(id) { b"journal_mode".to_vec() } else { name })
     }
@@ -83,7 +83,7 @@ impl Conn {
                 ffi::SQLITE_BLOB => {
                     let start = ffi::sqlite3_column_blob(raw, column).cast::<u8>();
                     let length = ffi::sqlite3_column_bytes(raw, column);
-                    // An empty one lies nowhere.
+                    // Null is valid for an empty blob. Otherwise it means that an allocation failed.
                     if start.is_null() && length > 0 {
                         return Err(no_memory());
                     }

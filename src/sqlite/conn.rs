@@ -26,7 +26,7 @@ pub use super::hooks::set_progress_hook;
 /// Limit for SQLite's error texts: they quote their input, however long it was.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 
-/// From about this release on, SQLite takes no random number for a journal in its own memory.
+/// From about this release on, SQLite draws no random number for a journal in its own memory.
 const MEMORY_JOURNAL_NOT_RANDOM_SINCE: u32 = 3_045_000;
 
 /// What `PRAGMA cache_size` returns if nobody has set it.
@@ -58,7 +58,7 @@ pub struct Conn {
     pub(super) db: NonNull<ffi::sqlite3>,
     pub(super) statements: Statements,
     pub(super) guard: Guard,
-    /// The callbacks point to it: dropped after the connection is closed.
+    /// The callbacks point to this, so it is dropped after the connection is closed.
     pub(super) shared: Arc<Shared>,
     failed_rollback: Option<SqlError>,
     /// The statement of [`Self::check_schema`].
@@ -66,8 +66,8 @@ pub struct Conn {
     pub(super) invalidation: Invalidation,
 }
 
-// SAFETY: a connection is used by one thread at a time, which `&mut` proves; SQLite allows it to change in
-// between. Its statements go along.
+// SAFETY: a connection is used by one thread at a time, which `&mut` proves; SQLite allows the thread to change between
+// calls. The statements move with the connection.
 unsafe impl Send for Conn {}
 
 /// Stops the statement that a connection runs, from any thread. The default one stops nothing.
@@ -135,7 +135,7 @@ impl Conn {
         let flags: c_int = mode | ffi::SQLITE_OPEN_NOMUTEX | ffi::SQLITE_OPEN_PRIVATECACHE;
         let mut db = ptr::null_mut();
         let vfs = vfs.map_or(ptr::null(), CStr::as_ptr);
-        // SAFETY: NUL-terminated names and a place for the handle.
+        // SAFETY: NUL-terminated names and a valid out-pointer for the handle.
         let code = unsafe { ffi::sqlite3_open_v2(name.as_ptr(), &raw mut db, flags, vfs) };
         let Some(db) = NonNull::new(db) else {
             return Err(SqlError::new(code, "out of memory"));
@@ -184,7 +184,8 @@ impl Conn {
         Ok(conn)
     }
 
-    /// The settings that clients may not change run before the authorizer is there.
+    /// Applies the initial settings. This runs before the authorizer is installed, since clients may not change some of
+    /// them.
     fn configure(&mut self, options: &ConnOptions) -> Result<(), SqlError> {
         let foreign_keys = u8::from(options.foreign_keys);
         let journal = journal_mode(options);
@@ -200,14 +201,14 @@ impl Conn {
             self.run_all(b"PRAGMA cell_size_check=ON")?;
         }
         if options.read_only {
-            // Else SQLite would take BEGIN IMMEDIATE for BEGIN, and write temporary tables.
+            // Otherwise SQLite would treat BEGIN IMMEDIATE as BEGIN, and write temporary tables.
             self.run_all(b"PRAGMA query_only=ON")?;
         }
         if !rules::knows_pragmas() {
             rules::set_known_pragmas(self.run_all(b"PRAGMA pragma_list")?);
         }
-        // With the first page SQLite allocates twenty, or the size of the cache if that is less. So it reads the first
-        // page again before the cache gets its real size.
+        // When it caches its first page, SQLite preallocates twenty pages, or the cache size if that is less. So make
+        // it read the first page again before the cache gets its real size.
         self.release_cache();
         self.run_all(format!("PRAGMA schema_version; PRAGMA cache_size={cache_size}").as_bytes()).map(drop)
     }
@@ -230,7 +231,7 @@ impl Conn {
         let _guard = threads::enter();
         let mut bytes = 0;
         let mut peak = 0;
-        // SAFETY: the handle is open, and both numbers have a place.
+        // SAFETY: the handle is open, and both out-pointers are valid.
         unsafe {
             ffi::sqlite3_db_status(
                 self.db.as_ptr(),
@@ -306,7 +307,8 @@ impl Conn {
         self.shared.progress_calls()
     }
 
-    /// Until a call with `None`, statements fail as interrupted after so much more work, or once the function says so.
+    /// Makes statements fail as interrupted after this many more progress calls, or once the function returns `true`.
+    /// `None` removes the limit.
     pub fn limit_progress_calls(&self, limit: Option<(u64, fn() -> bool)>) {
         let max = limit.map_or(u64::MAX, |(more, is_late)| {
             self.shared.is_late.get_or_init(|| is_late);
@@ -315,8 +317,8 @@ impl Conn {
         self.shared.progress_calls_max.store(max, Ordering::Relaxed);
     }
 
-    /// Ends a run of a statement that writes as a failure: its writes are rolled back, with its transaction. That also
-    /// ends the statements of virtual tables, and so the interrupt.
+    /// Makes a running write statement fail: its writes are rolled back, with its transaction. That also ends the
+    /// statements of virtual tables, and so the interrupt.
     pub fn abort(&mut self, id: StmtId) {
         let _guard = threads::enter();
         while self.is_running(id) {
@@ -333,7 +335,8 @@ impl Conn {
         self.failed_rollback.as_ref()
     }
 
-    /// A ROLLBACK has failed to compile or to run. Code 1 is for mistakes in it, such as an unknown savepoint.
+    /// Records that a ROLLBACK failed to compile or to run. `SQLITE_ERROR` is ignored: it means a mistake in the
+    /// statement, such as an unknown savepoint.
     pub(super) fn note_rollback_error(&mut self, error: &SqlError) {
         if error.primary() != codes::ERROR && self.in_transaction() {
             self.failed_rollback = Some(error.clone());
@@ -351,9 +354,9 @@ impl Conn {
     }
 }
 
-/// The journal is a file of our VFS, where undoing costs only what is undone. But SQLite takes a random number for each
-/// such file, and in single-thread mode that races with the host's own use of SQLite. There the journal stays in SQLite's
-/// memory, unless a memory budget cannot afford its copies of all changed and freed pages.
+/// The journal is a file of our VFS, where undoing costs only what is undone. But SQLite draws a random number for each
+/// such file, and in single-thread mode that races with the host's own use of SQLite. There the journal stays in
+/// SQLite's memory, unless a memory budget cannot afford its copies of all changed and freed pages.
 fn journal_mode(options: &ConnOptions) -> &'static str {
     let avoids_race = threads::mode().is_some_and(|mode| mode.single)
         && threads::library_version() >= MEMORY_JOURNAL_NOT_RANDOM_SINCE;

@@ -17,18 +17,18 @@ use super::memo::Memo;
 use crate::base::limits::COMMON_TABLES_MAX;
 use crate::base::sql_tokens::{Token, Tokens};
 
-/// Up to this length the bytes of a statement stand in for its tokens.
+/// Up to this length, a statement's byte count is used as the bound, without counting tokens.
 const SHORT_BYTES: usize = 256;
 
-/// Levels of dropped views that are never worth reading the schema again.
+/// Dropped views may add this many levels to the bound before it is worth rereading the schema.
 const FORMER_LEVELS: u64 = 2000;
 
 /// An upper bound for levels of recursion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Depth {
-    /// If each part of the text is on the stack at most once.
+    /// The bound if each part of the text is on the stack at most once.
     pub(super) linear: u64,
-    /// If each query also adds a copy of a correlated common table expression. At least `linear`.
+    /// The bound if each query also adds a copy of a correlated common table expression. At least `linear`.
     pub(super) worst: u64,
 }
 
@@ -195,7 +195,7 @@ fn creates(sql: &[u8], kind: &str) -> bool {
 
 /// Whether the SQLite in use has this keyword.
 fn is_keyword(word: &[u8]) -> bool {
-    // SAFETY: reads so many bytes and a constant table; allowed at any time.
+    // SAFETY: reads this many bytes and a constant table; allowed at any time.
     c_int::try_from(word.len())
         .is_ok_and(|length| unsafe { ffi::sqlite3_keyword_check(word.as_ptr().cast(), length) } != 0)
 }

@@ -8,7 +8,7 @@ use libsqlite3_sys as ffi;
 use super::depth::Depth;
 use crate::base::sql_tokens::Token;
 
-/// PRAGMAs whose argument is no setting of the connection.
+/// PRAGMAs whose argument is not a setting of the connection.
 const PRAGMAS_WITHOUT_SETTING: &[&str] = &[
     "application_id",
     "foreign_key_check",
@@ -31,7 +31,7 @@ pub(super) struct StatementEffects {
     pub(super) boundary: Option<Boundary>,
     /// It creates an index of existing rows.
     pub(super) indexes: bool,
-    /// It is a VACUUM. SQLite does not report that: the text tells.
+    /// It is a VACUUM. SQLite does not report that, so it is detected from the text.
     pub(super) vacuums: bool,
     /// It is a ROLLBACK, of the transaction or to a savepoint.
     pub(super) rolls_back: bool,
@@ -49,7 +49,7 @@ pub(super) struct StatementEffects {
     pub(super) reads_header: bool,
     /// The depth bound of its text.
     pub(super) depth: Depth,
-    /// It goes back to a savepoint.
+    /// It is a ROLLBACK TO a savepoint.
     pub(super) goes_back: bool,
     /// It is an ALTER TABLE.
     pub(super) alters: bool,
@@ -57,7 +57,7 @@ pub(super) struct StatementEffects {
     pub(super) sets_secure_delete: bool,
     /// It sets `PRAGMA defer_foreign_keys`.
     pub(super) sets_deferral: bool,
-    /// It sets this PRAGMA without effect, and returns the value that stays.
+    /// It sets this PRAGMA without effect, and returns the value that remains in force.
     pub(super) ignored_setting: Option<&'static str>,
 }
 
@@ -73,8 +73,7 @@ thread_local! {
     static EFFECTS: RefCell<StatementEffects> = RefCell::default();
 }
 
-/// Records an action that SQLite reports to the authorizer. ROLLBACK TO is no boundary: the transaction goes
-/// on.
+/// Records an action that SQLite reports to the authorizer. ROLLBACK TO is not a boundary: the transaction continues.
 pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, database: Option<&[u8]>) {
     super::repeatable::record(action, first, second);
     record_change(action, first, second);

@@ -32,13 +32,14 @@ pub fn install(extensions: Box<dyn Extensions>) {
     INSTALLED.get_or_init(|| extensions);
 }
 
-/// As [`Extensions::description`], if there are any.
+/// Like [`Extensions::description`], if there are any.
 pub fn description() -> Option<&'static str> {
     INSTALLED.get().map(|extensions| extensions.description())
 }
 
 impl Conn {
-    /// Comes before the hooks and rules, so that an extension cannot replace those.
+    /// Loads the extensions. This runs before the hooks and rules are installed, so that an extension cannot replace
+    /// those.
     pub(super) fn load_extensions(&mut self) -> Result<(), SqlError> {
         let Some(extensions) = INSTALLED.get() else { return Ok(()) };
         // SAFETY: the handle is open, and `&mut` excludes other threads.

@@ -12,10 +12,11 @@ use libsqlite3_sys as ffi;
 use super::codes::SqlError;
 use super::{interrupt, recursion, threads};
 
-/// VM instructions between two checks for an interrupt. They are few, since one function on a large value can take long.
+/// VM instructions between two checks for an interrupt. The number is small, since one function on a large value can
+/// take long.
 const TICK_STEPS: c_int = 100;
 
-/// So many checks make one progress call, which does all else: every 30 to 50 us.
+/// The number of interrupt checks in one *progress call*, which does all other periodic work, every 30 to 50 us.
 const TICKS_PER_CALL: u64 = 10;
 
 static PROGRESS_HOOK: OnceLock<fn()> = OnceLock::new();
@@ -34,7 +35,7 @@ pub(super) struct Shared {
     ticks: AtomicU64,
     /// The number of progress calls beyond which statements are stopped.
     pub(super) progress_calls_max: AtomicU64,
-    /// Asked at each call while there is such a limit.
+    /// Returns whether the statement is out of time. It is called at each progress call while a limit is set.
     pub(super) is_late: OnceLock<fn() -> bool>,
 }
 
@@ -99,8 +100,8 @@ unsafe extern "C" fn progress(data: *mut c_void) -> c_int {
     c_int::from(catch_unwind(|| shared.must_stop()).unwrap_or(true))
 }
 
-/// Replaces `random()` and `randomblob()`: SQLite's generator has no mutex in single-thread mode, and the
-/// host may be in it at the same time.
+/// Replaces `random()` and `randomblob()`: SQLite's generator has no mutex in single-thread mode, and the host may be
+/// using it at the same time.
 ///
 /// # Safety
 /// `db` is an open connection.
@@ -147,7 +148,7 @@ unsafe extern "C" fn random(context: *mut ffi::sqlite3_context, _: c_int, _: *mu
         // SAFETY: SQLite's own context.
         return unsafe { fail(context) };
     }
-    // Like SQLite: never the one number whose absolute value does not exist.
+    // Like SQLite, never return `i64::MIN`, whose absolute value overflows.
     let number = i64::from_le_bytes(bytes);
     let number = if number < 0 { -(number & i64::MAX) } else { number };
     // SAFETY: SQLite's own context.

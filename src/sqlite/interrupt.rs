@@ -1,7 +1,7 @@
 //! Interrupts: another thread sets a flag, and the connection's own callbacks stop its statement.
 //!
-//! `sqlite3_interrupt` does not fit. It stays in force until no statement of the connection runs, and FTS5 and R-tree keep
-//! one running, for a blob, until their transaction ends. Even ROLLBACK would fail.
+//! `sqlite3_interrupt` is unsuitable. It stays in force until no statement of the connection runs, and FTS5 and R-tree
+//! keep one running, for a blob, until their transaction ends. Even ROLLBACK would fail.
 #![expect(unsafe_code, reason = "calls SQLite")]
 
 use std::cell::Cell;
@@ -49,7 +49,7 @@ pub(super) unsafe fn while_stepping<T>(
     rolls_back: bool,
     step: impl FnOnce() -> T,
 ) -> T {
-    /// Also when `step` panics.
+    /// Clears the thread-local state, even if `step` panics.
     struct Done;
     impl Drop for Done {
         fn drop(&mut self) {
@@ -61,14 +61,14 @@ pub(super) unsafe fn while_stepping<T>(
     step()
 }
 
-/// Makes a call into SQLite, and also returns whether an interrupt has stopped any statement within it. Its code does not
-/// tell: an extension reports the failure of its own statements as it likes, or not at all.
+/// Makes a call into SQLite, and also returns whether an interrupt has stopped any statement within it. The result code
+/// does not show that: an extension reports the failure of its own statements as it likes, or not at all.
 pub(super) fn watch<T>(call: impl FnOnce() -> T) -> (T, bool) {
     STOPPED.set(false);
     (call(), STOPPED.get())
 }
 
-/// A callback stops SQLite because of an interrupt.
+/// Records that a callback is stopping SQLite because of an interrupt.
 pub(super) fn note_stopped() {
     STOPPED.set(true);
 }
@@ -84,13 +84,13 @@ pub(super) fn may_stop() -> bool {
     STEPPING.get().is_none_or(|stepping| !stepping.rolls_back && stepping.is_running())
 }
 
-/// Whether the authorizer must stop SQLite, which compiles an interrupted statement again.
+/// Whether the authorizer must stop SQLite from recompiling an interrupted statement.
 pub(super) fn stops_compiling() -> bool {
     STEPPING.get().is_some_and(|stepping| stepping.is_interrupted() && !stepping.is_running())
 }
 
-/// Many pages were read. `count(*)` and `integrity_check` read whole tables without a call of the progress handler, so
-/// only `sqlite3_interrupt` stops them. That ends with the statement if no other one runs.
+/// Called after many page reads. `count(*)` and `integrity_check` read whole tables without a call of the progress
+/// handler, so only `sqlite3_interrupt` stops them. Its effect ends with the statement if no other one runs.
 pub(super) fn handle_many_reads() {
     let Some(stepping) = STEPPING.get().filter(|it| it.is_interrupted() && it.is_running()) else { return };
     // SAFETY: the statement is live, so its connection is open, and this thread uses it.

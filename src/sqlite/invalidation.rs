@@ -15,7 +15,7 @@ pub(super) struct Invalidation {
     may_revert: bool,
     /// `defer_foreign_keys` was set since it was last found to be off.
     may_defer: bool,
-    /// `None`: not asked since the last change of a setting.
+    /// The cached value of `query_only`; `None` if it was not read since a setting last changed.
     is_query_only: Option<bool>,
 }
 
@@ -46,7 +46,7 @@ impl Conn {
         Ok(())
     }
 
-    /// SQLite has compiled a text with these effects, or failed to.
+    /// Records that SQLite has compiled a text with these effects, or failed to.
     pub(super) fn note_compiled(&mut self, effects: &StatementEffects) {
         self.invalidation.may_defer |= effects.sets_deferral;
         if effects.changes_setting {
@@ -55,8 +55,8 @@ impl Conn {
         }
     }
 
-    /// A statement has made its first step. `nested` is what SQLite compiled meanwhile: the statement again, or SQL of
-    /// functions and virtual tables.
+    /// Records that a statement has made its first step. `nested` is what SQLite compiled meanwhile: the statement
+    /// again, or SQL of functions and virtual tables.
     pub(super) fn note_started(&mut self, id: StmtId, nested: &StatementEffects) {
         self.note_compiled(nested);
         let changes = |effects: &StatementEffects| {
@@ -92,7 +92,7 @@ impl Conn {
         Ok(self.invalidation.may_defer && !self.in_transaction() && self.defers_foreign_keys()?)
     }
 
-    /// Switches `defer_foreign_keys` on if it `was_on` before a transaction ended of which the client knows nothing.
+    /// Turns `defer_foreign_keys` back on if it `was_on`, after the end of an internal transaction has reset it.
     pub fn restore_deferral(&mut self, was_on: bool) -> Result<(), SqlError> {
         if was_on { self.run_all(b"PRAGMA defer_foreign_keys=ON").map(drop) } else { Ok(()) }
     }

@@ -1,14 +1,14 @@
-//! Fair lock around all of SQLite, for processes in which SQLite has no mutexes. It is nestable, and handed
-//! over directly.
+//! Fair lock around all of SQLite, for processes in which SQLite has no mutexes. It is reentrant, and handed over
+//! directly.
 //!
 //! Invariants: the holder hands the lock to the next waiter directly, so no other thread, not even the last
 //! holder, can take it in between. A thread that holds the lock may take it again. [`FairLock::yield_now`]
 //! releases all its holds at once and takes them all back.
 //!
-//! Threads that wait for the first time are served first, in order. A thread that yielded often has a long
-//! statement. Such threads take turns: they go on while no other thread waits, or after so many of the
-//! others. Lock order: this lock first, the engine's mutexes after it; no thread waits here while it holds
-//! one of those.
+//! Threads that wait for the first time are served first, in order. A thread that yielded often has a long statement.
+//! Such threads take turns: they run while no other thread waits, or after a fixed number of other threads have been
+//! served. Lock order: this lock first, the engine's mutexes after it; no thread waits here while it holds one of
+//! those.
 
 use std::collections::VecDeque;
 use std::marker::PhantomData;
@@ -18,14 +18,14 @@ use std::thread::{self, Thread, ThreadId};
 
 use crate::base::mutex::{lock, try_lock};
 
-/// After so many yields, counted while others wait, a statement is a long one. They lie 1 to 50 us apart.
+/// A statement counts as long after this many yields while other threads wait. Yields are 1 to 50 us apart.
 const SHORT_YIELDS: u32 = 16;
 
 /// Yields between two handovers among long statements: one at each yield would cost more than the work
 /// between them.
 const TURN_YIELDS: u32 = 200;
 
-/// So many short statements in a row are served while a long one waits.
+/// The most short statements that are served in a row while a long one waits.
 const AHEAD_MAX: usize = 16;
 
 /// The fair lock.
@@ -49,7 +49,7 @@ struct State {
     queue: VecDeque<Arc<Waiter>>,
     /// Threads in long statements.
     long: VecDeque<Arc<Waiter>>,
-    /// Threads that were served before the long ones since one of these had the lock.
+    /// The number of threads served since a long statement last held the lock.
     ahead: usize,
 }
 
@@ -62,7 +62,7 @@ struct Waiter {
     granted: AtomicBool,
 }
 
-/// One hold on the lock; released when dropped, also when its thread panics.
+/// One hold on the lock; released when dropped, even when its thread panics.
 #[derive(Debug)]
 pub struct Held<'a> {
     lock: &'a FairLock,
@@ -115,7 +115,8 @@ impl FairLock {
         taken.then(|| Held { lock: self, thread_bound: PhantomData })
     }
 
-    /// Keeps a free lock free, without letting threads queue: a forked child would hand the lock to one that it lacks.
+    /// Keeps a free lock free, without letting threads queue: a forked child would hand the lock to a thread that does
+    /// not exist there.
     pub fn try_keep_free(&self) -> Option<impl Sized> {
         try_lock(&self.state).filter(|state| state.owner.is_none())
     }
@@ -143,7 +144,7 @@ impl FairLock {
 
     /// Runs `wait`, which waits for something else, and lets other threads take the lock meanwhile.
     pub fn while_waiting<R>(&self, wait: impl FnOnce() -> R) -> R {
-        /// Takes the holds back, also when `wait` panics.
+        /// Takes the holds back, even when `wait` panics.
         struct Back<'a>(&'a FairLock, usize);
         impl Drop for Back<'_> {
             fn drop(&mut self) {
@@ -171,7 +172,7 @@ impl FairLock {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Progress of the lock: the number changes unless threads wait and the holder lets none in.
+    /// A progress counter. While threads wait, it changes whenever the holder yields or hands the lock over.
     pub fn moves(&self) -> u64 {
         self.moves.load(Ordering::Relaxed)
     }
@@ -223,7 +224,8 @@ impl FairLock {
         Some(next)
     }
 
-    /// Waits for `depth` holds: behind all others, or first among the long ones while its turn is not over.
+    /// Waits until the lock is granted, with `depth` holds. The thread joins the back of its queue, except that a long
+    /// statement whose turn is not over goes to the front.
     fn wait(&self, mut state: MutexGuard<'_, State>, depth: usize, yields: u32) {
         let thread = thread::current();
         let waiter = Arc::new(Waiter { thread, depth, yields, granted: AtomicBool::new(false) });
@@ -238,7 +240,7 @@ impl FairLock {
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
         drop(state);
-        // Parking may end without a reason; only the flag counts.
+        // `park` may wake spuriously, so only the flag counts.
         while !waiter.granted.load(Ordering::Acquire) {
             thread::park();
         }

@@ -12,7 +12,7 @@ const BYTES_MAX: usize = 2 << 20;
 /// Longer texts are not kept, since a few of them would displace all others.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// The estimated memory of an entry beside its text.
+/// The estimated memory of an entry besides its text.
 const ENTRY_BYTES: usize = 96;
 
 pub(super) struct Memo<T>(RwLock<Entries<T>>);

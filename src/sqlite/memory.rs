@@ -33,7 +33,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: as above; a call that fails leaves the old place as it was, so that it can be repeated.
+        // SAFETY: as above; a call that fails leaves the old allocation as it was, so that it can be repeated.
         or_from_reserve(size, || unsafe { Heap.realloc(place, layout, size) })
     }
 
@@ -49,7 +49,8 @@ fn or_from_reserve(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
     if place.is_null() { from_reserve(size, allocate) } else { place }
 }
 
-/// For small requests only: callers check in advance whether a large one is possible.
+/// Releases the reserve and retries. This is for small requests only: callers check in advance whether a large one is
+/// possible.
 #[cold]
 fn from_reserve(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
     if size > MEMORY_RESERVE_BYTES / 4 {
@@ -66,7 +67,7 @@ fn release(reserve: Option<usize>) {
     }
 }
 
-/// Releases the reserve with the last node.
+/// Releases the reserve when the last node ends.
 pub fn end_reserve() {
     release(memory::end_reserve());
 }
@@ -79,7 +80,7 @@ pub fn keep_reserve() {
     }
     let access = libc::PROT_READ | libc::PROT_WRITE;
     let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-    // SAFETY: asks for new pages at a place of the system's choice.
+    // SAFETY: asks for new pages at an address of the system's choice.
     let place = unsafe { libc::mmap(ptr::null_mut(), MEMORY_RESERVE_BYTES, access, kind, -1, 0) };
     if place != libc::MAP_FAILED && !memory::keep_reserve(place.addr()) {
         // SAFETY: mapped right here; another thread was faster.

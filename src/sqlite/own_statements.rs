@@ -15,8 +15,8 @@ impl Conn {
         self.step(id).and(self.reset(id))
     }
 
-    /// As [`Self::check_schema`], but a transaction does not keep the version. It compiles a query of a missing table, for
-    /// which SQLite compares its schema cookies without running anything.
+    /// Like [`Self::check_schema`], but a transaction does not keep the version. It compiles a query of a missing
+    /// table, for which SQLite compares its schema cookies without running anything.
     ///
     /// # Errors
     /// [`SqlError`] from SQLite, if it may not have compared them.

@@ -1,7 +1,7 @@
 //! Recursion guard: keeps SQLite from overflowing the stack.
 //!
-//! - Where SQLite calls back while it recurses, the used stack is measured: the authorizer hears of each trigger,
-//!   cascade and subquery that is compiled, the trace of each statement that a virtual table runs.
+//! - Where SQLite calls back while it recurses, the used stack is measured: the authorizer is called for each trigger,
+//!   cascade and subquery that is compiled, and the trace callback for each statement that a virtual table runs.
 //! - Where it does not, the call gets a [`stack`] for the [`Depth`] of the statement and the schema.
 //! - SQLite may read the schema in the middle of any call. The trace sees each row before SQLite parses it, so it does
 //!   not matter who wrote the schema, or how. If a row exceeds the stack, the call is stopped and repeated on a larger one.
@@ -39,7 +39,7 @@ pub(super) struct Guard {
     schema: SchemaDepth,
     /// The bound of the schema when SQLite had just read all of it.
     first_read: Option<Depth>,
-    /// The last call got no stack.
+    /// Whether no stack could be reserved for the last call.
     was_denied: bool,
     stacks: Stacks,
 }
@@ -58,10 +58,10 @@ pub(super) enum Kind {
     Compile(Depth),
     /// It starts a statement of this depth, which SQLite may compile again.
     Start(*mut ffi::sqlite3_stmt, Depth),
-    /// As [`Self::Start`], for an ALTER TABLE or a VACUUM. Those parse the stored statements without reading them as a
-    /// schema, and another connection may have changed them through `writable_schema`.
+    /// Like [`Self::Start`], for an ALTER TABLE or a VACUUM. Those parse the stored statements without reading them as
+    /// a schema, and another connection may have changed them through `writable_schema`.
     Reparse(*mut ffi::sqlite3_stmt, Depth),
-    /// It goes on to the next row of a statement.
+    /// It advances to the next row of a statement.
     Continued,
 }
 
@@ -162,14 +162,14 @@ impl Conn {
                 }
             }
             if let Kind::Start(raw, _) | Kind::Reparse(raw, _) = kind {
-                // SAFETY: the caller's promise. The code repeats the step's.
+                // SAFETY: the caller's promise. The result code only repeats that of the step.
                 self.freeing(|_| unsafe { ffi::sqlite3_reset(raw) });
             }
         }
     }
 
-    /// Makes a call that may free the schema, as the end of a statement or of the connection can. It must be made even
-    /// without a stack for it.
+    /// Makes a call that may free the schema, as the end of a statement or of the connection can. The call is made even
+    /// if no stack can be reserved for it.
     pub(super) fn freeing<T>(&mut self, call: impl FnOnce(&mut Self) -> T) -> T {
         let outcome = match self.guard.stacks.reserve(self.guard.schema.to_free()) {
             Ok(mut stack) => {
@@ -183,7 +183,7 @@ impl Conn {
         outcome
     }
 
-    /// Makes SQLite read the schema anew if the bound may be mostly for definitions that are gone. No statement may be
+    /// Makes SQLite read the schema again if the bound may be mostly for definitions that are gone. No statement may be
     /// running, and no EXPLAIN about to run.
     pub(super) fn forget_stale_schema(&mut self) {
         let Guard { schema, first_read, was_denied, .. } = &self.guard;
@@ -207,7 +207,7 @@ impl Conn {
         }
     }
 
-    /// Returns one of SQLite's switches, after setting it to `new`.
+    /// Returns one of SQLite's boolean `sqlite3_db_config` options, after setting it to `new`.
     pub(super) fn switch(&mut self, option: c_int, new: Option<bool>) -> bool {
         // SAFETY: the handle is open.
         unsafe { switch(self.db.as_ptr(), option, new) }
@@ -224,7 +224,7 @@ unsafe fn switch(db: *mut ffi::sqlite3, option: c_int, new: Option<bool>) -> boo
     is_on != 0
 }
 
-/// Whether the running statement may go on. The progress handler calls this: a virtual table may recurse over rows
+/// Whether the running statement may continue. The progress handler calls this: a virtual table may recurse over rows
 /// that a client wrote, and begin no statement meanwhile.
 pub(super) fn handle_progress() -> bool {
     stack::may_continue() || check_stack()
@@ -238,7 +238,7 @@ pub(super) fn refuses() -> bool {
     !check_stack() || CALL.with_borrow(|call| call.as_ref().is_some_and(|call| call.stop.is_some()))
 }
 
-/// Whether the stack has room for SQLite to begin something. If not, that is the reason of the call's failure.
+/// Whether the stack has room for SQLite to begin something. If not, records that as the reason for the call's failure.
 fn check_stack() -> bool {
     let has_room = stack::may_begin();
     if !has_room {
@@ -291,7 +291,7 @@ unsafe fn reads_schema(statement: *mut ffi::sqlite3_stmt) -> bool {
     }
 }
 
-/// Adds the row of the schema table that SQLite is about to parse. Returns whether the stack holds it.
+/// Adds the row of the schema table that SQLite is about to parse. Returns whether the stack is large enough for it.
 ///
 /// # Safety
 /// `row` is a statement of the open connection `db`, and has a row of the schema table.
@@ -312,7 +312,8 @@ unsafe fn add_definition(db: *mut ffi::sqlite3, row: *mut ffi::sqlite3_stmt) -> 
         let stop = if unsafe { call.kind.is_repeatable() } {
             (!call.kind.depth(schema).is_within(call.capacity)).then_some(Stop::Outgrown)
         } else {
-            // The statement is compiled already, so the definitions that it creates can take its levels.
+            // The statement is compiled already, so the definitions that it creates can use the stack that was reserved
+            // for compiling it.
             let text = "the schema has grown while the statement ran: run it again";
             (schema.linear > call.capacity.linear).then(|| Stop::Refused(SqlError::new(codes::SCHEMA, text)))
         };

@@ -82,7 +82,7 @@ impl Conn {
         self.effects(id).is_some_and(|effects| effects.reads_header)
     }
 
-    /// The functions that a second run must not call. `None`: this SQLite does not list them.
+    /// The functions that a second run must not call. `None` means that this SQLite does not list them.
     pub fn host_functions(&mut self) -> Option<HostFunctions> {
         let mut names = BTreeSet::new();
         let functions = self.for_each_row(b"PRAGMA function_list", |conn, id| {
@@ -108,7 +108,8 @@ impl Conn {
         (functions.ok()? > 0 && modules.is_ok()).then_some(HostFunctions { names, has_tables })
     }
 
-    /// Compiles a query for a second run. `None`: it calls one of these functions, or does not compile any more.
+    /// Compiles a query for a second run. `None` means that it calls one of these functions, or does not compile any
+    /// more.
     pub fn prepare_again(&mut self, sql: &[u8], forbidden: &HostFunctions) -> Option<StmtId> {
         USED.set(Some(BTreeSet::new()));
         let prepared = self.prepare(sql, false);

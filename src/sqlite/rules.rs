@@ -35,13 +35,13 @@ const ZERO_IS_NO_LIMIT: [c_int; 2] = [ffi::SQLITE_LIMIT_EXPR_DEPTH, ffi::SQLITE_
 /// The rule for a PRAGMA of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rule {
-    /// Read and set it.
+    /// Clients may read and set it.
     Free,
-    /// Read it. Setting it is refused.
+    /// Clients may read it. Setting it is refused.
     Read,
-    /// Read it. Setting it succeeds without effect.
+    /// Clients may read it. Setting it succeeds without effect.
     Keep,
-    /// As [`Self::Keep`], where SQLite also answers a setting with a row. That has the unchanged value.
+    /// Like [`Self::Keep`], for a PRAGMA that returns a row when it is set. The row has the unchanged value.
     KeepAndReport,
 }
 
@@ -107,13 +107,13 @@ const PRAGMAS: [(Rule, &[&str]); 4] = [
         ],
     ),
     (Rule::Read, &["journal_mode", "page_size", "synchronous", "wal_autocheckpoint"]),
-    // Temporary data is in memory anyhow as long as it fits, and no longer. The directories, heap limits and threads
-    // belong to the whole process, with the program's own databases.
+    // Temporary data is in memory anyway while it fits, and must go to disk otherwise. The directories, heap limits and
+    // threads belong to the whole process, with the program's own databases.
     (Rule::Keep, &["data_store_directory", "temp_store", "temp_store_directory"]),
     (Rule::KeepAndReport, &["hard_heap_limit", "soft_heap_limit", "threads"]),
 ];
 
-/// The function that takes and returns addresses, whatever its switch says when they are bound as parameters.
+/// This function accepts and returns raw pointers. With bound parameters it does so even if its option is turned off.
 const TOKENIZER: &CStr = c"fts3_tokenizer";
 
 /// Replacements for functions that reach the process, with their numbers of arguments. The authorizer is not enough:
@@ -121,7 +121,7 @@ const TOKENIZER: &CStr = c"fts3_tokenizer";
 const REPLACED_FUNCTIONS: [(&CStr, c_int, Function); 3] =
     [(TOKENIZER, 1, refuse_tokenizer), (TOKENIZER, 2, refuse_tokenizer), (c"sqlite_log", 2, return_null)];
 
-/// The PRAGMAs that this SQLite has. Others have no effect, and SQLite gets them, as in C.
+/// The PRAGMAs that this SQLite has. Others have no effect, and are passed to SQLite, as in C.
 static KNOWN_PRAGMAS: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
 
 /// Whether [`set_known_pragmas`] was called.
@@ -173,7 +173,7 @@ pub(super) unsafe fn impose(db: *mut ffi::sqlite3, options: &ConnOptions) -> Res
         // SAFETY: the caller's contract. A negative value changes nothing.
         let found = unsafe { ffi::sqlite3_limit(db, limit, -1) };
         let is_unlimited = found == 0 && ZERO_IS_NO_LIMIT.contains(&limit);
-        // What the host has lowered stays.
+        // Keep a limit that the host has lowered.
         if found > value || is_unlimited {
             // SAFETY: the caller's contract.
             unsafe { ffi::sqlite3_limit(db, limit, value) };
@@ -220,8 +220,7 @@ fn pragma_verdict(name: &[u8], sets: bool) -> c_int {
     }
 }
 
-/// Whether this PRAGMA may be passed to SQLite. Always true for a SQLite that was built without its list of
-/// them.
+/// Whether SQLite knows this PRAGMA. Always true if SQLite was built without `pragma_list`.
 pub(super) fn is_known_pragma(name: &[u8], known: &[Vec<u8>]) -> bool {
     known.is_empty() || known.iter().any(|other| name.eq_ignore_ascii_case(other))
 }
@@ -292,16 +291,17 @@ pub(super) fn clamp_cache_size(size: i64) -> i64 {
     size.clamp(-(CACHE_BYTES_MAX / 1024).cast_signed(), (CACHE_BYTES_MAX / SLOT_BYTES as u64).cast_signed())
 }
 
-/// Whether this PRAGMA would let SQLite keep more changed pages than that, in any schema. Then it succeeds without effect.
+/// Whether this PRAGMA would let SQLite keep more changed pages than [`CACHE_BYTES_MAX`], in any schema. Then it
+/// succeeds without effect.
 fn exceeds_cache_limit(name: &[u8], value: &[u8]) -> bool {
     let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
     let is_allowed = |number: i64| match number {
-        // SQLite also takes the lowest byte of this number for a switch: 256 turns spills off, as 0 does.
+        // SQLite also interprets the lowest byte of this number as a boolean: 256 turns spills off, as 0 does.
         _ if is("cache_spill") => (1..=255).contains(&number),
         ..0 if is("cache_size") => number.unsigned_abs() <= CACHE_BYTES_MAX / 1024,
         _ => number.unsigned_abs() <= CACHE_BYTES_MAX / SLOT_BYTES as u64,
     };
-    // SQLite reads words and further forms of numbers, too. None of them is allowed.
+    // SQLite also accepts keywords and other number formats. None of those is allowed here.
     let number = || str::from_utf8(value).ok()?.parse().ok();
     (is("cache_size") || is("default_cache_size") || is("cache_spill")) && !number().is_some_and(is_allowed)
 }

@@ -1,7 +1,7 @@
 //! Stacks for calls into SQLite: the thread's own, or a larger one that is mapped for the call.
 //!
 //! A mapped stack takes address space, and memory only as far as it is used. The call stays on its thread, so it keeps
-//! thread-local state and locks, and works at the limit for threads.
+//! thread-local state and locks, and works even if no more threads can be created.
 //!
 //! The first [`SQL_STACK_COMPILING_MAX`] bytes of a stack are for recursion that callbacks check. The rest holds the
 //! levels of a [`Depth`]. Stacks grow downwards on all systems that this library supports.
@@ -26,10 +26,10 @@ const BASE_BYTES: usize = SQL_STACK_COMPILING_MAX + (512 << 10);
 /// The inaccessible end of a mapped stack; a multiple of every page size.
 const GUARD_BYTES: usize = 64 << 10;
 
-/// A recursion cannot pass so many bytes of a stack without leaving a return address in them.
+/// A recursion cannot pass this many bytes of a stack without leaving a return address in them.
 const PROBE_BYTES: usize = 8 << 10;
 
-/// Mapped stacks have a multiple of this size, so that one serves a schema that grows.
+/// Mapped stacks have a multiple of this size, so that one can be reused while the schema grows.
 const STEP_BYTES: usize = 4 << 20;
 
 /// The levels that a thread of unknown stack size is trusted with.
@@ -62,7 +62,7 @@ thread_local! {
     static KEPT: Cell<Option<Mapping>> = const { Cell::new(None) };
 }
 
-/// Sets the stack size of the calling thread, which has hardly begun.
+/// Records the stack size of the calling thread. Call it near the start of the thread.
 pub fn set_stack(bytes: usize) {
     BOUNDS.set(Bounds::from_here(bytes));
 }
@@ -72,7 +72,7 @@ pub(super) fn may_begin() -> bool {
     address() >= BOUNDS.get().floor
 }
 
-/// Whether a running statement may go on.
+/// Whether a running statement may continue.
 pub(super) fn may_continue() -> bool {
     address() >= BOUNDS.get().end
 }
@@ -80,7 +80,7 @@ pub(super) fn may_continue() -> bool {
 /// Provides the stacks of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Stacks {
-    /// A stack that is too large for a thread to keep, from one row of a statement to the next.
+    /// A stack that is too large to cache in the thread. It is held here between the rows of a statement.
     held: Option<Mapping>,
 }
 
@@ -139,7 +139,7 @@ pub(super) struct Stack {
 impl Stack {
     fn new(mapping: Option<Mapping>, wanted: Depth) -> Self {
         let levels = mapping.as_ref().map_or(BOUNDS.get().levels, |it| levels_in(it.bytes));
-        // Asking for more of the worst case is in vain once a part of it was denied.
+        // Once part of the worst case has been denied, asking for more is pointless.
         let worst = if levels < wanted.worst { u64::MAX } else { levels };
         Self { mapping, capacity: Depth { linear: levels, worst } }
     }
@@ -177,7 +177,7 @@ struct Mapping {
 impl Mapping {
     fn new(bytes: usize) -> Option<Self> {
         let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | MAP_UNRESERVED;
-        // SAFETY: asks for new pages at a place of the system's choice.
+        // SAFETY: asks for new pages at an address of the system's choice.
         let start = unsafe { libc::mmap(ptr::null_mut(), bytes, libc::PROT_NONE, kind, -1, 0) };
         let is_affordable = bytes <= spare_bytes() / 4;
         if start == libc::MAP_FAILED {
@@ -225,7 +225,7 @@ fn bytes_for(levels: u64) -> usize {
     bytes.checked_next_multiple_of(STEP_BYTES).unwrap_or(usize::MAX)
 }
 
-/// The address space for levels that hardly any statement reaches. Under a limit, the heap needs it more.
+/// The address space for worst-case levels, which hardly any statement reaches. Under a limit, the heap needs it more.
 fn spare_bytes() -> usize {
     let share = address_space_limit().and_then(|bytes| usize::try_from(bytes / 16).ok());
     share.unwrap_or(usize::MAX).min(SQL_STACK_SPARE_MAX)

@@ -1,6 +1,6 @@
 //! The statements of a connection: those in use, and a cache of those that were compiled from text.
 //!
-//! Callers hold SQLite's lock, also when they drop a [`Statement`].
+//! Callers hold SQLite's lock, even when they drop a [`Statement`].
 #![expect(unsafe_code, reason = "calls SQLite")]
 
 use std::collections::VecDeque;
@@ -100,7 +100,7 @@ impl Statement {
 
 impl Drop for Statement {
     fn drop(&mut self) {
-        // SAFETY: the statement is live, and not used again. The code repeats the last step's.
+        // SAFETY: the statement is live, and not used again. The result code only repeats that of the last step.
         unsafe { ffi::sqlite3_finalize(self.raw()) };
     }
 }
@@ -148,7 +148,7 @@ impl Statements {
         StmtId(self.slots.len().saturating_sub(1))
     }
 
-    /// Adds the statement that `text` has up to `tail`, so that [`Self::release`] caches it.
+    /// Adds the statement compiled from `text[..tail]`, so that [`Self::release`] caches it.
     pub(super) fn insert_reusable(&mut self, mut statement: Statement, text: &[u8], tail: usize) -> StmtId {
         // A NUL within the text would end it for SQLite, whatever the statement ended with.
         let followed = text.get(tail).is_some_and(|next| *next != 0);
@@ -163,7 +163,7 @@ impl Statements {
         Some(statement)
     }
 
-    /// Takes the cached statement with which `sql` begins into use, and returns where the text goes on.
+    /// Takes the statement with which `sql` begins out of the cache. Returns it, and the offset of the remaining text.
     pub(super) fn reuse(&mut self, sql: &[u8]) -> Option<(StmtId, usize)> {
         let position = self.cache.iter().rposition(|known| known.begins(sql))?;
         let statement = self.take_cached(position)?;

@@ -17,7 +17,7 @@ impl Drop for Entered {
     }
 }
 
-/// Enters all that SQLite itself uses, or none if one is in use. SQLite must be initialised.
+/// Enters all static mutexes that SQLite itself uses, or none if one is in use. SQLite must be initialised.
 pub(super) fn try_hold_all() -> Option<impl Any> {
     let enter = |id| {
         // SAFETY: every supported release has these mutexes, and never frees them.

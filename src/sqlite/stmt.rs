@@ -80,7 +80,7 @@ impl Conn {
         let compile = |conn: &Self| {
             let db = conn.db.as_ptr();
             let _of_an_earlier_one = effects::take();
-            // SAFETY: the handle is open, the text has this length, and both results have a place.
+            // SAFETY: the handle is open, the text has this length, and both out-pointers are valid.
             let code =
                 || unsafe { ffi::sqlite3_prepare_v3(db, start, length, flags, &raw mut raw, &raw mut end) };
             match interrupt::watch(code) {
@@ -124,7 +124,7 @@ impl Conn {
         Ok(id)
     }
 
-    /// Whether `sql` holds anything but blanks, comments and semicolons; what does not compile counts.
+    /// Whether `sql` holds nothing but whitespace, comments and semicolons. Text that does not compile is not blank.
     pub fn is_blank(&mut self, sql: &[u8]) -> bool {
         if sql.iter().all(|byte| byte.is_ascii_whitespace() || matches!(byte, b';' | 0)) {
             return true;
@@ -205,7 +205,7 @@ impl Conn {
         self.effects(id).is_some_and(|effects| effects.vacuums)
     }
 
-    /// Whether the statement sets a PRAGMA without effect. Its row is only for those who want one.
+    /// Whether the statement sets a PRAGMA without effect. Its row matters only to callers that expect rows.
     pub fn is_ignored_setting(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.ignored_setting.is_some())
     }
@@ -260,7 +260,7 @@ impl Conn {
             interrupt::while_stepping(raw, &conn.shared.interrupted, rolls_back, || ffi::sqlite3_step(raw))
         };
         let step = |conn: &Self| match interrupt::watch(|| code(conn)) {
-            // A query's row may rest on a partial result. Other statements that succeed have had their effects.
+            // A query's row may be based on a partial result. Other statements that succeed have had their effects.
             (ffi::SQLITE_ROW | ffi::SQLITE_DONE, true) if conn.readonly(id) && conn.column_count(id) > 0 => {
                 Err(interrupt::error())
             }
@@ -292,9 +292,8 @@ impl Conn {
         }
     }
 
-    /// Ends a run of the statement; its transaction too, if it has one of its own. The step has already
-    /// returned its errors, but for that of a commit that happens here, after a statement that was not run to
-    /// its end.
+    /// Ends a run of the statement; its transaction too, if it has one of its own. The step has already returned its
+    /// errors, except that of a commit that happens here, after a statement that was not run to its end.
     ///
     /// # Errors
     /// [`SqlError`] as the last step gave it, or as the commit gives it.
@@ -309,7 +308,7 @@ impl Conn {
         self.freeing(|conn| conn.statements.release(id));
     }
 
-    /// Releases the statement for good, as one that failed.
+    /// Finalizes the statement without caching it, for example after a failure.
     pub fn discard(&mut self, id: StmtId) {
         let _guard = threads::enter();
         self.freeing(|conn| drop(conn.statements.remove(id)));
@@ -339,7 +338,7 @@ impl Conn {
         let mut pages = 0;
         let mut unused = 0;
         let counter = ffi::SQLITE_DBSTATUS_CACHE_WRITE;
-        // SAFETY: the handle is open, and both numbers have a place.
+        // SAFETY: the handle is open, and both out-pointers are valid.
         unsafe { ffi::sqlite3_db_status(self.db.as_ptr(), counter, &raw mut pages, &raw mut unused, 1) };
         pages.cast_unsigned().into()
     }

@@ -164,8 +164,8 @@ pub fn yield_now() {
     }
 }
 
-/// Runs `wait`, which waits for the disk, and lets other threads into SQLite meanwhile. Where [`yield_now`] may
-/// be called.
+/// Runs `wait`, which waits for the disk, and lets other threads into SQLite meanwhile. Call it only where
+/// [`yield_now`] is allowed.
 pub fn while_waiting<R>(wait: impl FnOnce() -> R) -> R {
     if LOCKED.load(Ordering::Relaxed) { LOCK.while_waiting(wait) } else { wait() }
 }
@@ -196,7 +196,7 @@ fn decide(setting: Setting) -> Result<Mode, ThreadsError> {
 fn is_in_use() -> bool {
     let mut now = 0;
     let mut most = 0;
-    // SAFETY: two places for numbers; this initialises nothing.
+    // SAFETY: both out-pointers are valid; this initialises nothing.
     unsafe { ffi::sqlite3_status64(ffi::SQLITE_STATUS_MEMORY_USED, &raw mut now, &raw mut most, 0) };
     most > 0
 }
@@ -206,7 +206,7 @@ fn is_in_use() -> bool {
 fn is_single_thread() -> Result<bool, ThreadsError> {
     let flags: c_int = ffi::SQLITE_OPEN_READWRITE | ffi::SQLITE_OPEN_CREATE | ffi::SQLITE_OPEN_FULLMUTEX;
     let mut db = ptr::null_mut();
-    // SAFETY: a NUL-terminated name, a place for the handle, the default VFS.
+    // SAFETY: a NUL-terminated name, a valid out-pointer for the handle, the default VFS.
     let code = unsafe { ffi::sqlite3_open_v2(c":memory:".as_ptr(), &raw mut db, flags, ptr::null()) };
     if db.is_null() {
         return Err(ThreadsError::Probe(code));

@@ -1,7 +1,8 @@
 //! Copies of a log whose writes a recovery is about to drop. Each is a subdirectory `dropped-N` that `export` can read.
 //!
-//! Closed segments and snapshots never change, so the copy has hard links to them where the file system allows that. The page
-//! file does change, so the slots that the snapshot names are copied. No release of the C library looks into subdirectories.
+//! Closed segments and snapshots never change, so the copy has hard links to them where the file system allows that.
+//! The page file does change, so the slots that the snapshot refers to are copied. No release of the C library looks
+//! into subdirectories.
 //!
 //! A copy is made under another name, and renamed once it is durable. Only an operator deletes a finished one.
 
@@ -75,7 +76,7 @@ pub(super) fn keep<D: Folders>(disk: &mut D, files: &LogFiles) -> io::Result<Str
     discard_partial(disk)?;
     let kept = fill_partial(disk, files).and_then(|()| disk.rename(PARTIAL, &name));
     if kept.is_err() {
-        // The first error says more, and the next attempt or start tries again.
+        // The first error is more informative, and the next attempt or start tries again.
         let _ = discard_partial(disk);
     }
     kept.map(|()| name)
@@ -111,7 +112,7 @@ fn fill_partial<D: Folders>(disk: &mut D, files: &LogFiles) -> io::Result<()> {
         let table = PageTable::decode(&disk.read_all(table)?).map_err(io::Error::other)?;
         copy(disk, &mut folder, PAGES, &slot_ranges(table.slots()))?;
     }
-    // Before the rename: else a crash can leave a finished copy without some of its files.
+    // Sync before the rename. Otherwise a crash can leave a finished copy without some of its files.
     folder.sync_dir()
 }
 
@@ -124,7 +125,7 @@ fn slot_ranges(slots: impl Iterator<Item = u32>) -> Vec<(u64, u64)> {
     runs.filter_map(|run| Some((slot_offset(*run.first()?), run.len() as u64 * SLOT_BYTES as u64))).collect()
 }
 
-/// Copies these ranges of a file, each an offset and a length, to the same places of a new one.
+/// Copies these ranges of a file, each an offset and a length, to the same offsets of a new one.
 fn copy<D: Disk>(disk: &mut D, folder: &mut D, name: &str, ranges: &[(u64, u64)]) -> io::Result<()> {
     let needed: u64 = ranges.iter().map(|(_, len)| len).sum();
     let free = disk.free_bytes().unwrap_or(u64::MAX);
@@ -145,6 +146,6 @@ fn copy<D: Disk>(disk: &mut D, folder: &mut D, name: &str, ranges: &[(u64, u64)]
             folder.write_at(&mut file, offset, &buffer)?;
         }
     }
-    // Before the folder's rename: else a crash can leave a finished copy with an empty file.
+    // Sync before the folder's rename. Otherwise a crash can leave a finished copy with an empty file.
     folder.sync(&mut file)
 }

@@ -4,8 +4,8 @@
 //! segments: of a closed one only the heads of its batches are read, and the data of those with wanted
 //! entries.
 //!
-//! Runs beside the writer, on a [`Disk`] of its own. The writer renames, cuts and deletes segments meanwhile,
-//! and open ones do not contain their first index. So the result counts only if the directory has the same
+//! This runs concurrently with the writer, on a [`Disk`] of its own. The writer renames, truncates and deletes segments
+//! meanwhile, and open ones do not contain their first index. So the result is valid only if the directory has the same
 //! segments afterwards as before.
 
 mod parts;
@@ -26,7 +26,7 @@ use parts::EntryPart;
 pub use parts::PartReader;
 pub use scrub::scrub_log;
 
-/// How often reading begins anew because the writer changed the segments.
+/// The number of attempts to read while the writer keeps changing the segments.
 const TRIES: usize = 16;
 
 /// Bytes that are read to decode the head of a batch: most heads fit.
@@ -35,7 +35,7 @@ const HEAD_BYTES: usize = 4 << 10;
 /// Bytes that are read at a time when only the checksum of the data is needed.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Reads the entries from `first` to `last`, which must be durable. Takes memory for them, and once more for
+/// Reads the entries from `first` to `last`, which must be durable. Needs memory for all of them, plus a second copy of
 /// the largest.
 ///
 /// The caller compares kinds, lengths and terms with its own index.
@@ -65,10 +65,10 @@ fn read_stable<D: Disk>(
     Err(Unread { text, passes: true })
 }
 
-/// Gives `take` the entries from `first` to `last`, as [`read_entries`] reads them, a segment at a time.
+/// Passes to `take` the entries from `first` to `last`, as [`read_entries`] reads them, a segment at a time.
 ///
 /// # Errors
-/// As [`read_entries`], or that of `take`.
+/// Like [`read_entries`], or that of `take`.
 pub fn read_each<D: Disk>(
     disk: &mut D,
     (mut first, last): (Index, Index),
@@ -91,8 +91,8 @@ pub(super) fn stored_ranges<D: Disk>(disk: &mut D, last: Index) -> Result<Vec<(I
     Ok(closed.chain([(segments.open_from, last)]).filter(|(first, end)| first <= end).collect())
 }
 
-/// A closed segment of `size` bytes as the heads of its batches describe it. `None`: it has to be read whole, since
-/// it has a defect or a configuration. With `checks`, the data is verified too, a chunk at a time.
+/// Reads only the batch heads of a closed segment of `size` bytes. Returns `None` if it has to be read whole, since it
+/// has a defect or a configuration. With `checks`, the data is verified too, a chunk at a time.
 pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64, checks: bool) -> Option<SegmentFile> {
     let file = disk.open(name).ok()?;
     let mut reader = Batches { disk, file, at: SEGMENT_HEADER.len() as u64, buffer: Vec::new() };
@@ -206,9 +206,8 @@ impl Found<'_, '_> {
         self.next > self.last
     }
 
-    /// Takes the wanted entries of a segment that begins at `from`. Returns the index after the last entry
-    /// that was read, and whether no defect was found. `checks`: batches count only if their data is good,
-    /// wanted or not.
+    /// Takes the wanted entries of a segment that begins at `from`. Returns the index after the last entry that was
+    /// read, and whether no defect was found. With `checks`, the data of unwanted batches is verified too.
     fn take<D: Disk>(
         &mut self,
         disk: &mut D,
@@ -283,7 +282,7 @@ impl Found<'_, '_> {
         Ok(good)
     }
 
-    /// As [`Self::take_batch`], for a part of one entry.
+    /// Like [`Self::take_batch`], for a part of one entry.
     fn take_part<D: Disk>(
         &mut self,
         batches: &mut Batches<'_, D>,
@@ -329,9 +328,9 @@ struct Batches<'a, D: Disk> {
 }
 
 impl<D: Disk> Batches<'_, D> {
-    /// Reads so many bytes, or those up to the end of the file.
+    /// Reads this many bytes, or those up to the end of the file.
     fn read(&mut self, at: u64, len: usize) -> io::Result<&[u8]> {
-        // A large transaction is one entry.
+        // A large transaction is a single entry, so this allocation may fail.
         let more = len.saturating_sub(self.buffer.len());
         self.buffer.try_reserve_exact(more).map_err(|_| io::ErrorKind::OutOfMemory)?;
         self.buffer.resize(len, 0);
@@ -346,7 +345,7 @@ impl<D: Disk> Batches<'_, D> {
             let bytes = self.read(self.at, wanted)?;
             match BatchHead::decode(bytes) {
                 Ok(Ok(head)) => return Ok(Next::Batch(head)),
-                // The file may end first.
+                // Read more only if the file has not ended yet.
                 Ok(Err(len)) if bytes.len() == wanted => wanted = len,
                 Ok(Err(_)) | Err(_) if is_zero(bytes) => return Ok(Next::End),
                 Ok(Err(_)) | Err(_) => return Ok(Next::Damage),
@@ -354,7 +353,7 @@ impl<D: Disk> Batches<'_, D> {
         }
     }
 
-    /// Whether the data behind this head match its checksum.
+    /// Whether the data after this head match its checksum.
     fn is_good(&mut self, head: &BatchHead) -> io::Result<bool> {
         Ok(self.continue_checksum(0, self.at + head.head_bytes, head.data_bytes)? == Some(head.data_crc))
     }

@@ -1,8 +1,8 @@
 //! The files with the cluster identity. No release of the C library reads or deletes them.
 //!
 //! A recovery leaves its identity in a file of its own, with the name of its entry in the second line. The identity
-//! counts only together with that entry. So the recovery has happened or not after a crash, and deleting the entry
-//! undoes it. A second recovery keeps the two lines of the first after its own.
+//! counts only together with that entry. So the recovery is atomic across a crash, and deleting the entry undoes it. A
+//! second recovery keeps the two lines of the first after its own.
 
 use std::io;
 
@@ -28,7 +28,7 @@ struct Recovered {
 }
 
 impl Recovered {
-    /// The newest one in the text whose entry is in the log. Another library may have run here since.
+    /// The newest identity in the text whose entry is in the log. Another library may have run here since.
     fn find(
         text: &str,
         LoadedLog { entries, configuration: (newest, index) }: LoadedLog<'_>,
@@ -61,7 +61,7 @@ pub fn read<D: Disk>(disk: &mut D) -> io::Result<Option<ClusterIdentity>> {
     Ok(identity)
 }
 
-/// The identity with which a node starts, after this has made it the stored one.
+/// Decides the identity with which the node starts, stores it, and returns it.
 ///
 /// # Errors
 /// When a file cannot be read. One that cannot be changed is tried again at the next start: the disk may be full.
@@ -79,12 +79,13 @@ pub fn settle<D: Disk>(disk: &mut D, log: LoadedLog<'_>) -> io::Result<Option<Cl
             records::write(disk, CLUSTER_ID_AFTER_RECOVER, &lines)
         };
         let renamed = is_first.and_then(|()| disk.rename(CLUSTER_ID_AFTER_RECOVER, CLUSTER_ID));
-        // Before a snapshot covers the entry: else a crash brings the old identity back.
+        // Sync before a snapshot covers the entry. Otherwise a crash brings the old identity back.
         report(renamed.and_then(|()| disk.sync_dir()));
         return Ok(Some(recovered.identity));
     }
     let mut identity = read(disk)?;
-    // It is a spare's, or somebody has deleted the log in order to join another cluster.
+    // An identity without a log belongs to a spare, or the operator has deleted the log in order to join another
+    // cluster.
     if let Some(identity) =
         identity.as_mut().filter(|it| **it != it.unbound() && log.configuration.1 == Index(0))
     {
@@ -114,7 +115,7 @@ pub(super) fn is_made_by<D: Disk>(
 }
 
 /// Replaces the identity by a provisional one, unless this recovery has made it. With its old identity, or with none,
-/// the node would admit those that the recovery has left out, whose logs count as newer.
+/// the node would admit the nodes that the recovery has left out, whose logs count as newer.
 pub(super) fn void_unless_of<D: Disk>(
     disk: &mut D,
     entry: RecoveryEntry,
@@ -125,7 +126,7 @@ pub(super) fn void_unless_of<D: Disk>(
     }
     let before = settle(disk, log)?;
     let members: Vec<_> = log.configuration.0.servers.iter().map(|server| server.id).collect();
-    // An only member without an identity makes a binding one as it starts.
+    // A sole member without an identity makes a binding one as it starts.
     if before.is_none() && members.len() == 1 {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Disk operations of the writer: counted, and with every failure sorted into "disk full" or "for good".
+//! The writer's disk operations. They are counted, and each failure is classified as a full disk or as permanent.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -9,7 +9,7 @@ use crate::disk::{Disk, lacking_resource};
 /// The reason why data was not stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageError {
-    /// The disk is full: nothing of the operation counts, and the same may succeed later.
+    /// The disk is full: the operation had no effect, and a retry may succeed later.
     NoSpace {
         lacks: Resource,
         /// The operation, and the error of the system.
@@ -58,7 +58,7 @@ impl<D: Disk> Read for FileReader<D> {
     }
 }
 
-/// A disk behind the writer's rules: after a failure other than a full disk every operation fails.
+/// A disk with the writer's failure policy: after a failure other than a full disk every operation fails.
 #[derive(Debug)]
 pub(super) struct Io<D> {
     disk: D,
@@ -77,7 +77,7 @@ impl<D: Disk> Io<D> {
         self.failed.as_ref().map_or(Ok(()), |text| Err(StorageError::Failed { text: text.clone() }))
     }
 
-    /// Fails for good: the caller found the log in an impossible state.
+    /// Fails permanently, because the caller found the log in an impossible state.
     pub fn fail(&mut self, text: String) -> StorageError {
         let text = self.failed.get_or_insert(text).clone();
         StorageError::Failed { text }
@@ -135,7 +135,7 @@ impl<D: Disk> Io<D> {
         self.classify(done, || format!("truncate {name} to {len} bytes"))
     }
 
-    /// Reserves a file that has `from` bytes up to `len`; on a full disk it keeps those it has.
+    /// Extends a file from `from` to `len` bytes by preallocation. On a full disk it keeps its old length.
     pub fn preallocate(
         &mut self,
         name: &str,
@@ -149,11 +149,11 @@ impl<D: Disk> Io<D> {
         let done =
             self.classify(done, || format!("not enough space to allocate {len} bytes: reserve {name}"));
         if matches!(done, Err(StorageError::NoSpace { .. })) {
-            // ext4 leaves the file all that it got before the disk was full: then no other write would
-            // succeed, not even of a term.
+            // ext4 keeps the blocks that it allocated before the disk was full. Release them, or no other write would
+            // succeed, not even that of a term.
             match self.set_len(name, file, from) {
                 Err(failed @ StorageError::Failed { .. }) => return Err(failed),
-                // Room that is not released now is released with the file.
+                // Space that is not released now is released with the file.
                 Ok(()) | Err(StorageError::NoSpace { .. } | StorageError::Refused { .. }) => {}
             }
         }
@@ -165,7 +165,7 @@ impl<D: Disk> Io<D> {
         self.disk.free_bytes().unwrap_or(u64::MAX)
     }
 
-    /// Any failure of a sync is for good: what was written before it may be lost while reads still show it.
+    /// Any failure of a sync is permanent: what was written before it may be lost while reads still show it.
     pub fn sync(&mut self, name: &str, file: &mut D::File) -> Result<(), StorageError> {
         self.check()?;
         self.syncs += 1;
@@ -211,7 +211,7 @@ impl<D: Disk> Io<D> {
             self.discard(name);
         }
         written?;
-        // Before any rename: else a crash can leave the final name with old or no bytes.
+        // Sync before any rename. Otherwise a crash can leave the final name with old or no bytes.
         self.sync(name, &mut file)
     }
 
@@ -222,7 +222,7 @@ impl<D: Disk> Io<D> {
         }
     }
 
-    /// The disk itself, for callers that sort failures themselves.
+    /// The disk itself, for callers that classify failures themselves.
     pub fn disk(&mut self) -> &mut D {
         &mut self.disk
     }

@@ -39,18 +39,18 @@ const ADVICE: &str =
 /// Options of a start.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadOptions {
-    /// Whether to start although entries are missing that a segment's name promises.
+    /// Whether to start even if a closed segment lacks entries that its name includes.
     pub auto_recovery: bool,
     pub id: NodeId,
-    /// The wall clock, for the names of files that are put aside.
+    /// The wall clock, for the names of quarantined files.
     pub wall_ns: u64,
 }
 
-/// The snapshot to start from. `P` is what became of a page.
+/// The snapshot to start from. `P` represents a page: see [`LoadedPage`].
 #[derive(Clone, Debug)]
 pub struct LoadedSnapshot<P = Arc<[u8]>> {
     pub meta: SnapshotMeta,
-    /// The time in its name: it breaks ties and means nothing.
+    /// The time in its name: it breaks ties and has no other meaning.
     pub time: u64,
     /// The name of its data file.
     pub file: String,
@@ -78,11 +78,11 @@ impl<P> LoadedSnapshot<P> {
     }
 }
 
-/// What becomes of the pages of a page table.
+/// The representation of a page that is loaded from a page table.
 pub trait LoadedPage: Sized {
     /// A page whose image the table has.
     fn held(image: Arc<[u8]>) -> Self;
-    /// A page in the page file; `None` if only images will do.
+    /// A page in the page file; `None` if this type can only hold images.
     fn evicted(address: PageAddress) -> Option<Self>;
 }
 
@@ -134,18 +134,18 @@ pub struct Loaded<P = Arc<[u8]>> {
     pub entries: Vec<Entry>,
     /// The last index of log and snapshot; 0 when both are empty.
     pub last_index: Index,
-    /// The term of the entry there.
+    /// The term of the entry at `last_index`.
     pub last_term: Term,
-    /// The newest configuration of log and snapshot; without nodes when there is none. If that makes this node
-    /// the only voter and lost entries have added others, theirs stands in its place.
+    /// The newest configuration of log and snapshot; without nodes when there is none. If that makes this node the only
+    /// voter and lost entries have added others, this is the newest configuration among the lost entries instead.
     pub configuration: Configuration,
-    /// Its index; 0 when there is none.
+    /// The index of that configuration; 0 when there is none.
     pub configuration_index: Index,
     /// Whether it is known to be committed.
     pub configuration_committed: bool,
     /// The closed segments that hold `entries`.
     pub closed_segments: Vec<(Index, Index)>,
-    /// The highest time in the name of any snapshot; a new one needs a higher.
+    /// The highest time in the name of any snapshot; a new one needs a higher time.
     pub newest_snapshot_time: u64,
     /// Descriptions of repairs, for the log file.
     pub notes: Vec<String>,
@@ -171,7 +171,7 @@ fn highest_term<P>(entries: &[Entry], snapshot: Option<&LoadedSnapshot<P>>) -> T
     terms.chain(snapshot.map(|snapshot| snapshot.meta.term)).max().unwrap_or_default()
 }
 
-/// The reason why a start is refused. Shows C's text first, without `raft_start(): ` or `raft_init(): `.
+/// The reason why a start is refused. Shows the C library's message first, without `raft_start(): ` or `raft_init(): `.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadError {
     text: String,
@@ -215,7 +215,7 @@ pub fn load<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded, Load
     load_checked(disk, options, &|_| Ok(()))
 }
 
-/// As [`load`]; a snapshot that `check` rejects counts as damaged, as if it could not be read.
+/// Like [`load`]; a snapshot that `check` rejects counts as damaged, as if it could not be read.
 ///
 /// # Errors
 /// As [`load`].
@@ -227,7 +227,7 @@ pub fn load_checked<D: Disk>(
     load_with(disk, options, &Ok, check)
 }
 
-/// As [`load_checked`]; `keep` takes the pages of a snapshot one by one, so that they need not be in memory.
+/// Like [`load_checked`]; `keep` takes the pages of a snapshot one by one, so that they need not be in memory.
 ///
 /// # Errors
 /// As [`load`].
@@ -246,14 +246,14 @@ pub type SnapshotCheck<'a, P = Arc<[u8]>> = dyn Fn(&LoadedSnapshot<P>) -> Result
 /// Takes a page of a snapshot; an error says why it cannot.
 pub type KeepPage<'a, P> = dyn Fn(Arc<[u8]>) -> Result<P, String> + 'a;
 
-/// As [`load`], for a node that does not run: it casts no vote, so a lost one does not matter, and the
-/// metadata stays as it is for the start to judge.
+/// Like [`load`], for a node that does not run: it casts no vote, so a lost one does not matter, and the metadata stays
+/// as it is for the start to judge.
 pub fn load_offline<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded<()>, LoadError> {
     load_for(disk, options, &Loading::new(Purpose::Describe, &|_| Ok(()), &|_| Ok(())))
 }
 
-/// As [`load_offline`], for a recovery: a damaged log is cut, and the loss is recorded until a node starts with the
-/// recovery's entry.
+/// Like [`load_offline`], for a recovery: a damaged log is truncated, and the loss is recorded until a node starts with
+/// the recovery's entry.
 pub fn load_to_recover<D: Disk>(disk: &mut D, options: &LoadOptions) -> Result<Loaded<()>, LoadError> {
     load_for(disk, options, &Loading::new(Purpose::Recover, &|_| Ok(()), &|_| Ok(())))
 }
@@ -279,9 +279,9 @@ impl Purpose {
 struct Loading<'a, P> {
     purpose: Purpose,
     keep: &'a KeepPage<'a, P>,
-    /// For snapshots whose databases will be used.
+    /// The check for snapshots whose databases will be used.
     check: &'a SnapshotCheck<'a, P>,
-    /// Why `keep` did not take a page. That is no damage of the snapshot.
+    /// The error with which `keep` rejected a page. It does not mean that the snapshot is damaged.
     not_kept: RefCell<Option<String>>,
 }
 
@@ -356,7 +356,8 @@ fn load_for<D: Disk, P: LoadedPage>(
         history
             .void_records(disk, FoundLog { files: &log, plan: &plan, configuration: newest, highest_term })?;
     }
-    // By the rest of its log an only voter would lead at once, beside the leader of the others.
+    // If the remaining log makes this node the only voter, it would elect itself at once, while the others have their
+    // own leader. So use the configuration from the lost entries.
     let is_alone = configuration_index > Index(0) && !loss::has_other_voters(&logged, options.id);
     let configuration = match &lack {
         Some(lack) if is_alone => lack.configuration.clone(),

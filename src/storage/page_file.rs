@@ -1,10 +1,10 @@
 //! Page file: the file `pages` of a node with a memory budget, and the snapshots whose pages are in it.
 //!
-//! What is acknowledged is in the log, so only the slots that page tables name must survive a crash.
+//! What is acknowledged is in the log, so only the slots that page tables refer to must survive a crash.
 //!
 //! Invariants:
-//! - A page table is written after the file was synced behind the last of its pages.
-//! - Its slots are reserved until it is deleted, the directory was synced since, and it is sent to no peer.
+//! - A page table is written only after all its pages have been written to the file and synced.
+//! - Its slots are reserved until it is deleted, the directory was synced since, and no transfer to a peer is using it.
 //! - A start writes to no slot that was there before it, until the loader has accepted the directory.
 //! - After a failed sync no page table is written any more: evicted pages may be lost, and only the log has them.
 
@@ -45,7 +45,7 @@ pub struct PageFile {
     access: Arc<Access>,
     /// Held while a page table is written.
     tables: Mutex<Tables>,
-    /// The sync that failed.
+    /// The error of the first sync that failed.
     failure: OnceLock<String>,
 }
 
@@ -81,7 +81,7 @@ impl PageFile {
         });
         let store = Arc::new(PageStore::new(Arc::clone(&access) as Arc<dyn PageIo>, budget));
         let is_worthless = header.is_some_and(|header| header.generations.is_empty());
-        // Never extended: a full Btrfs would refuse that.
+        // Only shrink the file: a full Btrfs would refuse to extend it.
         if is_worthless && len > SLOT_BYTES as u64 {
             access.file.set_len(SLOT_BYTES as u64)?;
         }
@@ -91,15 +91,16 @@ impl PageFile {
         let found = Some((len, store.reserve(1..slots)));
         let header = PageFileHeader { id: new_id, generations: 1..1 };
         if len == 0 {
-            // Else each start that is killed leaves its pages to the next one. Without room for this there are none.
+            // Without a header, pages written by a start that is then killed would stay reserved in the next one. If
+            // the disk is too full for the header, there are no such pages.
             let _ = access.write(0, &header.encode());
         }
         let tables = Mutex::new(Tables { header, kept: Vec::new(), found });
         Ok(Self { store, access, tables, failure: OnceLock::new() })
     }
 
-    /// The loader has accepted the directory, and synced it. Reserves the slots of its page tables; all others that
-    /// were there become free. `loaded`: the snapshot that the node starts from, if it has a page table.
+    /// Call this once the loader has accepted the directory, and synced it. Reserves the slots of its page tables; all
+    /// others that were there become free. `loaded` is the snapshot that the node starts from, if it has a page table.
     ///
     /// # Errors
     /// The directory or that snapshot cannot be read any more.
@@ -149,7 +150,7 @@ impl PageFile {
         let generation = tables.header.generations.end;
         tables.header.generations.end = generation.saturating_add(1);
         self.access.write(0, &tables.header.encode()).map_err(describe_error)?;
-        // Before the table exists: else a crash can leave it with slots that have other pages.
+        // Sync before the table exists. Otherwise a crash can leave it with slots that have other pages.
         self.sync(&tables)?;
         let databases = databases.iter().map(|(name, version)| table_of(name, version));
         let databases = databases.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
@@ -159,7 +160,7 @@ impl PageFile {
         Ok(files)
     }
 
-    /// Writes to the disk what the system has of the file, so that a later sync takes less long.
+    /// Syncs the file ahead of time, so that a later sync is faster.
     ///
     /// # Errors
     /// This sync failed, or an earlier one.
@@ -167,7 +168,7 @@ impl PageFile {
         self.sync(&lock(&self.tables))
     }
 
-    /// One thread at a time: the system reports a lost write only once.
+    /// Syncs the file. The lock admits one thread at a time, since the system reports a lost write only once.
     fn sync(&self, _locked: &Tables) -> Result<(), String> {
         if self.failure.get().is_none()
             && let Err(error) = self.access.file.sync()
@@ -185,7 +186,7 @@ impl PageFile {
     /// The slots of this snapshot's page table; `None` if it has none, or was deleted.
     pub fn slots_of(&self, name: SnapshotName) -> Option<RetainedSlots> {
         let slots = lock(&self.tables).kept.iter().rfind(|it| it.name == name).map(|it| it.slots.clone());
-        // It may have found the tables locked.
+        // `maintain` may have skipped its work while the tables were locked here.
         self.wake();
         slots
     }
@@ -200,8 +201,8 @@ impl PageFile {
         self.access.request_spill();
     }
 
-    /// Frees the slots of deleted snapshots and old versions, and spills if that is due. Returns what the node
-    /// has to know.
+    /// Frees the slots of deleted snapshots and old versions, and spills if that is due. Returns the events for the
+    /// node.
     pub fn maintain<D: Disk>(&self, disk: &mut D) -> Vec<PageEvent> {
         // A spill must not wait for the syncs of a snapshot, after which this is called again.
         if let Ok(mut tables) = self.tables.try_lock() {
@@ -222,7 +223,7 @@ impl PageFile {
         if deleted.is_empty() || self.failure.get().is_some() {
             return;
         }
-        // Before the slots are written: else a crash can bring a snapshot back whose pages are gone.
+        // Sync before the slots are written. Otherwise a crash can bring a snapshot back whose pages are gone.
         if let Err(error) = disk.sync_dir() {
             return self.fail(format!("sync the data directory: {error}"));
         }
@@ -235,11 +236,12 @@ impl PageFile {
     fn note_oldest(&self, Tables { header, kept, .. }: &mut Tables) {
         let oldest = kept.iter().map(|table| table.generation).min();
         header.generations.start = oldest.unwrap_or(header.generations.end);
-        // This only helps to tell copies apart, and the next page table needs the same write.
+        // A failure is harmless: this only helps to detect mismatched copies, and the next page table repeats the
+        // write.
         let _ = self.access.write(0, &header.encode());
     }
 
-    /// The node ends: no page is written any more. Readers go on.
+    /// Stops all writes, because the node is shutting down. Reads still work.
     pub fn end(&self) {
         self.access.ended.store(true, Ordering::Release);
         self.wake();
@@ -250,7 +252,8 @@ impl PageFile {
         self.access.ended.load(Ordering::Acquire)
     }
 
-    /// Ends, and deletes the file unless a page table needs it. Without [`Self::adopt`] it becomes what it was.
+    /// Stops all writes, and deletes the file unless a page table needs it. If [`Self::adopt`] was never called, the
+    /// file is restored to its original length.
     pub fn close<D: Disk>(&self, disk: &mut D) {
         self.end();
         // A thread that still writes a table is not waited for.
@@ -271,7 +274,8 @@ fn describe_error(error: io::Error) -> String {
     format!("page file: {error}")
 }
 
-/// Whether a snapshot's data file has neither of its names. They are tried in the order in which it gets them.
+/// Whether a snapshot's data file has neither its temporary nor its final name. They are tried in the order in which it
+/// gets them.
 fn is_deleted<D: Disk>(disk: &mut D, snapshot: SnapshotName) -> bool {
     let name = names::snapshot_name(snapshot);
     let is_missing =
@@ -279,7 +283,7 @@ fn is_deleted<D: Disk>(disk: &mut D, snapshot: SnapshotName) -> bool {
     [names::temporary_name(&name), name].iter().all(is_missing)
 }
 
-/// A database whose pages were written out, as a page table has it.
+/// The page table's record of a database whose pages have been written out.
 fn table_of(
     name: &[u8],
     version: &Version,
@@ -294,7 +298,8 @@ fn table_of(
     Ok(TableDatabase { name: name.to_vec(), page_size, images, addresses })
 }
 
-/// The complete snapshots that have a page table, ascending. One that cannot be read is the loader's business.
+/// The complete snapshots that have a page table, ascending. One that cannot be read is skipped, and left for the
+/// loader to report.
 ///
 /// # Errors
 /// The directory cannot be listed.

@@ -1,5 +1,5 @@
-//! Search for the right images of damaged pages, in the log and the snapshots of a running node. It holds one segment at a
-//! time, and passes over files that cannot be read.
+//! Search for the right images of damaged pages, in the log and the snapshots of a running node. It holds one segment
+//! at a time, and skips files that cannot be read.
 
 use std::collections::BTreeMap;
 use std::io::BufReader;
@@ -78,7 +78,7 @@ impl<'a> PageSearch<'a> {
     fn read_snapshot<D: Disk>(&mut self, disk: &mut D, files: &SnapshotFiles) -> Option<()> {
         let mut by_checksum: BTreeMap<u32, Option<Arc<[u8]>>> =
             self.missing().iter().map(|page| (page.checksum, None)).collect();
-        // The place of an image is known only at the end. Until then equal ones share their memory.
+        // The database and page number of an image are known only at the end. Until then equal ones share their memory.
         let mut keep = |image: Arc<[u8]>| {
             let first =
                 by_checksum.get_mut(&crc::page_checksum(&image))?.get_or_insert_with(|| Arc::clone(&image));

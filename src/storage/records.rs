@@ -1,5 +1,5 @@
-//! Records: what a data directory knows beside its log. They are the vote, the loss marks (`lacking-*`), the cluster
-//! identity and the pending moves.
+//! Records: the state that a data directory stores besides its log. They are the vote, the loss marks (`lacking-*`),
+//! the cluster identity and the pending moves.
 //!
 //! One rule decides whether they still count. A recovery's entry begins a new history, and the file `last-recovery`
 //! names the history that the records belong to. When a start finds a recovery that this file does not name, the
@@ -81,7 +81,7 @@ impl RecoveryEntry {
         Self { index, checksum: crc::checksum(0, &members.encode()) }
     }
 
-    /// The name that this entry has if it is a recovery's.
+    /// Interprets an entry as that of a recovery; `None` unless it is a configuration.
     pub(super) fn of(entry: &Entry) -> Option<Self> {
         if entry.kind != EntryKind::Change {
             return None;
@@ -98,7 +98,8 @@ impl RecoveryEntry {
     /// The closed segment with the entry, for a log whose highest term is `highest`.
     pub fn segment(index: Index, members: &Configuration, highest: Term) -> Vec<u8> {
         let payload = Payload::from_bytes(&members.encode());
-        // Where the term does not fall, only the missing mark tells the entry from a leader's. Index 0 gives no mark.
+        // If the term does not decrease, only a missing mark distinguishes this entry from a leader's. Index 0 is
+        // encoded without a mark.
         let index = if highest > RECOVERY_TERM { index } else { Index(0) };
         let entry = Entry { term: RECOVERY_TERM, index, kind: EntryKind::Change, payload };
         let mut bytes = SEGMENT_HEADER.to_vec();
@@ -130,7 +131,7 @@ pub(super) struct FoundLog<'a> {
     pub plan: &'a LogPlan,
     /// The newest configuration, and its index.
     pub configuration: (&'a Configuration, Index),
-    /// Of all entries and the snapshot.
+    /// The highest term of all entries and the snapshot.
     pub highest_term: Term,
 }
 
@@ -145,9 +146,10 @@ impl<'a> FoundLog<'a> {
 pub(super) enum History {
     /// The records belong to this log.
     Same,
-    /// The same, and the log still ends with the recovery with which a node has started here.
+    /// The records belong to this log, and the log still ends with the recovery with which a node has started here.
     Resumes,
-    /// The same, but damage cuts the log back, perhaps to this recovery. The next start must not take it for a new one.
+    /// The records belong to this log, but damage truncates it, perhaps to this recovery. The next start must not
+    /// mistake it for a new one.
     Cut(RecoveryEntry),
     /// The log ends with a new recovery.
     Begins(RecoveryEntry),
@@ -179,7 +181,7 @@ impl History {
         }
     }
 
-    /// Keeps the records valid; call it before a damaged log is cut.
+    /// Keeps the records valid; call it before a damaged log is truncated.
     pub(super) fn keep_records<D: Disk>(self, disk: &mut D) -> io::Result<()> {
         match self {
             Self::Cut(entry) => write(disk, LAST_RECOVERY, &format!("{entry}\n")),
@@ -200,12 +202,12 @@ impl History {
                 || (file == MOVED_MEMBERS && moves_are_void)
         };
         if delete(disk, is_void)? {
-            // Before the new history is recorded: else a crash makes these files part of it.
+            // Sync before the new history is recorded. Otherwise a crash makes these files part of it.
             disk.sync_dir()?;
         }
         let recorded = identity::void_unless_of(disk, entry, found.loaded())
             .and_then(|()| write(disk, LAST_RECOVERY, &format!("{name}\n")));
-        // An only voter serves reads on a full disk. The next start tries again.
+        // A sole voter must be able to serve reads on a full disk. The next start tries again.
         recorded.or_else(|error| if is_no_space(&error) { Ok(()) } else { Err(error) })
     }
 }
@@ -228,7 +230,7 @@ fn is_recorded<D: Disk>(disk: &mut D, entry: RecoveryEntry) -> io::Result<bool> 
 /// Deletes the moves, once they are committed or superseded.
 pub fn end_moves<D: Disk>(disk: &mut D) -> io::Result<()> {
     delete(disk, |name| name == MOVED_MEMBERS)?;
-    // Else a crash brings back moves that would undo a later change of address.
+    // Without this sync, a crash brings back moves that would undo a later change of address.
     disk.sync_dir()
 }
 
@@ -240,7 +242,7 @@ pub fn expect_archive<D: Disk>(disk: &mut D, expected: Option<&str>) -> io::Resu
     }
 }
 
-/// That text. A file that cannot be read still says that some archive is expected.
+/// The text that [`expect_archive`] has stored. A file that cannot be read still says that some archive is expected.
 pub fn expected_archives<D: Disk>(disk: &mut D) -> Option<String> {
     read(disk, ARCHIVE_EXPECTED).transpose().map(Result::unwrap_or_default)
 }
@@ -250,7 +252,7 @@ pub fn write_divergence<D: Disk>(disk: &mut D, reason: &str) -> io::Result<()> {
     write(disk, DIVERGED, &format!("{reason}\n"))
 }
 
-/// That reason, if one is stored. It is deleted if the log has been.
+/// The stored reason for a divergence, if any. If the log has been deleted, the record is deleted too.
 pub fn settle_divergence<D: Disk>(disk: &mut D, last_index: Index) -> io::Result<Option<String>> {
     match read(disk, DIVERGED)? {
         Some(_) if last_index <= Index(1) => disk.unlink(DIVERGED).map(|()| None),
@@ -297,7 +299,7 @@ pub fn read_outvoted<D: Disk>(disk: &mut D) -> Option<Outvoted> {
     Some(text.ok().and_then(|text| outvoted::decode(&text)).unwrap_or_default())
 }
 
-/// Replaces or deletes that record.
+/// Replaces or deletes the record of how the data differs from the majority's.
 pub fn write_outvoted<D: Disk>(disk: &mut D, record: Option<&Outvoted>) -> io::Result<()> {
     match record {
         Some(record) => write(disk, OUTVOTED, &outvoted::encode(record)),
@@ -305,7 +307,7 @@ pub fn write_outvoted<D: Disk>(disk: &mut D, record: Option<&Outvoted>) -> io::R
     }
 }
 
-/// Returns whether there was such a file.
+/// Deletes the files that `is_meant` accepts, and returns whether there were any.
 fn delete<D: Disk>(disk: &mut D, is_meant: impl Fn(&str) -> bool) -> io::Result<bool> {
     let mut files = disk.list()?;
     files.retain(|(name, _)| is_meant(name));
@@ -334,13 +336,13 @@ pub(super) fn write<D: Disk>(disk: &mut D, name: &str, text: &str) -> io::Result
     delete(disk, |file| file == temporary)?;
     let mut file = disk.create(&temporary)?;
     let written = disk.write_at(&mut file, 0, text.as_bytes());
-    // Before the rename: else a crash can leave an empty file in place of the record.
+    // Sync before the rename. Otherwise a crash can leave an empty file in place of the record.
     let placed = written.and_then(|()| disk.sync(&mut file)).and_then(|()| disk.rename(&temporary, name));
     if placed.is_err() {
-        // The disk has failed already; the first error says more.
+        // The disk has failed already; the first error is more informative.
         let _ = disk.unlink(&temporary);
     }
-    // Before the node acts on the record: else a crash brings the old one back.
+    // Sync before the node acts on the record. Otherwise a crash brings the old one back.
     placed.and_then(|()| disk.sync_dir())
 }
 

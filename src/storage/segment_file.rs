@@ -1,8 +1,8 @@
 //! Segment files before they are written (prepared) and after (finalised).
 //!
-//! A segment takes batches only when its name, its full length and its format word are durable. So a batch
-//! never goes on behind the end of the file: the C library does not survive that at its next start. And a
-//! batch is never found behind a format word that a crash has lost, which the C library refuses.
+//! A segment accepts batches only when its name, its full length and its format word are durable. So a batch never
+//! extends past the end of the file: the C library does not survive that at its next start. And a batch is never found
+//! after a format word that a crash has lost, which the C library refuses.
 
 use std::ops::Range;
 
@@ -12,12 +12,12 @@ use crate::disk::Disk;
 use crate::format::names;
 use crate::format::segment::{Before, SEGMENT_HEADER, batch_bytes, encode_batch_head};
 
-/// Bytes that are zeroed in one step: so few that a commit which meets it hardly waits longer than for
-/// another.
+/// The number of bytes zeroed in one step. It is small, so that a concurrent commit hardly waits longer than it would
+/// for another commit.
 pub const ZERO_STEP_BYTES: u64 = 64 << 10;
 
-/// Zeros per write call. Linux keeps the bytes of one call in one piece. It would count (and some file
-/// systems write) all of that piece again for each batch that goes into it.
+/// Zeros per write call. Linux keeps the bytes of one call in one piece of its page cache. It would count (and some
+/// file systems write) all of that piece again for each batch that goes into it.
 const ZERO_PIECE_BYTES: u64 = 4 << 10;
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
@@ -33,9 +33,9 @@ pub(super) struct OpenSegment<F> {
     pub used: u64,
     /// The durable length of the file.
     pub len: u64,
-    /// Up to where bytes of a failed write may lie behind `used`.
+    /// The end of the range after `used` that may hold bytes of a failed write.
     pub dirty_to: u64,
-    /// Up to where zeros were written. Only speed depends on it: reserved blocks read as zeros too.
+    /// The offset up to which zeros were written. Only speed depends on it: reserved blocks read as zeros too.
     zeroed: u64,
 }
 
@@ -76,7 +76,7 @@ impl<F> Preparation<F> {
         self.file.is_some()
     }
 
-    /// Whether the file has its room.
+    /// Whether the file's disk space is allocated.
     pub(super) fn is_reserved(&self) -> bool {
         self.reserved
     }
@@ -86,7 +86,7 @@ impl<F> Preparation<F> {
         self.named && self.zeroed >= self.zero_to
     }
 
-    /// Leaves the rest of it unwritten: the zeros would cost more than they save.
+    /// Skips the remaining zeroing, for cases where it would cost more than it saves.
     pub fn leave_unwritten(&mut self) {
         self.zero_to = self.zero_to.min(self.zeroed);
     }
@@ -94,7 +94,7 @@ impl<F> Preparation<F> {
     /// One step of the work on a [`Disk`] of its own, for a thread beside the writer's.
     ///
     /// # Errors
-    /// As [`StorageError`] says; pass it to [`super::writer::DirectoryWriter::give_back`] together with this.
+    /// Pass the error to [`super::writer::DirectoryWriter::give_back`], together with this preparation.
     pub fn step_on<D: Disk<File = F>>(&mut self, disk: D) -> Result<bool, StorageError> {
         self.step(&mut Io::new(disk))
     }
@@ -109,17 +109,17 @@ impl<F> Preparation<F> {
             self.reserve(io, self.len)?;
         } else if self.zeroed == 0 {
             io.write_at(&self.name, file, 0, &SEGMENT_HEADER)?;
-            // Before the first batch: else a crash can leave a later part of that without the format word.
+            // Sync before the first batch. Otherwise a crash can leave a later part of that without the format word.
             io.sync(&self.name, file)?;
             self.zeroed = SEGMENT_HEADER.len() as u64;
         } else if !self.named {
-            // Before the first acknowledged batch: else a crash can delete the file together with it.
+            // Sync before the first acknowledged batch. Otherwise a crash can delete the file together with it.
             io.sync_dir()?;
             self.named = true;
         } else if self.zeroed < self.zero_to {
             let end = (self.zeroed + 1).next_multiple_of(ZERO_STEP_BYTES).min(self.zero_to);
             write_zeros(io, &self.name, file, self.zeroed..end)?;
-            // Only for speed: else the first append pays for all the zeros in its own sync.
+            // This sync is only for speed: without it, the first append's sync would have to write all the zeros.
             io.sync(&self.name, file)?;
             self.zeroed = end;
         }
@@ -129,8 +129,8 @@ impl<F> Preparation<F> {
     fn reserve<D: Disk<File = F>>(&mut self, io: &mut Io<D>, len: u64) -> Result<(), StorageError> {
         let Some(file) = &mut self.file else { return Ok(()) };
         io.preallocate(&self.name, file, 0, len)?;
-        // Before the first batch: else a crash can keep its beginning and forget the length that holds
-        // the rest, and a C library that starts on this directory dies of it.
+        // Sync before the first batch. Otherwise a crash can keep its beginning and forget the length that holds the
+        // rest, and a C library that starts on this directory crashes.
         io.sync(&self.name, file)?;
         self.reserved = true;
         self.len = len;
@@ -174,14 +174,14 @@ impl<F> Preparation<F> {
     }
 }
 
-/// Tries the second length where the disk has no room for the first one, which is at least as long.
+/// Tries the second length where the disk has no space for the first one, which is at least as long.
 pub(super) fn first_that_fits(
     [wanted, least]: [u64; 2],
     mut reserve: impl FnMut(u64) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     match reserve(wanted) {
         Err(error @ StorageError::NoSpace { .. }) if least < wanted => match reserve(least) {
-            // The first error has the size of a whole segment.
+            // Report the first error, which states the size of a whole segment.
             Err(StorageError::NoSpace { .. }) => Err(error),
             done => done,
         },
@@ -204,7 +204,7 @@ fn write_zeros<D: Disk>(
     Ok(())
 }
 
-/// So many zeros, at most those of a step.
+/// A slice of `len` zeros, up to the size of one step.
 fn zeros(len: u64) -> &'static [u8] {
     usize::try_from(len).ok().and_then(|len| ZEROS.get(..len)).unwrap_or(&ZEROS)
 }
@@ -215,7 +215,8 @@ impl<F> OpenSegment<F> {
         self.used == SEGMENT_HEADER.len() as u64
     }
 
-    /// Writes zeros behind the last batch, without a sync, unless the next `bytes` have them. The length stays.
+    /// Writes zeros after the last batch, without a sync, unless the next `bytes` are already zeroed. The file's length
+    /// does not change.
     pub fn zero_ahead<D: Disk<File = F>>(&mut self, io: &mut Io<D>, bytes: u64) -> Result<(), StorageError> {
         if self.used + bytes <= self.zeroed {
             return Ok(());
@@ -240,14 +241,15 @@ impl<F> OpenSegment<F> {
             at += batch_bytes(batch);
             before = Before::SameWrite;
         }
-        // Before the data: else a crash can leave it without a head, and a start takes it for a later write.
+        // Sync before the data. Otherwise a crash can leave it without a head, and a start mistakes it for a later
+        // write.
         io.sync(&self.name, &mut self.file)
     }
 
-    /// Zeroes the rest of a failed write behind the last good batch, or cuts it off.
+    /// Zeroes the rest of a failed write after the last good batch, or cuts it off.
     ///
-    /// Old bytes there could continue the next batch as if they were part of the log: a batch of a given up
-    /// write may begin exactly where the next one, of the same size, ends.
+    /// Old bytes there could continue the next batch as if they were part of the log: a batch of an abandoned write may
+    /// begin exactly where the next one, of the same size, ends.
     pub fn clean_tail<D: Disk<File = F>>(&mut self, io: &mut Io<D>) -> Result<(), StorageError> {
         if self.dirty_to <= self.used {
             return Ok(());
@@ -260,7 +262,7 @@ impl<F> OpenSegment<F> {
         while at < self.dirty_to {
             let step = ZERO_STEP_BYTES.min(self.dirty_to - at);
             match io.write_at(&self.name, &mut self.file, at, zeros(step)) {
-                // A file system that copies on write needs room even for this.
+                // A file system that copies on write needs space even for this.
                 Err(StorageError::NoSpace { .. }) => {
                     io.set_len(&self.name, &mut self.file, self.used)?;
                     self.len = self.used;
@@ -270,7 +272,7 @@ impl<F> OpenSegment<F> {
             }
             at += step;
         }
-        // Before the next batch is written: else a crash can keep that one and the old bytes behind it.
+        // Sync before the next batch is written. Otherwise a crash can keep that one and the old bytes after it.
         io.sync(&self.name, &mut self.file)?;
         self.dirty_to = 0;
         Ok(())
@@ -296,7 +298,7 @@ impl<F> Closing<F> {
         let segment = &mut self.segment;
         if !self.cut {
             io.set_len(&segment.name, &mut segment.file, segment.used)?;
-            // Before the rename: else a crash can leave zeros behind the last batch of a closed segment.
+            // Sync before the rename. Otherwise a crash can leave zeros after the last batch of a closed segment.
             io.sync(&segment.name, &mut segment.file)?;
             self.cut = true;
         }
@@ -304,8 +306,8 @@ impl<F> Closing<F> {
             io.rename(&segment.name, &names::closed_name(segment.first, self.last))?;
             self.renamed = true;
         }
-        // Before a later segment gets its name, and before anything counts on this one: else a crash can
-        // leave a gap, or an open segment that is taken for what follows a later one.
+        // Sync before a later segment gets its name, and before anything relies on this one. Otherwise a crash can
+        // leave a gap, or an open segment that is mistaken for what follows a later one.
         io.sync_dir()?;
         Ok((segment.first, self.last))
     }

@@ -1,7 +1,7 @@
-//! Snapshot files under temporary names: streamed out in chunks, synced, and read back before they count.
+//! Snapshot files under temporary names: streamed out in chunks, synced, and read back before they are used.
 //!
-//! Runs beside the writer on a [`Disk`] of its own; [`super::DirectoryWriter::install_snapshot_files`] and
-//! [`super::DirectoryWriter::restore_snapshot`] give the files their names afterwards.
+//! This runs concurrently with the writer on a [`Disk`] of its own; [`super::DirectoryWriter::install_snapshot_files`]
+//! and [`super::DirectoryWriter::restore_snapshot`] give the files their names afterwards.
 
 use std::io::{self, Read, Write};
 use std::ops::Deref;
@@ -28,8 +28,8 @@ pub(super) use table::{table_sources, write_table};
 /// Bytes that are read or written at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Unsynced bytes of a data file at most. The log is on the same disk: its syncs wait behind what is written
-/// meanwhile, and on some file systems for all of it.
+/// The limit for unsynced bytes of a data file. The log is on the same disk, and its syncs wait for these writes; on
+/// some file systems for all of them.
 const UNSYNCED_BYTES: u64 = 4 << 20;
 
 /// The complete snapshots of a listing, ascending: both files exist and are not empty.
@@ -110,7 +110,7 @@ impl FinishedSnapshot {
         let data = names::snapshot_name(self.name);
         io.rename(&self.temporary_meta, &meta)?;
         io.rename(&self.temporary_data, &data).inspect_err(|_| io.discard(&meta))?;
-        // Before anything is deleted that the snapshot replaces: else a crash can lose both.
+        // Sync before anything is deleted that the snapshot replaces. Otherwise a crash can lose both.
         io.sync_dir()
     }
 }
@@ -217,7 +217,7 @@ fn write_data<D: Disk, T>(
         return Err(failed);
     }
     streamed.map_err(|error| StorageError::Refused { text: format!("{name}: {error}") })?;
-    // Before it takes its final name: else a crash can leave that name with old or no bytes.
+    // Sync before it takes its final name. Otherwise a crash can leave that name with old or no bytes.
     io.sync(name, &mut file)?;
     let form = data_form(io.disk(), &file)
         .map_err(|error| StorageError::Refused { text: format!("read back {name}: {error}") })?;
@@ -248,13 +248,13 @@ fn read_back<D: Disk, T>(
     }
 }
 
-/// Checks that a compressed file gives the bytes that were compressed.
+/// Checks that a compressed file decompresses to the bytes that were compressed.
 fn check_frame(file: &mut dyn Read, len: u64) -> io::Result<()> {
     let reader = SnapshotReader::open(io::BufReader::with_capacity(CHUNK_BYTES, file), len, None);
     reader.and_then(|mut reader| reader.verify()).map_err(io::Error::other)
 }
 
-/// Writes in chunks and keeps the first failure as it was.
+/// Writes in chunks and keeps the first `StorageError`, which `Write` cannot return.
 struct DataWriter<'a, D: Disk> {
     io: &'a mut Io<D>,
     name: &'a str,

@@ -1,16 +1,15 @@
 //! Writer of the data directory of a running node: all its changes, one call at a time.
 //!
-//! Every call returns when its effect is durable. After a crash at any moment the directory starts, with
-//! every acknowledged entry and none that was truncated. That holds for this library and for the C one, but
-//! for one moment of a truncation, which only this library repairs.
+//! Every call returns when its effect is durable. After a crash at any moment a node can start on the directory, with
+//! every acknowledged entry and none that was truncated. That holds for this library and for the C one, except for one
+//! moment of a truncation, which only this library repairs.
 //!
 //! Invariants:
 //! - Bytes go only into segments whose name and length are durable ([`super::segment_file`]).
-//! - Behind the last good batch of the segment in use there are zeros before the next batch is written.
+//! - After the last good batch of the segment in use there are zeros before the next batch is written.
 //! - Closed segments get their names in the order of the log, each durably before the next.
-//! - *The anchor*: open segments carry no index. While one of them may have entries, the newest closed
-//!   segment ends right before it, or there is none and it begins right behind the newest snapshot (or at
-//!   index 1).
+//! - *The anchor*: open segments carry no index. While one of them may have entries, the newest closed segment ends
+//!   right before it, or there is none and it begins right after the newest snapshot (or at index 1).
 //! - After a failure other than a full disk nothing is written any more.
 
 mod ahead;
@@ -62,7 +61,7 @@ impl Default for WriterConfig {
     }
 }
 
-/// The part of the loader's result that the writer continues.
+/// The part of the loader's result that the writer starts from.
 #[derive(Clone, Debug, Default)]
 pub struct WriterState {
     /// The index of the next entry: one past the last one of log and snapshot.
@@ -104,7 +103,7 @@ pub struct DirectoryWriter<D: Disk> {
     preparation: Option<Preparation<D::File>>,
     /// The name of a segment that another thread is preparing.
     in_preparation: Option<String>,
-    /// A snapshot needs the free space: none is reserved ahead.
+    /// Set while a snapshot needs the free disk space, so that none is preallocated.
     is_unreserved: bool,
     counter: u64,
     /// Files that do not belong to the log any more and must be deleted before anything else is written.
@@ -164,7 +163,7 @@ impl<D: Disk> DirectoryWriter<D> {
         self.retry_after_freeing_space(bytes, |writer| writer.try_append(batches, bytes))
     }
 
-    /// Appends batches that have so many bytes.
+    /// Appends batches whose encoded size is `bytes`.
     fn try_append(&mut self, batches: &[Vec<Entry>], bytes: u64) -> Result<(), StorageError> {
         self.begin()?;
         let next = self.index_after(batches)?;
@@ -172,7 +171,7 @@ impl<D: Disk> DirectoryWriter<D> {
             return Ok(());
         }
         if let Some(current) = &mut self.current {
-            // Before rolling too: a finished segment must end at its last good batch.
+            // Do this even if the segment is about to be closed: a finished segment must end at its last good batch.
             current.clean_tail(&mut self.io)?;
         }
         let full = |current: &OpenSegment<D::File>| current.used + bytes > self.config.segment_bytes;
@@ -198,7 +197,8 @@ impl<D: Disk> DirectoryWriter<D> {
         Ok(next)
     }
 
-    /// Leaves the segment in use; it is finalised behind the appends that follow, but never two of them.
+    /// Retires the current segment. It is closed later, so as not to delay the next appends. At most one segment waits
+    /// for that.
     fn roll(&mut self) -> Result<(), StorageError> {
         self.finish_closing()?;
         if let Some(segment) = self.current.take() {
@@ -207,7 +207,7 @@ impl<D: Disk> DirectoryWriter<D> {
         Ok(())
     }
 
-    /// Writes the batches, which have so many bytes, and makes them durable.
+    /// Writes the batches, whose encoded size is `bytes`, and makes them durable.
     fn write(&mut self, batches: &[Vec<Entry>], bytes: u64) -> Result<(), StorageError> {
         let Some(current) = &mut self.current else { return Ok(()) };
         if current.is_empty() {
@@ -230,7 +230,7 @@ impl<D: Disk> DirectoryWriter<D> {
             }
             return Err(error);
         }
-        // Before the entries are acknowledged: else a crash loses them.
+        // Sync before the entries are acknowledged. Otherwise a crash loses them.
         self.io.sync(&current.name, &mut current.file)?;
         current.used = end;
         Ok(())
@@ -239,39 +239,39 @@ impl<D: Disk> DirectoryWriter<D> {
     /// Stores the term and the vote.
     ///
     /// # Errors
-    /// As [`StorageError`] says; the values stored before still hold then.
+    /// After an error, the previously stored values are still in force.
     pub fn set_metadata(&mut self, term: Term, voted_for: NodeId) -> Result<(), StorageError> {
         self.begin()?;
         let version = self.metadata_version + 1;
         // Odd versions go to the first file, even ones to the second, so that the previous one stays intact.
         let name = names::metadata_name(version);
         let bytes = Metadata { version, term, voted_for }.encode();
-        // Never in place, as C does it: a write that fails halfway would leave a new version with an old
-        // vote.
+        // Unlike the C library, never overwrite in place: a write that fails halfway would leave a new version with an
+        // old vote.
         let temporary = names::temporary_name(name);
         self.retry_after_freeing_space(bytes.len() as u64, |writer| {
             writer.io.write_temporary(&temporary, &bytes)
         })?;
         self.io.rename(&temporary, name)?;
-        // Before any message depends on the term or the vote: else a crash lets this node vote twice.
+        // Sync before any message depends on the term or the vote. Otherwise a crash lets this node vote twice.
         self.io.sync_dir()?;
         self.metadata_version = version;
         Ok(())
     }
 
-    /// A clean end: only closed segments are left, durably.
+    /// Shuts down cleanly: closes all segments, durably.
     ///
     /// # Errors
-    /// As [`StorageError`] says; everything acknowledged is durable even so.
+    /// Even after an error, everything that was acknowledged is durable.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.begin()?;
         self.drop_preparation()?;
         self.finish_current()?;
-        // Before this returns: else a crash can bring an open segment back.
+        // Sync before this returns. Otherwise a crash can bring an open segment back.
         self.io.sync_changed_names()
     }
 
-    /// Finalises all full segments; closed ones count from here on.
+    /// Finalises all full segments, and adds them to the closed ones.
     fn finish_closing(&mut self) -> Result<(), StorageError> {
         while let Some(closing) = self.closing.front_mut() {
             let indexes = closing.finish(&mut self.io)?;
@@ -306,13 +306,13 @@ impl<D: Disk> DirectoryWriter<D> {
             writer.io.write_temporary(&temporary, text.as_bytes())
         })?;
         self.io.rename(&temporary, records::LINEAGE)?;
-        // Before the entries of that history: else a crash leaves them under the name of another one.
+        // Sync before the entries of that history. Otherwise a crash leaves them under the name of another one.
         self.io.sync_dir()
     }
 }
 
-/// Splits batches as they are written: none has more entries than can be read back. Nor many bytes, since all of a
-/// batch is checked whenever one of its entries is read.
+/// Splits batches for writing, so that none has more entries than can be read back. Their bytes are limited too, since
+/// a whole batch is verified whenever one of its entries is read.
 fn split_batches(batches: &[Vec<Entry>]) -> impl Iterator<Item = &[Entry]> {
     let entries_max = usize::try_from(BATCH_ENTRIES_MAX).unwrap_or(usize::MAX);
     batches.iter().flat_map(move |batch| batch.chunks(entries_max)).flat_map(|mut rest| {
@@ -327,7 +327,7 @@ fn split_batches(batches: &[Vec<Entry>]) -> impl Iterator<Item = &[Entry]> {
     })
 }
 
-/// Writes the batches behind the last good one, in pieces of [`PIECE_BYTES_MAX`].
+/// Writes the batches after the last good one, in pieces of [`PIECE_BYTES_MAX`].
 fn write_in_pieces<D: Disk>(
     io: &mut Io<D>,
     segment: &mut OpenSegment<D::File>,
@@ -365,12 +365,12 @@ impl<D: Folders> DirectoryWriter<D> {
     /// [`StorageError::Refused`] if the copy could not be made. The log is as before.
     pub fn keep_copy(&mut self) -> Result<String, StorageError> {
         self.begin()?;
-        // An open segment still changes.
+        // An open segment can still change, so close it first.
         self.finish_current()?;
         let files = self.log_files()?;
         let kept = dropped::keep(self.io.disk(), &files);
         let name = kept.map_err(|error| StorageError::Refused { text: error.to_string() })?;
-        // Before anything is dropped: else a crash can leave the copy under the name that a start deletes.
+        // Sync before anything is dropped. Otherwise a crash can leave the copy under the name that a start deletes.
         self.io.sync_dir()?;
         Ok(name)
     }

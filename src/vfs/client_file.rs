@@ -15,10 +15,10 @@ use crate::base::{CommitId, PageNo, Part, memory};
 use crate::pages::{Changes, CommitDenied, Database, Page, Version, View, WriteLockError, WriterId, page1};
 use crate::pages::{PAGE_NO_MAX, pending_page};
 
-/// How often the newest version is pinned anew when another one was published meanwhile.
+/// How often the newest version is pinned again when another one was published meanwhile.
 const REPINS_MAX: usize = 3;
 
-/// The memory that a commit takes for each page beside the page itself.
+/// The memory that a commit takes for each page besides the page itself.
 const COMMIT_BYTES_PER_PAGE: usize = 256;
 
 /// The reason why a commit is refused.
@@ -31,7 +31,7 @@ pub enum CommitError {
     Lost,
     /// There is no memory for the transaction.
     NoMemory,
-    /// The pages do not make a database: expected, and found.
+    /// The pages do not form a valid database. The text says what was expected and found.
     Invalid(String),
 }
 
@@ -44,7 +44,7 @@ pub struct ClientFile {
 }
 
 impl ClientFile {
-    /// A file without a transaction. `who` writes.
+    /// A file without a transaction. `who` identifies it as a writer.
     pub fn new(database: Arc<Database>, who: WriterId) -> Self {
         Self { control: Control::new(database, who), seq: None }
     }
@@ -101,7 +101,7 @@ impl ClientFile {
         Err(refusal)
     }
 
-    /// Lets the reader of the current version write.
+    /// Upgrades a read of the current version to a write transaction.
     ///
     /// # Errors
     /// The reason why the write lock was refused; `Stale` without a current version.
@@ -129,7 +129,7 @@ impl ClientFile {
         published
     }
 
-    /// As [`Self::commit`], but keeps the write lock if it succeeds.
+    /// Like [`Self::commit`], but keeps the write lock if it succeeds.
     ///
     /// # Errors
     /// [`CommitError`]; then nothing has changed, and the transaction has ended.
@@ -192,7 +192,7 @@ impl ClientFile {
         Ok(())
     }
 
-    /// Ends the transaction. The version stays: SQLite may go on reading it.
+    /// Ends the transaction. The version stays: SQLite may keep reading it.
     pub fn end(&mut self) {
         if self.control.holds_lock() {
             self.control.note_lock(false);
@@ -231,7 +231,8 @@ impl Drop for ClientFile {
     }
 }
 
-/// Whether the pages fit each other and the version below. Damage inside a page is not found here.
+/// Checks that the pages are consistent with each other and with the base version. Damage inside a page is not found
+/// here.
 fn check_numbers(pin: &Version, n_pages: u32, pages: &[PageNo], images: &[u8]) -> Result<(), String> {
     let size = pin.page_size() as usize;
     if images.len() != pages.len().saturating_mul(size) {

@@ -15,7 +15,7 @@ const NONE: u64 = u64::MAX;
 /// The file name for SQLite when it must not see the client's name, since it would give that a special
 /// meaning.
 const ALIAS: &CStr = c"database";
-/// Longer names would not fit with `-journal` behind them.
+/// Longer names would not fit with `-journal` appended.
 const NAME_BYTES_MAX: usize = 1000;
 
 /// Shared by the owner of a connection and the connection's main file.
@@ -177,7 +177,8 @@ impl Control {
         self.pinned.pin().seq()
     }
 
-    /// The reply that had to wait for the pinned version did not: the next one does.
+    /// Reports the pinned version as read again. The reply that should have waited for its commit did not, so the next
+    /// one must.
     pub fn report_pin_again(&self) {
         if let Some(seq) = self.pinned_seq() {
             self.read.store(seq, Ordering::Release);
@@ -198,7 +199,7 @@ impl Control {
         check().inspect_err(|_| self.forget_schema())
     }
 
-    /// SQLite may have another schema than the remembered one.
+    /// Forgets the remembered schema, because SQLite may now have a different one.
     pub fn forget_schema(&self) {
         self.schema_cookie.store(NONE, Ordering::Release);
     }
@@ -255,8 +256,8 @@ impl Control {
         self.released_lock.swap(false, Ordering::AcqRel)
     }
 
-    /// The open transaction went back to a savepoint, which SQLite does not report to its files. Whether the
-    /// deletion was requested before it is unknown: it has to be requested again.
+    /// Cancels a pending deletion after a rollback to a savepoint, which SQLite does not report to the VFS. It is
+    /// unknown whether the deletion preceded the savepoint, so the client has to request it again.
     pub fn forget_deletion(&self) {
         self.set_deletes(false);
     }
@@ -282,7 +283,7 @@ impl Control {
         self.only_read.store(true, Ordering::Release);
     }
 
-    /// The pages that are read belong to an older version, and the pinned one does not change them.
+    /// Reports the pin as version `seq` from now on, although SQLite still reads the pages of the older version.
     pub(super) fn note_renumbered(&self, seq: u64) {
         self.pinned.pin().set_seq(Some(seq));
         self.read.store(seq, Ordering::Release);
@@ -292,7 +293,7 @@ impl Control {
         self.pinned.pin().set_seq(None);
     }
 
-    /// A transaction is committed, and all its reads came before.
+    /// Records that a transaction has published this version, after all its reads.
     pub(super) fn note_published(&self, version: &Version) {
         self.published.store(version.seq(), Ordering::Release);
         if version.changes_pages() {
@@ -306,7 +307,7 @@ impl Control {
         *lock(&self.refusal) = Some(refusal);
     }
 
-    /// Whether a transaction that changes so many bytes of pages may be committed; else SQLite's error code.
+    /// Whether a transaction that changes this many bytes of pages may be committed; else SQLite's error code.
     pub(super) fn check_commit(&self, bytes: u64) -> Result<(), Code> {
         self.database.check_commit(self.who, bytes).map_err(|denied| self.deny(denied))
     }
@@ -359,7 +360,7 @@ pub(super) fn take_binding() -> Option<Arc<Control>> {
 /// Runs `open` with the file name and the VFS name that it must pass to SQLite. The main file that it opens
 /// on this thread belongs to `control`. Any other main file on this VFS cannot be opened.
 pub fn with_binding<R>(control: Arc<Control>, open: impl FnOnce(&CStr, &CStr) -> R) -> R {
-    /// Removes an unused binding, also when `open` panics.
+    /// Removes an unused binding, even when `open` panics.
     struct Unbind;
     impl Drop for Unbind {
         fn drop(&mut self) {
@@ -385,7 +386,7 @@ thread_local! {
     static STAGING: RefCell<Option<(Arc<Control>, Staged)>> = const { RefCell::new(None) };
 }
 
-/// The connection for which this thread stages that.
+/// The connection for which this thread is staging this kind of data, if any.
 pub(super) fn staging(staged: Staged) -> Option<Arc<Control>> {
     STAGING.with_borrow(|now| now.as_ref().filter(|now| now.1 == staged).map(|now| Arc::clone(&now.0)))
 }
@@ -393,7 +394,7 @@ pub(super) fn staging(staged: Staged) -> Option<Arc<Control>> {
 /// Runs `step`, in which the connection of `control` stages something. If the temporary file becomes larger than
 /// a transaction may be, the step fails early.
 pub fn while_staging<R>(control: &Arc<Control>, staged: Staged, step: impl FnOnce() -> R) -> R {
-    /// Also when `step` panics.
+    /// Clears the thread-local state, even if `step` panics.
     struct Done;
     impl Drop for Done {
         fn drop(&mut self) {
@@ -407,8 +408,8 @@ pub fn while_staging<R>(control: &Arc<Control>, staged: Staged, step: impl FnOnc
 
 static YIELD_HOOK: OnceLock<fn()> = OnceLock::new();
 
-/// Sets the function that is called at the entry of each read, write, fetch and truncation, where SQLite
-/// holds none of its global mutexes. The first one of the process stays.
+/// Sets the function that is called at the entry of each read, write, fetch and truncation, where SQLite holds none of
+/// its global mutexes. Only the first call in a process has an effect.
 pub fn set_yield_hook(hook: fn()) {
     YIELD_HOOK.get_or_init(|| hook);
 }
@@ -421,8 +422,8 @@ pub(super) fn yield_now() {
 
 static READ_HOOK: OnceLock<fn()> = OnceLock::new();
 
-/// Sets the function that is called whenever a connection has read many more pages. It must not call the files. The first
-/// one of the process stays.
+/// Sets the function that is called whenever a connection has read many more pages. It must not call VFS methods. Only
+/// the first call in a process has an effect.
 pub fn set_read_hook(hook: fn()) {
     READ_HOOK.get_or_init(|| hook);
 }

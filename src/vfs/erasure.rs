@@ -15,15 +15,15 @@ use crate::pages::{Changes, Freelist, Page, Version, page1};
 /// The pages of the pinned version that one transaction has overwritten with zeros.
 #[derive(Default)]
 pub(super) struct Erasure {
-    /// The bytes of those that went into the write set.
+    /// The size of the erased pages that went into the write set, in bytes.
     written: u64,
-    /// The others. None of them is in the write set.
+    /// The erased pages that were kept out of the write set.
     deferred: BTreeSet<PageNo>,
 }
 
 impl Erasure {
-    /// A page that is not in the write set is overwritten with zeros. Returns whether it stays out: beyond the limit, or
-    /// beyond a quarter of all that the transaction may change.
+    /// Handles the zeroing of a page that is not in the write set. Returns whether it is kept out, which happens once
+    /// erased pages exceed the limit, or a quarter of the largest allowed transaction.
     pub(super) fn defers(&mut self, no: PageNo, control: &Control) -> bool {
         let fits = |bytes| control.database().check_commit(control.who(), bytes).is_ok();
         if control.erases_all() || (self.written <= ERASED_BYTES_MAX && fits(4 * self.written)) {
@@ -42,7 +42,7 @@ impl Erasure {
         !self.deferred.is_empty()
     }
 
-    /// The page is written again. Returns whether it was deferred.
+    /// Records that the page is written again. Returns whether it was deferred.
     pub(super) fn remove(&mut self, no: PageNo) -> bool {
         self.deferred.remove(&no)
     }
@@ -51,7 +51,8 @@ impl Erasure {
         self.deferred.retain(|no| no.0 <= n_pages);
     }
 
-    /// SQLite has written all pages of its commit: moves the deferred ones whose content matters into the write set.
+    /// Moves the deferred pages whose content matters into the write set. Call it once SQLite has written all pages of
+    /// its commit.
     pub(super) fn settle(&mut self, pin: &Version, writes: &mut Changes) {
         if self.deferred.is_empty() {
             return;

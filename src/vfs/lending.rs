@@ -10,7 +10,7 @@ use crate::pages::{Page, PageRef, Version};
 pub(super) struct Lending {
     /// [`Version::lends_pages`] of the pinned version, from the first fetch on.
     is_allowed: Option<bool>,
-    /// Pages that are lent now.
+    /// The number of pages that SQLite has fetched and not yet returned.
     lent: usize,
     /// Lent pages that no version holds.
     borrowed: Vec<Page>,
@@ -46,7 +46,7 @@ impl Lending {
         }
     }
 
-    /// A commit is about to replace the pinned version.
+    /// Keeps lent pages alive when a commit is about to replace the pinned version.
     pub(super) fn handle_commit(&mut self, pin: &Arc<Version>) {
         self.is_allowed = None;
         if self.lent > 0 {

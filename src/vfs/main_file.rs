@@ -19,17 +19,17 @@ use crate::pages::{page1, pending_page};
 /// An error code of SQLite.
 pub(super) type Code = i32;
 
-/// The bytes with which a pager checks its cache: at 24 of page 1, this many.
+/// The offset and length of the bytes in page 1 that SQLite's pager reads to validate its cache.
 const CACHE_CHECK: (u64, usize) = (24, 16);
 
-/// Whether the transaction may still be committed is checked each time that so many more pages are changed.
+/// Each time this many more pages have changed, the file checks whether the transaction can still be committed.
 const PAGES_PER_CHECK: usize = 4096;
 
-/// The memory that a commit takes for each page beside the page itself: for lists, for the log entry, and for
-/// a share of a node of the version's tree.
+/// The memory that a commit takes for each page besides the page itself: for lists, for the log entry, and for a share
+/// of a node of the version's tree.
 const COMMIT_BYTES_PER_PAGE: usize = 256;
 
-/// For so many pages there is always memory.
+/// Commits of up to this many pages skip the check for free memory.
 const SMALL_PAGES: usize = 4096;
 
 /// SQLite's lock levels, in their order.
@@ -58,7 +58,7 @@ impl Lock {
 /// The file's answer to a PRAGMA.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
-    /// None: SQLite goes on by itself.
+    /// No answer: SQLite handles the PRAGMA itself.
     NotOurs,
     Row(&'static CStr),
     /// Done, without a row.
@@ -251,7 +251,7 @@ impl MainFile {
         u64::from(n_pages) * u64::from(self.page_size())
     }
 
-    /// Lends a page of the pinned version in place, until the lock is released. `None`: SQLite reads it
+    /// Lends a page of the pinned version in place, until the lock is released. `None` means that SQLite reads it
     /// instead.
     ///
     /// SQLite looks for changed pages in its own cache first. Those that it has written here are not lent.
@@ -316,7 +316,7 @@ impl MainFile {
             let is_restored = self.erasure.remove(no) && pin.has_image(no, page.as_slice());
             let is_erased = || no.0 <= pin.n_pages().min(writes.n_pages) && page.is_zeroed() && is_first();
             let is_left_out = is_restored || (is_erased() && self.erasure.defers(no, &self.control));
-            // The lock page exists in the numbering only.
+            // The lock page has a page number, but is never stored.
             if !is_left_out && no != pending_page(size) {
                 grow(writes, pin, no.0);
                 writes.pages.insert(no, page);
@@ -375,7 +375,7 @@ impl MainFile {
         self.control.check_commit(changed as u64 * u64::from(self.page_size()))
     }
 
-    /// The commit point. It cannot fail: SQLite already takes the transaction for committed.
+    /// The commit point. It cannot fail: SQLite already considers the transaction committed.
     pub(super) fn commit(&mut self) {
         if !self.holds_lock {
             return;

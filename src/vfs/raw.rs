@@ -105,7 +105,7 @@ unsafe fn with_file(
     catch_unwind(AssertUnwindSafe(|| body(file))).unwrap_or(failure)
 }
 
-/// A new journal for the transaction on this file. `None`: it is a temporary database.
+/// A new journal for the transaction on this file. `None` means that it is a temporary database.
 ///
 /// # Safety
 /// `database` is a file of this VFS, open or not, and no other call on it runs.
@@ -123,7 +123,7 @@ pub(super) unsafe fn journal_of(database: *mut ffi::sqlite3_file) -> Option<Jour
 /// Yields the SQLite lock, if there is one; no panic gets out.
 fn yield_point() {
     if catch_unwind(yield_now).is_err() {
-        // The hook's own state is its owner's concern; this call goes on.
+        // The hook's own state is its owner's concern; this call continues.
     }
 }
 
@@ -159,8 +159,8 @@ unsafe extern "C" fn read(
     let (Ok(amount), Ok(offset)) = (usize::try_from(amount), u64::try_from(offset)) else {
         return ffi::SQLITE_IOERR_READ;
     };
-    // SAFETY: SQLite gives a buffer of `amount` bytes that no other code uses during the call. They may have
-    // any value, and SQLite's memory counts as initialised for bytes.
+    // SAFETY: SQLite passes a buffer of `amount` bytes that no other code uses during the call. They may have any
+    // value, and SQLite's memory counts as initialised for bytes.
     let out = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), amount) };
     let body = |file: &mut File| match file {
         File::Main(file) => file.read(offset, out).map_or_else(|code| code, complete),
@@ -181,7 +181,7 @@ unsafe extern "C" fn write(
     let (Ok(amount), Ok(offset)) = (usize::try_from(amount), u64::try_from(offset)) else {
         return ffi::SQLITE_IOERR_WRITE;
     };
-    // SAFETY: SQLite gives `amount` bytes that do not change during the call.
+    // SAFETY: SQLite passes `amount` bytes that do not change during the call.
     let bytes = unsafe { std::slice::from_raw_parts(buffer.cast::<u8>(), amount) };
     let body = |file: &mut File| match file {
         File::Main(file) => code(file.write(offset, bytes)),
@@ -210,7 +210,7 @@ unsafe extern "C" fn sync(_file: *mut ffi::sqlite3_file, _flags: c_int) -> c_int
 }
 
 unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, size: *mut i64) -> c_int {
-    // SAFETY: SQLite gives a place for the answer.
+    // SAFETY: SQLite passes a valid out-pointer.
     let Some(size) = (unsafe { size.as_mut() }) else { return ffi::SQLITE_IOERR_FSTAT };
     let body = |file: &mut File| {
         let bytes = match file {
@@ -250,7 +250,7 @@ unsafe extern "C" fn unlock(file: *mut ffi::sqlite3_file, level: c_int) -> c_int
 
 /// Always false: a reader never has to look for a journal that a dead writer left.
 unsafe extern "C" fn check_reserved_lock(_file: *mut ffi::sqlite3_file, out: *mut c_int) -> c_int {
-    // SAFETY: SQLite gives a place for the answer.
+    // SAFETY: SQLite passes a valid out-pointer.
     if let Some(out) = unsafe { out.as_mut() } {
         *out = 0;
     }
@@ -330,7 +330,7 @@ unsafe extern "C" fn fetch(
     out: *mut *mut c_void,
 ) -> c_int {
     yield_point();
-    // SAFETY: SQLite gives a place for the answer.
+    // SAFETY: SQLite passes a valid out-pointer.
     let Some(out) = (unsafe { out.as_mut() }) else { return ffi::SQLITE_IOERR_MMAP };
     *out = null_mut();
     let (Ok(amount), Ok(offset)) = (usize::try_from(amount), u64::try_from(offset)) else {

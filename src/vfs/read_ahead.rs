@@ -18,7 +18,7 @@ thread_local! {
     static ALLOWANCE: Cell<u8> = const { Cell::new(0) };
 }
 
-/// The statement on this thread has made a progress call.
+/// Renews this thread's read-ahead allowance. It is called at each progress call.
 pub fn allow_read_ahead() {
     ALLOWANCE.set(PAGES_PER_PROGRESS_CALL);
 }

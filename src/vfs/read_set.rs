@@ -23,7 +23,7 @@ impl ReadSet {
         if self.pages.len() == 2 * READ_PAGES_MAX {
             self.compact();
             if self.is_too_large() {
-                // Longer than any compacted list, so nothing is added or compacted any more.
+                // Make the list longer than any compacted one, which stops further additions and compactions.
                 self.pages.resize(2 * READ_PAGES_MAX + 1, no);
             }
         }
@@ -37,7 +37,7 @@ impl ReadSet {
         }
     }
 
-    /// The result depends on more than the pages in this set.
+    /// Records that the statement's result depends on more than the pages in this set.
     pub fn mark_incomplete(&mut self) {
         self.is_incomplete = true;
     }

@@ -84,7 +84,7 @@ unsafe extern "C" fn open(
     flags: c_int,
     out_flags: *mut c_int,
 ) -> c_int {
-    // SAFETY: SQLite gives `szOsFile` bytes, aligned for any type. Nothing to close until there is a file.
+    // SAFETY: SQLite passes `szOsFile` bytes, aligned for any type. Nothing to close until there is a file.
     unsafe { RawFile::write_closed(file) };
     let opened = catch_unwind(|| {
         if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {
@@ -111,7 +111,7 @@ unsafe extern "C" fn open(
     let Ok(Some(opened)) = opened else { return ffi::SQLITE_CANTOPEN };
     // SAFETY: as above.
     unsafe { RawFile::write_open(file, opened) };
-    // SAFETY: null, or a place for the answer.
+    // SAFETY: null, or a valid out-pointer.
     if let Some(out_flags) = unsafe { out_flags.as_mut() } {
         *out_flags = flags;
     }
@@ -122,21 +122,21 @@ unsafe extern "C" fn delete(_vfs: *mut ffi::sqlite3_vfs, _name: *const c_char, _
     ffi::SQLITE_OK
 }
 
-/// No file beside the databases exists: else SQLite would look for journals to roll back.
+/// Reports that no file exists. Otherwise SQLite would look for hot journals to roll back.
 unsafe extern "C" fn access(
     _vfs: *mut ffi::sqlite3_vfs,
     _name: *const c_char,
     _flags: c_int,
     out: *mut c_int,
 ) -> c_int {
-    // SAFETY: SQLite gives a place for the answer.
+    // SAFETY: SQLite passes a valid out-pointer.
     if let Some(out) = unsafe { out.as_mut() } {
         *out = 0;
     }
     ffi::SQLITE_OK
 }
 
-/// Names are bytes, not paths.
+/// Returns the name unchanged, since database names are arbitrary bytes and not paths.
 unsafe extern "C" fn full_pathname(
     _vfs: *mut ffi::sqlite3_vfs,
     name: *const c_char,
@@ -179,7 +179,7 @@ unsafe extern "C" fn dl_close(_vfs: *mut ffi::sqlite3_vfs, _library: *mut c_void
 /// Returns the number of random bytes: all, or none.
 unsafe extern "C" fn randomness(_vfs: *mut ffi::sqlite3_vfs, size: c_int, out: *mut c_char) -> c_int {
     let Ok(len) = usize::try_from(size) else { return 0 };
-    // SAFETY: SQLite gives a buffer of `size` initialised bytes.
+    // SAFETY: SQLite passes a buffer of `size` initialised bytes.
     let out = unsafe { std::slice::from_raw_parts_mut(out.cast::<u8>(), len) };
     match catch_unwind(AssertUnwindSafe(|| getrandom::fill(out))) {
         Ok(Ok(())) => size,
@@ -199,7 +199,7 @@ fn now() -> i64 {
 }
 
 unsafe extern "C" fn current_time_int64(_vfs: *mut ffi::sqlite3_vfs, out: *mut i64) -> c_int {
-    // SAFETY: SQLite gives a place for the answer.
+    // SAFETY: SQLite passes a valid out-pointer.
     if let Some(out) = unsafe { out.as_mut() } {
         *out = now();
     }
@@ -207,7 +207,7 @@ unsafe extern "C" fn current_time_int64(_vfs: *mut ffi::sqlite3_vfs, out: *mut i
 }
 
 unsafe extern "C" fn current_time(_vfs: *mut ffi::sqlite3_vfs, out: *mut f64) -> c_int {
-    // SAFETY: SQLite gives a place for the answer.
+    // SAFETY: SQLite passes a valid out-pointer.
     if let Some(out) = unsafe { out.as_mut() } {
         *out = now() as f64 / MS_PER_DAY;
     }

@@ -1,5 +1,5 @@
-//! Temporary files: journals and the like. They are in memory within a budget of the process, then in an
-//! unlinked file on disk. On disk they leave at least as much free as they take.
+//! Temporary files: journals and the like. They are in memory within a budget of the process, then in an unlinked file
+//! on disk. On disk they leave at least as much space free as they use.
 //!
 //! This is not SQLite's own unix VFS, which keeps global lists and draws names from SQLite's random
 //! generator, both of which race in single-thread mode.
@@ -22,10 +22,10 @@ use crate::platform;
 
 const CHUNK: usize = 8 << 10;
 
-/// Disk space is reserved in steps of so many bytes.
+/// Disk space is reserved in steps of this many bytes.
 const DISK_STEP: u64 = 1 << 20;
 
-/// The size of what is staged for a transaction is checked each time that it has so many more bytes.
+/// The size of staged data is checked against the transaction limit each time it grows by this many bytes.
 const STAGED_STEP: u64 = 1 << 20;
 
 /// Budget of all temporary files together.
@@ -55,8 +55,8 @@ impl Budget {
         Self { make, ..self }
     }
 
-    /// A client that fills the disk with temporary tables gets an error before other programs notice: the
-    /// disk is the machine's.
+    /// Reserves disk space from the budget. The disk is shared with the whole machine, so a client that fills it with
+    /// temporary tables must get an error before other programs do.
     fn take_disk(&self, file: &File, bytes: u64) -> Result<(), Code> {
         let free = (self.free)(file).map_err(|error| write_code(&error))?;
         let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= free);
@@ -152,7 +152,7 @@ impl TempFile {
         Self { budget, chunks: Vec::new(), len: 0, disk: None, staged_for: None }
     }
 
-    /// The same file, for what this connection stages for its transaction.
+    /// Marks the file as holding data that this connection stages for its transaction.
     pub(super) fn staged_for(mut self, control: Option<Arc<Control>>) -> Self {
         self.staged_for = control;
         self
@@ -183,7 +183,7 @@ impl TempFile {
 
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Code> {
         let end = offset.checked_add(bytes.len() as u64).ok_or(ffi::SQLITE_FULL)?;
-        // An index of a temporary table is no part of the transaction.
+        // An index of a temporary table is not part of the transaction.
         if let Some(control) = self.staged_for.as_ref().filter(|control| control.holds_lock())
             && end / STAGED_STEP > self.len / STAGED_STEP
         {
@@ -241,7 +241,7 @@ impl TempFile {
     fn reach(&mut self, end: u64) -> bool {
         let Ok(count) = usize::try_from(end.div_ceil(CHUNK as u64)) else { return false };
         let missing = count.saturating_sub(self.chunks.len());
-        // On short memory the content goes to the disk.
+        // If memory is short, the content goes to the disk.
         let room = missing == 0 || memory::has_room(missing.saturating_mul(CHUNK));
         let fits = room && missing.checked_mul(CHUNK).is_some_and(|bytes| self.budget.take(bytes));
         if fits {
@@ -280,7 +280,7 @@ impl Drop for TempFile {
     }
 }
 
-/// The chunk of an offset, and the place within it.
+/// The chunk of an offset, and the offset within it.
 fn place(offset: u64) -> (usize, usize) {
     let chunk = usize::try_from(offset / CHUNK as u64).unwrap_or(usize::MAX);
     (chunk, usize::try_from(offset % CHUNK as u64).unwrap_or_default())
@@ -333,10 +333,10 @@ impl Drop for TempFallback {
     }
 }
 
-/// A file without a name, in the first directory that takes one.
+/// A file without a name, in the first directory in which one can be created.
 ///
 /// # Errors
-/// None of them does.
+/// No directory allows it.
 pub fn unlinked_file() -> io::Result<File> {
     let named = ["SQLITE_TMPDIR", "TMPDIR"].into_iter().filter_map(std::env::var_os).map(PathBuf::from);
     let usual = ["/var/tmp", "/tmp", "."].into_iter().map(PathBuf::from);

@@ -8,10 +8,10 @@ use super::main_file::Code;
 use crate::base::{PageNo, Part};
 use crate::pages::{Changes, CommitDenied, PAGE_NO_MAX, Page, Version, page1, pending_page};
 
-/// The page at a file offset, and the place within it; no page when the number is beyond SQLite's.
+/// The page at a file offset, and the offset within it; no page when the number is beyond SQLite's.
 pub(super) fn locate(offset: u64, page_size: u32) -> (Option<PageNo>, usize) {
     debug_assert!(page_size.is_power_of_two());
-    // Each fetch of a page comes here, so a division would show.
+    // Every page fetch calls this, so a division would be measurably slower than a shift.
     let bits = page_size.max(1).ilog2();
     let no = u32::try_from((offset >> bits) + 1).ok().filter(|no| *no <= PAGE_NO_MAX).map(PageNo);
     (no, usize::try_from(offset & ((1 << bits) - 1)).unwrap_or_default())
@@ -56,8 +56,8 @@ pub(super) fn untouched(pin: &Version) -> Changes {
     Changes { pages: BTreeMap::new(), n_pages: pin.n_pages() }
 }
 
-/// Makes the write set reach up to page `to`. Pages of the base that were cut off before in this transaction
-/// come back as zeros.
+/// Makes the write set reach up to page `to`. Pages of the base that were truncated earlier in this transaction come
+/// back as zeros.
 pub(super) fn grow(writes: &mut Changes, pin: &Version, to: u32) {
     let returning = writes.n_pages.saturating_add(1)..=to.min(pin.n_pages());
     for no in returning.map(PageNo).filter(|no| *no != pending_page(pin.page_size())) {
@@ -76,7 +76,7 @@ pub(super) fn grow(writes: &mut Changes, pin: &Version, to: u32) {
 /// does write, with 4 bytes for each.
 ///
 /// # Errors
-/// The written pages could not list the others.
+/// There are more unwritten pages than the written ones could list as free.
 pub(super) fn commit_bytes(
     base: &Version,
     n_pages: u32,

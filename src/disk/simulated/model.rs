@@ -7,7 +7,7 @@ use super::Survival;
 use crate::base::Prng;
 use crate::disk::{overwrite, resize};
 
-/// The unit that a medium writes whole or not at all.
+/// The unit that a medium writes atomically.
 const SECTOR_BYTES: u64 = 512;
 
 /// The unit of a hole.
@@ -203,7 +203,7 @@ impl Model {
         }
     }
 
-    /// A sync failed: each sector and cut becomes durable or never will.
+    /// Simulates a failed sync: each pending sector and truncation either becomes durable or is lost permanently.
     pub fn lose(&mut self, inode: usize) {
         self.settle(inode, Survival::Torn);
     }
@@ -303,7 +303,7 @@ fn survives(prng: &mut Prng, survival: Survival) -> bool {
     }
 }
 
-/// The write cut at the borders of sectors.
+/// Splits a write at sector boundaries.
 fn sectors(offset: u64, bytes: &[u8]) -> Vec<Change> {
     let mut pieces = Vec::new();
     let mut at = offset;
@@ -335,7 +335,7 @@ fn apply_names(names: &mut BTreeMap<String, usize>, change: &NameChange) {
         names.remove(name);
     }
     if let Some((name, inode)) = &change.there {
-        // An earlier name whose deletion was lost: no file has two.
+        // Remove any earlier name whose deletion was lost, since a file has only one name in this model.
         names.retain(|_, other| other != inode);
         names.insert(name.clone(), *inode);
     }

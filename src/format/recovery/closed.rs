@@ -6,12 +6,12 @@ use crate::format::segment::SEGMENT_HEADER;
 use crate::format::{Class, FormatError, names};
 
 impl ClosedSegment {
-    /// The number of entries in the name.
+    /// The number of entries that the segment should have, according to its name.
     fn promised(&self) -> u64 {
         self.last.0.saturating_sub(self.first.0).saturating_add(1)
     }
 
-    /// The number of them in whole batches, and where those end.
+    /// The number of those entries that are in intact batches, and the offset at which these batches end.
     fn usable(&self) -> (u64, u64) {
         let mut count = 0u64;
         let mut end = self.file.used.min(SEGMENT_HEADER.len() as u64);
@@ -30,7 +30,7 @@ impl ClosedSegment {
         self.usable().0 == self.promised() && self.file.entries.len() as u64 == self.promised()
     }
 
-    /// The name has an end before its beginning: the result of closing a segment without entries.
+    /// Whether the range in the name is empty, which happens when a segment is closed without entries.
     fn is_empty_range(&self) -> bool {
         self.last.next() == self.first && self.file.entries.is_empty()
     }
@@ -84,7 +84,8 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// C's filter: the contiguous segments at the end of the log, if they reach back to the snapshot.
+    /// Selects segments as the C library does: the contiguous segments at the end of the log, if they reach back to the
+    /// snapshot.
     fn continuing_the_snapshot(
         &mut self,
         closed: Vec<&'a ClosedSegment>,
@@ -99,16 +100,16 @@ impl<'a> Planner<'a> {
         let open: usize = self.log.open.iter().map(|file| file.entries.len()).sum();
         let reached = Index(end.0.saturating_add(open as u64));
         if end < index && reached < index {
-            // Segments that the snapshot made useless: they stay. An open one behind them would come right
-            // after them, or right after the snapshot; only a mark shows which.
+            // The snapshot has made these segments obsolete, and they are left in place. An open segment could follow
+            // either them or the snapshot. Only a mark shows which.
             let used = self.log.open.iter().find(|file| !file.unused());
             if used.is_none_or(|file| file.first(index).is_none()) {
                 self.cut_off = Some(self.behind_snapshot(reached));
             }
             return Ok(Vec::new());
         }
-        // Where open segments reach the snapshot from the closed ones, they come right after those. A
-        // snapshot of ours may be taken in the middle of an open segment, and C reads such a directory in the
+        // If the open segments fill the gap between the closed ones and the snapshot, they directly follow the closed
+        // ones. A snapshot of ours may be taken in the middle of an open segment, and C reads such a directory in the
         // same way.
         let mut run: Vec<&ClosedSegment> = Vec::new();
         let mut run_end = Index(0);
@@ -137,8 +138,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Takes the best of several segments with the same first index: an interrupted truncation leaves the old
-    /// one beside its beginning. The longer one is no risk: its additional entries were never truncated.
+    /// Takes the best of several segments with the same first index: an interrupted truncation leaves both the old
+    /// segment and its shortened copy. Choosing the longer one is safe: its additional entries were never truncated.
     fn take_best(&mut self, group: &[&ClosedSegment], newest: bool) -> Result<(), FormatError> {
         let canonical =
             |segment: &ClosedSegment| segment.file.name == names::closed_name(segment.first, segment.last);
@@ -146,7 +147,7 @@ impl<'a> Planner<'a> {
         let Some(best) = group.iter().max_by_key(|segment| rank(segment)) else { return Ok(()) };
         let earlier = self.plan.steps.len();
         self.take_closed(best, newest)?;
-        // The others go first: the best one may be renamed to the name of one of them.
+        // The others are removed first: the best one may be renamed to the name of one of them.
         let repair = self.plan.steps.split_off(earlier);
         let others = group.iter().filter(|segment| segment.file.name != best.file.name);
         others.into_iter().try_for_each(|segment| self.drop_redundant(segment))?;
@@ -170,14 +171,14 @@ impl<'a> Planner<'a> {
         }
         let defect = segment.defect();
         if segment.last <= self.snapshot_index() {
-            // Nothing is lost: the snapshot has it all. Earlier entries are of no use with a gap behind them.
+            // Nothing is lost: the snapshot has it all. Earlier entries are of no use with a gap after them.
             self.put_aside(&segment.file.name, &defect.text);
             self.restart_at(segment.last.next());
             return Ok(());
         }
-        // It was whole and durable when it got its name. Only a segment of C is loaded by C's rule, which
-        // drops the end of the log without a word.
-        // So is one in a log without marks that is empty, or held only the first configuration.
+        // The segment was complete and durable when it was closed, so missing entries are a loss. The C library instead
+        // drops the end of the log silently. That rule applies only to segments that it wrote, and, in a log without
+        // marks, to one that is empty or held only the first configuration.
         let is_written_by_c = segment.is_written_by_c()
             || (segment.file.size == 0 || segment.last == Index(1)) && !self.has_marks();
         let damaged = usable < segment.promised() && !is_written_by_c;
@@ -202,7 +203,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Renames a segment whose entries follow lost ones, unless the snapshot has them.
+    /// Quarantines a segment whose entries follow lost ones, unless the snapshot has them.
     fn quarantine_closed(&mut self, segment: &ClosedSegment) {
         if segment.last > self.snapshot_index() {
             self.note_lost_in_closed(segment);
@@ -242,7 +243,7 @@ impl<'a> Planner<'a> {
         }
         if segment.last <= self.snapshot_index() {
             if segment.first < self.plan.first_index {
-                // The next load would take it in the place of the damaged one, and find another log.
+                // Otherwise the next load would use it instead of the damaged segment, and arrive at a different log.
                 self.put_aside(&segment.file.name, "it overlaps a damaged segment");
             }
             return Ok(());
@@ -258,7 +259,7 @@ impl<'a> Planner<'a> {
             index = index.next();
         }
         if self.log.open.iter().any(|file| !file.unused()) {
-            // The log's end when the open segment was begun is unknown.
+            // It is unknown which of the overlapping segments the open one follows.
             return Err(self.unexpected(segment));
         }
         if segment.is_complete() {

@@ -1,5 +1,5 @@
-//! Lost entries: entries that were synced and are missing. The marks of later batches show them; a power
-//! failure loses no synced entry.
+//! Lost entries: entries that were synced and are missing. The marks of later batches reveal them. They indicate
+//! damage, since a power failure loses no synced entry.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -11,48 +11,48 @@ use crate::codec::membership::Configuration;
 use crate::format::names::FileName;
 use crate::format::segment::{BatchInfo, Behind, LastChange, Mark, SEGMENT_HEADER};
 
-/// Entries by which a segment with a single mark may be misplaced.
+/// A segment's only mark is trusted only if it is within this many entries of the expected index.
 const NEAR: u64 = 16_384;
 
-/// No entry takes less of a segment: its header and one word.
+/// The smallest size of an entry in a segment: its header and one word.
 const ENTRY_BYTES_MIN: u64 = 24;
 
 /// Entries that were durable and are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The first of them.
+    /// The index of the first lost entry.
     pub first: Index,
-    /// The last known one.
+    /// The index of the last entry that is known to be lost.
     pub last: Index,
-    /// The defect in their place.
+    /// The defect that was found where they should be.
     pub why: String,
     /// Whether files are missing or belong to another log, rather than damaged.
     pub misplaced: bool,
     /// The last entry whose head was read, and the highest term up to it.
     read_to: (Index, Term),
     configuration: Option<Configuration>,
-    /// Whether an entry behind that configuration may be a newer one.
+    /// Whether an entry after that configuration may be a newer one.
     may_hide_change: bool,
 }
 
 impl Loss {
-    /// The term of the last one; `None` if its head cannot be read.
+    /// The term of the last lost entry; `None` if its head cannot be read.
     pub fn term(&self) -> Option<Term> {
         let (index, term) = self.read_to;
         (index == self.last).then_some(term)
     }
 
-    /// The newest configuration among them that can be read.
+    /// The newest configuration among the lost entries that can be read.
     pub fn configuration(&self) -> Option<&Configuration> {
         self.configuration.as_ref()
     }
 
-    /// Whether one of them may be a configuration that is newer than all that can be read.
+    /// Whether a lost entry may be a configuration that is newer than all that can be read.
     pub fn may_hide_change(&self) -> bool {
         self.may_hide_change || self.term().is_none()
     }
 
-    /// Records entries that were found behind the end of the log, in the order of their indexes.
+    /// Records entries that were found past the end of the log, in the order of their indexes.
     fn note(&mut self, indexes: RangeInclusive<Index>, term: Term, change: &LastChange) {
         let (read_to, highest) = self.read_to;
         if *indexes.end() < self.first {
@@ -83,8 +83,8 @@ fn after(index: Index, count: u64) -> Index {
 }
 
 impl SegmentFile {
-    /// Forgets marks of good batches that this library did not write: see [`Mark`]. A single one counts only in
-    /// a closed segment whose name confirms it, or where its place in the log does.
+    /// Forgets marks of good batches that this library did not write: see [`Mark`]. A segment's only mark is trusted
+    /// only in a closed segment whose name confirms it, or where its position in the log does.
     pub(super) fn forget_foreign_marks(&mut self) {
         let named = match FileName::parse(&self.name) {
             FileName::Closed(first, _) => Some(first),
@@ -99,7 +99,7 @@ impl SegmentFile {
         };
         let confirmed = match (self.batches.len(), named) {
             (1, Some(named)) => self.first(named) == Some(named),
-            // The place of a single one in the log decides: `Planner::trusts_mark`.
+            // An open segment's only mark is judged later, by its position in the log: see `Planner::trusts_mark`.
             _ => self.batches.windows(2).all(follow),
         };
         if !confirmed {
@@ -112,9 +112,10 @@ impl SegmentFile {
         Some(self.batches.first()?.mark?.first(expected))
     }
 
-    /// The batches behind the defect that belong to this log, each with its first index. `firsts`: where the
-    /// segment can begin. A mark counts if the bytes before its batch can hold the entries before its index.
-    /// Bytes that C has left there, and segments that a client has stored, name other places.
+    /// The batches after the defect that belong to this log, each with its first index. `firsts` is the range of
+    /// indexes at which the segment can begin. A mark is trusted if the bytes before its batch could hold the entries
+    /// before its index. That rules out uninitialised bytes from the C library, and segments that a client has stored
+    /// as data: those indicate other positions.
     fn own_batches_after_defect(&self, firsts: &RangeInclusive<Index>) -> Vec<(Index, &Behind)> {
         let (least, most) = match self.first(*firsts.start()) {
             Some(first) => (after(first, self.entries.len() as u64), after(first, self.entries.len() as u64)),
@@ -128,7 +129,7 @@ impl SegmentFile {
             let first = mark.first(least);
             let distance = batch.offset.saturating_sub(defect);
             let fits = first <= after(most, distance / ENTRY_BYTES_MIN);
-            // Two in a row confirm each other, also where an earlier segment is missing.
+            // Two consecutive marks confirm each other, even where an earlier segment is missing.
             let follows =
                 before.replace((mark, batch.count)).is_some_and(|(it, count)| mark.follows(it, count));
             let is_later = first >= after(least, (distance > 0).into());
@@ -139,7 +140,7 @@ impl SegmentFile {
 }
 
 impl Planner<'_> {
-    /// The log ends here, but had more entries. Later segments are renamed.
+    /// Records that the usable log ends here, although it had more entries. Later segments are quarantined.
     pub(super) fn lose(&mut self, why: String, misplaced: bool) {
         if self.next() <= self.snapshot_index() {
             self.restart_at(self.snapshot_index().next());
@@ -156,7 +157,7 @@ impl Planner<'_> {
         });
     }
 
-    /// Where the next open segment can begin.
+    /// The range of indexes at which the next open segment can begin.
     fn possible_open_starts(&self) -> RangeInclusive<Index> {
         let next = self.next();
         let covered = self.snapshot_index().next();
@@ -181,14 +182,14 @@ impl Planner<'_> {
             .any(|(_, batch)| proves(batch))
     }
 
-    /// Records what the log had in an open segment, behind its end.
+    /// Adds the entries of an open segment that lie beyond the end of the usable log to the loss.
     pub(super) fn note_lost_in_open(&mut self, file: &SegmentFile) {
         let Some(loss) = &self.plan.loss else { return };
         let next = loss.read_to.0.next();
         self.note_lost_entries(file, file.first(next).unwrap_or(next), &self.possible_open_starts());
     }
 
-    /// Records what the log had in a closed segment, behind its end.
+    /// Adds the entries of a closed segment that lie beyond the end of the usable log to the loss.
     pub(super) fn note_lost_in_closed(&mut self, segment: &ClosedSegment) {
         self.note_lost_entries(&segment.file, segment.first, &(segment.first..=segment.first));
         if let Some(loss) = &mut self.plan.loss {
@@ -211,8 +212,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the only mark of an open segment is this library's: the place that it names is near, and others
-    /// are there, or the segment before it has a defect. Bytes that C has left there name any place.
+    /// Whether this library wrote the first mark of an open segment. If it is the only one, it must be near the
+    /// expected index, and either other segments have marks or the previous segment has a defect. Uninitialised bytes
+    /// from the C library can indicate any index.
     fn trusts_mark(&self, file: &SegmentFile, first: Index) -> bool {
         let is_behind_defect = self.cut_off.is_some() && first >= self.next();
         file.batches.len() > 1
@@ -225,8 +227,8 @@ impl Planner<'_> {
             || self.log.open.iter().any(|file| file.batches.len() > 1 && file.first(self.next()).is_some())
     }
 
-    /// Finds the place of an open segment. False if it is not at the end of the log so far: the entries
-    /// between are lost.
+    /// Finds the position of an open segment in the log. Returns `false` if it does not continue the log so far, which
+    /// means that the entries in between are lost.
     pub(super) fn place(&mut self, file: &SegmentFile) -> bool {
         let next = self.next();
         let covered = self.snapshot_index().next();
@@ -257,19 +259,19 @@ impl Planner<'_> {
 }
 
 impl ClosedSegment {
-    /// Whether it has batches of ours.
+    /// Whether the segment has batches that this library wrote.
     pub fn is_marked(&self) -> bool {
         self.file.first(self.first).is_some()
             || !self.file.own_batches_after_defect(&(self.first..=self.first)).is_empty()
     }
 
-    /// Whether its first head can be read, and is not ours.
+    /// Whether the head of its first batch is readable, and was not written by this library.
     pub(super) fn is_written_by_c(&self) -> bool {
         let is_first = |batch: &Behind| batch.offset == SEGMENT_HEADER.len() as u64;
         (!self.file.batches.is_empty() || self.file.behind.iter().any(is_first)) && !self.is_marked()
     }
 
-    /// The defect, if a batch in it has a mark for another place.
+    /// Describes the first batch whose mark contradicts its position in the log, if there is one.
     pub(super) fn misplaced(&self) -> Option<String> {
         let mut index = self.first;
         for batch in &self.file.batches {

@@ -89,7 +89,7 @@ impl Planner<'_> {
         if !file.tail_zero {
             let is_last =
                 self.log.open.iter().rfind(|other| !other.unused()).is_some_and(|it| it.name == file.name);
-            // Good batches of C behind the defect may have been acknowledged.
+            // Intact batches that the C library wrote after the defect may have been acknowledged.
             let is_torn =
                 is_last && !is_damaged && !file.behind.iter().any(|it| it.good && it.mark.is_none());
             self.copy_aside(file, why, is_torn);

@@ -1,8 +1,8 @@
-//! Batches behind a bad one. They show whether a power failure has torn a write, of which nothing was
-//! acknowledged, or synced bytes are damaged.
+//! The search for batches after a damaged one. They show whether a power failure tore a write that was never
+//! acknowledged, or whether synced bytes are damaged.
 //!
-//! Good heads lead from one batch to the next. Behind a bad head the rest of the file is always searched. The
-//! search also passes over the data of clients, so it is for the caller to check the marks of what it finds.
+//! An intact batch head gives the offset of the next batch. After a damaged head, the rest of the file is always
+//! scanned. The scan also covers clients' data, so the caller must check the marks of the batches that it finds.
 
 use super::{BatchHead, Mark, SEGMENT_HEADER, decode_head};
 use crate::base::crc::checksum;
@@ -11,28 +11,28 @@ use crate::base::{EntryKind, Reader, SLOT_BYTES, Term, page_pool};
 use crate::codec::command::Command;
 use crate::codec::membership::Configuration;
 
-/// A power failure leaves each of these in its old or in its new state.
+/// A power failure leaves each sector in its old or in its new state.
 const SECTOR_BYTES: usize = 512;
 
-/// No head is shorter: checksums, count, one entry header.
+/// The size of the shortest head: checksums, count and one entry header.
 const HEAD_BYTES_MIN: usize = 32;
 
-/// How many times the length of the file is checked against checksums, at most. Data can be made so that it
-/// is full of heads which all claim the rest of the file.
+/// The limit for the bytes that are checksummed, as a multiple of the file's length. Crafted data can be full of heads
+/// that each claim the rest of the file.
 const CHECKED_LENGTHS_MAX: usize = 4;
 
-/// A batch whose head is good.
+/// A batch at or after a defect, whose head is intact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Behind {
-    /// From the start of the file.
+    /// The offset from the start of the file.
     pub offset: u64,
-    /// Checksums, headers and data.
+    /// The length of the checksums, headers and data.
     pub len: u64,
     /// The index of its first entry, if it has a mark.
     pub mark: Option<Mark>,
     /// How many entries it has.
     pub count: u64,
-    /// The term of the last one.
+    /// The term of its last entry.
     pub term: Term,
     /// Whether its data is good too.
     pub good: bool,
@@ -57,7 +57,8 @@ impl LastChange {
 }
 
 impl Behind {
-    /// Whether it is good and longer than a page. A client's value of that length is split over several pages.
+    /// Whether the batch is intact and longer than a page. A client cannot forge such a batch, since a value of that
+    /// length is split over several pages.
     pub fn spans_a_page(&self) -> bool {
         self.good && self.len > SLOT_BYTES as u64
     }
@@ -84,8 +85,8 @@ pub fn behind(bytes: &[u8], begin: u64) -> Vec<Behind> {
     found
 }
 
-/// Whether the search could take something in this data for a head. A power failure must not leave such data
-/// behind a head that was not written. All parts are multiples of 8 bytes.
+/// Whether the search could mistake something in this data for a head. A power failure must not leave such data after a
+/// head that was not written. All parts are multiples of 8 bytes.
 pub fn imitates_head<'a>(data: impl Iterator<Item = &'a [u8]>) -> bool {
     let mut before = [0u64; 2];
     for part in data {
@@ -116,16 +117,16 @@ pub fn content_end(bytes: &[u8]) -> usize {
 
 struct Search<'a> {
     bytes: &'a [u8],
-    /// Bytes of data that may still be checked.
+    /// The number of bytes that may still be checksummed.
     unchecked: usize,
 }
 
-/// Batches in a row that the search has found. Only the last one may be bad.
+/// Consecutive batches that the search has found. Only the last one may be bad.
 struct Run {
     batches: Vec<Behind>,
-    /// No batch begins between the last of them and this place.
+    /// No batch begins between the last of them and this offset.
     searched_to: usize,
-    /// Whether they are more than a client can store in a page, or end as a log ends.
+    /// Whether they look like real batches: longer than a client can store in a page, or followed by unwritten space.
     is_log: bool,
 }
 
@@ -140,14 +141,14 @@ impl Search<'_> {
             has_entries |= is_applicable;
             run.is_log |= is_applicable && batch.spans_a_page();
             run.batches.push(batch);
-            // The length of a bad one may be a client's invention, and hide real batches.
+            // A damaged batch may be client data with a forged length, which would hide real batches.
             run.searched_to = if good { end - 8 } else { at };
             at = end;
             if !good {
                 break;
             }
         }
-        // In doubt a start is refused: that loses nothing.
+        // If in doubt, treat them as part of the log. At worst the node refuses to start, which loses nothing.
         run.is_log |= has_entries && is_unwritten(self.bytes, at) || self.unchecked == 0;
         run
     }
@@ -221,7 +222,7 @@ fn entry_mark(word: u64) -> Option<Option<Mark>> {
 /// is good up to a sector in which it has only the segment's original zeros.
 fn is_unwritten(bytes: &[u8], at: usize) -> bool {
     let Some(rest) = bytes.get(at..) else { return false };
-    // The count is not verified: it only counts as far as entry headers bear it out.
+    // The count is unverified, so trust it only as far as plausible entry headers follow.
     let headers = (at + 24..).step_by(16).zip(1..count(bytes, at).min(BATCH_ENTRIES_MAX));
     let more = headers.take_while(|(at, _)| entry_mark(word(bytes, *at)).is_some()).count();
     let head = rest.get(..HEAD_BYTES_MIN + 16 * more).unwrap_or(rest);

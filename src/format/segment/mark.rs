@@ -1,7 +1,7 @@
 //! Mark of a batch: the index of its first entry, in three bytes of the entry header that C never reads.
 //!
-//! C does not set them either: they hold zeros, or whatever was in memory. So a mark counts only where others
-//! confirm it ([`Mark::follows`]), or the name of the file.
+//! C does not set them either: they hold zeros, or whatever was in memory. So a mark is trusted only if other marks
+//! ([`Mark::follows`]) or the file's name confirm it.
 
 use crate::base::Index;
 
@@ -9,13 +9,13 @@ use crate::base::Index;
 const MARKED: u32 = 1 << 23;
 /// Set where [`Before::Durable`] was true.
 const DURABLE: u32 = 1 << 22;
-/// The bits for the index: a segment that is taken for another one is never this far away.
+/// The mask for the low bits of the index. They suffice, since a misplaced segment is never this far from its position.
 const INDEX: u32 = DURABLE - 1;
 
 /// The state of all bytes before a batch, in its segment and in earlier ones, when the batch was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Before {
-    /// They were synced: a power failure cannot have taken any of them.
+    /// They were synced: a power failure cannot have lost any of them.
     Durable,
     /// Some were written by the same call: they may be missing although this batch is there.
     SameWrite,
@@ -26,7 +26,7 @@ pub enum Before {
 pub struct Mark(u32);
 
 impl Mark {
-    /// The bytes for a batch whose first entry has this index; zeros, as of C, where it is unknown (0).
+    /// The bytes for a batch whose first entry has this index; zeros, which mean no mark, if the index is unknown (0).
     pub(super) fn encode(first: Index, before: Before) -> [u8; 3] {
         let durable = if before == Before::Durable { DURABLE } else { 0 };
         let mark = if first == Index(0) { 0 } else { MARKED | durable | low_bits(first) };
@@ -40,8 +40,8 @@ impl Mark {
         (mark & MARKED != 0).then_some(Self(mark))
     }
 
-    /// Whether the batch can stand right behind `count` entries that begin with the mark `before`. Bytes that
-    /// were left in memory do not count entries.
+    /// Whether this batch can directly follow a batch of `count` entries with the mark `before`. Uninitialised bytes
+    /// would not advance by the number of entries.
     pub fn follows(self, before: Self, count: u64) -> bool {
         let passed = (self.0 & INDEX).wrapping_sub(before.0 & INDEX) & INDEX;
         u64::from(passed) == count & u64::from(INDEX)

@@ -13,7 +13,7 @@ use crate::format::{Class, FormatError};
 
 const WAL_HEADER_BYTES: u64 = 32;
 const FRAME_HEADER_BYTES: usize = 24;
-/// Name, two sizes.
+/// The smallest encoded database: its name and two sizes.
 const ENTRY_BYTES_MIN: u64 = 24;
 /// Releases up to 1.16 count the bytes of the main part in 32 bits.
 const WRAP: u64 = 1 << 32;
@@ -109,7 +109,7 @@ fn decode_database<R: Read, P>(
     } else {
         source.skip(wal_size)?;
         if let Some(stated) = stated {
-            // A file may be longer than the database in it: SQLite goes by the header.
+            // A file may be longer than the database in it: SQLite trusts the header.
             pages.truncate(usize::try_from(stated).unwrap_or(usize::MAX));
         }
     }
@@ -153,7 +153,7 @@ fn overlay<R: Read, P>(
     if n_pages == 0 {
         return Err("WAL: a commit expected as last frame, found one that is not".to_owned());
     }
-    // Up to 1.18.1 the size in a commit frame never shrinks. SQLite goes by page 1.
+    // Up to 1.18.1 the size in a commit frame never shrinks. SQLite trusts page 1.
     let n_pages = stated.map_or(n_pages, |stated| stated.min(n_pages));
     let mut main = main.into_iter();
     let mut pages = Vec::new();
@@ -207,7 +207,7 @@ impl Header {
 struct Source<R> {
     reader: R,
     left: u64,
-    /// Read already, not consumed.
+    /// Bytes that `peek` has read, and that are not consumed yet.
     ahead: Vec<u8>,
 }
 
@@ -227,8 +227,8 @@ impl<R: Read> Source<R> {
         }
         self.left = self.left.saturating_sub((first.len() + rest.len()) as u64);
         self.reader.read_exact(rest).map_err(|error| match error.kind() {
-            // In a raw file: the size of the file was wrong. The error of a frame is more exact than "failed
-            // to fill".
+            // A plain end of file comes from an uncompressed file of the wrong size. An LZ4 error has a more precise
+            // message, which is kept.
             io::ErrorKind::UnexpectedEof if error.get_ref().is_none() => "the file ends too early".to_owned(),
             _ => error.to_string(),
         })

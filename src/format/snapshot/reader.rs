@@ -1,7 +1,8 @@
-//! The one reader of a snapshot's data file: it tells the form, decompresses, and verifies.
+//! The only reader of a snapshot's data file: it detects the form, decompresses, and verifies.
 //!
-//! Invariant: the last byte of the payload is returned only after the checksum of the whole file has held. So a caller
-//! with all bytes has the right ones, even a peer to which they were streamed. Only [`super::unchecked`] opts out.
+//! Invariant: the last byte of the payload is returned only after the checksum of the whole file has been verified. So
+//! a caller with all bytes has the right ones, even a peer to which they were streamed. Only [`super::unchecked`] opts
+//! out.
 
 use std::io::{self, Chain, Cursor, ErrorKind, Read};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub enum DataForm {
 }
 
 impl DataForm {
-    /// The bytes at the start of a file that tell its form.
+    /// The number of bytes at the start of a file that identify its form.
     pub const HEAD_BYTES: usize = page_table::MAGIC.len();
 
     /// The form of a file that begins with `head`.
@@ -49,7 +50,7 @@ pub struct SnapshotReader<R: Read> {
 }
 
 enum Content<R: Read> {
-    /// With the checksum of what was read.
+    /// The file, and the checksum of the bytes read so far.
     Uncompressed(R, u32),
     Compressed(Box<Lz4Reader<R>>),
 }
@@ -93,7 +94,7 @@ impl<R: Read> SnapshotReader<R> {
     /// Decodes and verifies the whole payload. `keep` takes each page as it comes, or says why it cannot.
     ///
     /// # Errors
-    /// The defect, C's text first; nothing of the data may be used then.
+    /// The defect, the C library's message first; nothing of the data may be used then.
     pub fn decode<P>(
         &mut self,
         keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
@@ -103,7 +104,7 @@ impl<R: Read> SnapshotReader<R> {
         if databases.is_err() && self.unconfirmed_checksum().is_some() {
             return databases;
         }
-        // A defect of the file makes its payload wrong too, and is more exact.
+        // A damaged file also makes the payload malformed. Report the file's defect, which is more precise.
         self.verify().and(databases)
     }
 

@@ -10,13 +10,13 @@ use super::{SnapshotDatabase, SnapshotReader, payload};
 pub struct Decoded<P> {
     /// The databases before the first defect of the payload's structure.
     pub databases: Vec<SnapshotDatabase<P>>,
-    /// Whether those are all.
+    /// Whether all databases were decoded.
     pub is_whole: bool,
     /// Why the bytes from some point on could not be read. Zeros stand in their place.
     pub unreadable: Option<String>,
 }
 
-/// As [`super::decode_data_with`], and calls `keep` for the same pages in the same order.
+/// Like [`super::decode_data_with`], and calls `keep` for the same pages in the same order.
 pub fn decode<P>(data: impl Read, len: u64, keep: impl FnMut(Arc<[u8]>) -> Result<P, String>) -> Decoded<P> {
     match SnapshotReader::open(data, len, None) {
         Ok(reader) => decode_padded(reader.payload_bytes(), reader.unverified(), keep),
@@ -35,7 +35,7 @@ fn decode_padded<P>(
     Decoded { databases, is_whole: is_whole && padded.unreadable.is_none(), unreadable: padded.unreadable }
 }
 
-/// Gives zeros from the first error on.
+/// A reader that returns zeros from the first error on.
 struct Padded<R> {
     inner: R,
     unreadable: Option<String>,

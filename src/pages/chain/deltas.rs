@@ -10,7 +10,7 @@ use super::Finished;
 use crate::base::PageNo;
 use crate::pages::{Database, Version, page1};
 
-/// A page has a block for each bit of a mask, the first one for the lowest.
+/// A page is divided into one block for each bit of a mask. The lowest bit stands for the first block.
 const BLOCKS: usize = u64::BITS as usize;
 
 /// Masks kept for one database: enough for a few hundred programs that write in turn.
@@ -26,12 +26,12 @@ pub(super) struct ChangeMasks {
     covered: Option<(u64, u64)>,
     /// Version, page and mask, oldest first.
     masks: VecDeque<(u64, PageNo, u64)>,
-    /// Versions and masks since the last query.
+    /// The number of versions and masks recorded since the last query.
     unasked: usize,
 }
 
 impl ChangeMasks {
-    /// The transaction makes version `seq` of `base`.
+    /// Records the transaction that turns `base` into version `seq`.
     pub(super) fn note(&mut self, base: &Version, seq: u64, transaction: &Finished) {
         let Some((mut first, last)) = self.covered else { return };
         let pages = &transaction.pages;
@@ -40,7 +40,7 @@ impl ChangeMasks {
             *self = Self::default();
             return;
         }
-        // Pages that are cut off may come back as zeros, without being written.
+        // Pages that are truncated may come back as zeros, without being written.
         let is_cut = transaction.n_pages < base.n_pages;
         if (last, last + 1) != (base.seq, seq) || is_cut || pages.len() > COMPARED_PAGES_MAX {
             self.masks.clear();

@@ -1,15 +1,16 @@
-//! Whether page 1 may leave the memory. Invariant: while it is in use, each version of the chain holds it.
+//! Whether page 1 may be evicted. Invariant: while it is in use, each version of the chain holds it.
 
 use super::Chain;
 use crate::base::{PageAddress, PageNo};
 use crate::pages::Page;
 
-/// Who needs page 1.
+/// Tracks the users that need page 1 in memory.
 #[derive(Default)]
 pub(in crate::pages) struct FirstPage {
     is_evictable: bool,
     users: u32,
-    /// What was read for them. A version that was built meanwhile may still have its address.
+    /// The image that was read back for the users, and its address. A version that was built meanwhile may still have
+    /// only that address.
     read: Option<(PageAddress, Page)>,
 }
 
@@ -39,7 +40,8 @@ impl Chain {
         &mut self.first_page
     }
 
-    /// Whether page 1 may be evicted. That of an empty or deleted database stays: it tells which of the two it is.
+    /// Whether page 1 may be evicted. It stays in memory for an empty or deleted database, since it distinguishes the
+    /// two.
     pub(in crate::pages) fn is_idle(&self) -> bool {
         let FirstPage { is_evictable, users, .. } = self.first_page;
         is_evictable && users == 0 && self.records.is_empty() && self.committed.n_pages > 1

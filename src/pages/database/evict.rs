@@ -14,19 +14,19 @@ impl Database {
         self.store.get().is_some()
     }
 
-    /// For a new connection, if there is a memory budget.
+    /// A new connection's share of the writers' caches, if there is a memory budget.
     pub fn cache_share(&self) -> Option<CacheShare> {
         self.store.get().cloned().map(CacheShare::new)
     }
 
-    /// Lets the store evict pages from now on. The first store stays.
+    /// Lets the store evict pages from now on. A later call does not replace the store.
     pub(in crate::pages) fn use_store(&self, access: &Arc<StoreAccess>) {
         self.store.get_or_init(|| Arc::clone(&access.store));
         let _before = self.renew_access(access);
         self.note_held();
     }
 
-    /// The versions of now get a new store access; returns what they were.
+    /// Gives the current versions a new store access, and returns them as they were before.
     pub(in crate::pages) fn renew_access(&self, access: &Arc<StoreAccess>) -> Vec<Arc<Version>> {
         self.chain().renew_access(access)
     }
@@ -48,8 +48,8 @@ impl Database {
         Arc::clone(pinned)
     }
 
-    /// The connections for whose pins more than `limit` bytes of the page file wait, of whatever database. With the
-    /// version and the bytes.
+    /// The connections whose pins keep more than `limit` bytes of the page file from being freed, counting the slots of
+    /// all databases. Each comes with its version and that number of bytes.
     pub fn pins_beyond_in_file(&self, limit: u64) -> Vec<(WriterId, u64, u64)> {
         let waiting = |version: &Version| version.access.as_deref().map_or(0, StoreAccess::kept_bytes);
         let found = self.pins.versions().map(|(who, version)| (who, version.seq(), waiting(&version)));
@@ -57,7 +57,7 @@ impl Database {
     }
 
     /// Changes the committed version. Where that loses most of its pages, as when the database is deleted, the store is
-    /// told: else their slots stay until others are taken.
+    /// notified. Otherwise their slots would not be freed until others are allocated.
     pub(super) fn change_committed<T>(&self, change: impl FnOnce(&mut Chain) -> T) -> T {
         let mut chain = self.chain();
         let before = chain.committed().n_pages();
@@ -73,7 +73,7 @@ impl Database {
         changed
     }
 
-    /// All committed pages in memory are new to the store.
+    /// Reports all committed pages in memory to the store as newly committed.
     pub(super) fn note_held(&self) {
         if let Some(store) = self.store.get() {
             store.note_committed(self.pin(View::Committed).tree.count_held());
@@ -89,7 +89,7 @@ impl Database {
 
 impl Drop for Database {
     fn drop(&mut self) {
-        // Empty ones come and go with each name that a client opens.
+        // Empty databases are not worth a sweep: one is created and dropped for each name that a client opens.
         if let Some(store) = self.store.get()
             && self.pin(View::Committed).n_pages() > 1
         {

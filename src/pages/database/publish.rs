@@ -71,7 +71,7 @@ impl Database {
             finished.prepared = Some(finished.pages.clone());
         }
         let large = finished.pages.len() > IN_PLACE_PAGES_MAX;
-        // Both also keep the replaced pages from being freed under the mutex.
+        // Holding both versions also keeps the replaced pages from being freed under the mutex.
         let kept = large.then(|| (self.repinned(&pinned), Arc::clone(&pinned)));
         let built = kept.as_ref().map(|(base, _)| advanced(base, &finished));
         self.chain().publish(who, pinned, finished, built)

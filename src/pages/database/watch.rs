@@ -14,7 +14,7 @@ const REPLACED_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub struct CommittedVersion {
     pub version: Arc<Version>,
-    /// No later log entry has contributed to it.
+    /// The index of the last log entry that may have contributed to this version.
     pub entry: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Page cache: the evicted pages that were used last.
 //!
-//! It consists of sets of eight pages, like a processor's cache, each with a mutex of its own. A slot of the page
-//! file belongs to one set. In a set a page that was read once goes before one that was used again.
+//! It consists of sets of eight pages, like a processor's cache, each with a mutex of its own. A slot of the page file
+//! belongs to one set. In a set a page that was read once is evicted before one that was used again.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard};
@@ -16,7 +16,7 @@ struct Set {
     /// Slots of the page file; 0 for none.
     slots: [u32; WAYS],
     pages: [Option<Page>; WAYS],
-    /// A bit for each page that was used since the hand passed it.
+    /// A bit for each page that was used since the clock hand passed it.
     used: u8,
     hand: usize,
     hits: u64,
@@ -25,7 +25,7 @@ struct Set {
 pub(super) struct PageCache(Box<[Mutex<Set>]>);
 
 impl PageCache {
-    /// A cache for so many pages, at least eight.
+    /// A cache for this many pages, at least eight.
     pub(super) fn new(pages: usize) -> Self {
         Self((0..(pages / WAYS).max(1)).map(|_| Mutex::default()).collect())
     }
@@ -37,7 +37,7 @@ impl PageCache {
         self.0.get(at).map(lock)
     }
 
-    /// The page, which counts as used.
+    /// Returns the page, and marks it as used.
     pub(super) fn get(&self, slot: u32) -> Option<Page> {
         let mut set = self.set(slot)?;
         let at = set.find(slot)?;
@@ -46,7 +46,7 @@ impl PageCache {
         set.pages.get(at)?.clone()
     }
 
-    /// The page; for the cache nothing has happened.
+    /// Returns the page without marking it as used or counting a hit.
     pub(super) fn peek(&self, slot: u32) -> Option<Page> {
         let set = self.set(slot)?;
         set.pages.get(set.find(slot)?)?.clone()
@@ -92,7 +92,8 @@ impl Set {
         self.pages.get_mut(at)?.take()
     }
 
-    /// The place of the next page that was not used since the hand passed it.
+    /// Advances the clock hand to the next page that was not used since the hand last passed it, and returns its
+    /// position.
     fn advance(&mut self) -> usize {
         loop {
             let at = self.hand;

@@ -23,16 +23,16 @@ pub struct MemoryFile(Arc<State>);
 #[derive(Debug, Default)]
 pub struct State {
     pub bytes: Mutex<Vec<u8>>,
-    /// Writes that succeed before the disk is full; 0: all.
+    /// Writes that succeed before the disk is full; 0 for no limit.
     pub writes_left: AtomicUsize,
-    /// Length at which the disk is full; 0: none.
+    /// Length at which the disk is full; 0 for no limit.
     pub len_max: AtomicUsize,
     pub requests: AtomicUsize,
     pub errors: Mutex<Vec<PageError>>,
 }
 
 impl MemoryFile {
-    /// A store on this file with a budget of so many pages.
+    /// A store on this file with a budget of this many pages.
     pub fn store(&self, pages: usize) -> PageStore {
         PageStore::new(Arc::new(self.clone()), MemoryBudget::new(pages * SLOT_BYTES))
     }

@@ -1,7 +1,7 @@
 //! Readers outside the node's process, which read the page file by addresses that they were given.
 //!
-//! They have no claim on those slots, so they are told before any slot is used again. And they can ask for the pages of a
-//! database to be written to the file although the budget has room for them.
+//! They have no claim on those slots, so they are told before any slot is used again. And they can ask for the pages of
+//! a database to be written to the file although they fit in the memory budget.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
@@ -12,7 +12,8 @@ use crate::pages::Database;
 /// Fewer pages than this, 4 MiB, are not written on request: they fit a reader's own cache.
 const PAGES_MIN: usize = 1024;
 
-/// Pages are written on request only if the disk has this much room, and four times their size. The log and snapshots come first.
+/// Pages are written on request only if the disk has this much space, and four times their size. The log and snapshots
+/// come first.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 
 type Listener = Box<dyn Fn() + Send>;
@@ -20,7 +21,7 @@ type Listener = Box<dyn Fn() + Send>;
 #[derive(Default)]
 pub(super) struct OutsideReaders {
     listener: Mutex<Option<Listener>>,
-    /// Each database at most once.
+    /// The databases whose eviction was requested, each at most once.
     wanted: Mutex<Vec<Weak<Database>>>,
 }
 
@@ -49,7 +50,7 @@ impl OutsideReaders {
     }
 }
 
-/// Whether so many pages in memory are written on request, if the disk has so much free space.
+/// Whether a request to evict this many pages should be granted, given the disk's free space.
 pub(super) fn is_worth_writing(pages: usize, free_bytes: Option<u64>) -> bool {
     pages >= PAGES_MIN && free_bytes.is_none_or(|free| free >= FREE_BYTES_MIN + 4 * bytes_of_slots(pages))
 }

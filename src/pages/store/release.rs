@@ -1,4 +1,4 @@
-//! What the store does for the owner of disk space: it returns free slots, pauses spills, and reports its usage.
+//! The store's part in managing disk space: it returns free slots, pauses spills, and reports its usage.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +24,7 @@ impl PageStore {
         bytes_of_slots(lock(&self.usage).on_disk)
     }
 
-    /// If that was requested, returns each free slot to the file system, and reports what is left.
+    /// If a release was requested, returns each free slot to the file system, and reports what is left.
     pub fn release(self: &Arc<Self>) -> Option<PageUsage> {
         if !self.release_wanted.swap(false, Ordering::SeqCst) {
             return None;
@@ -34,7 +34,7 @@ impl PageStore {
         space.reclaim(&self.outside);
         let holes = space.take_all_holes();
         self.punch(&holes, &space);
-        // A page table has the first page of each database itself.
+        // A page table stores page 1 of each database inline, so that page needs no slot.
         let held = |version: Arc<Version>| {
             version.tree.count_held() - usize::from(version.held(PageNo(1)).is_some())
         };
@@ -53,12 +53,13 @@ impl PageStore {
         (self.budget.bytes as u64).saturating_add(BUDGET_EXCESS_BYTES_MAX)
     }
 
-    /// Whether the file is full, and more than that is in memory. If so, the next spill is awaited.
+    /// Whether the file is full, and more than [`Self::overflow_bytes_max`] is in memory. If so, registers the caller
+    /// as waiting for the next spill.
     pub fn is_overflowing(&self) -> bool {
         let in_memory = || bytes_of_slots(self.count_held() + self.cache.len());
         self.is_full() && in_memory() > self.overflow_bytes_max() && {
             self.awaited.store(true, Ordering::SeqCst);
-            // A spill may have ended before it saw that.
+            // Check again: a spill may have ended before the flag was set.
             self.is_full()
         }
     }

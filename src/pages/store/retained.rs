@@ -1,4 +1,4 @@
-//! Retained slots: slots that are needed though no version may name them. They belong to the page table of a
+//! Retained slots: slots that are needed though no version may refer to them. They belong to the page table of a
 //! snapshot, or to an import: pages that come one by one, and belong to no version yet.
 
 use std::io;
@@ -39,7 +39,7 @@ pub struct RetainedSlots {
     claim: Arc<Claim>,
 }
 
-/// Takes pages into the file. Drop it when databases with these pages are attached, or when the pages are not
+/// Writes incoming pages to the file. Drop it when databases with these pages are attached, or when the pages are not
 /// needed.
 #[derive(Debug)]
 pub struct Import {
@@ -49,7 +49,7 @@ pub struct Import {
 }
 
 impl PageStore {
-    /// Reserves these slots. Unless nothing was written yet, they must be reserved already.
+    /// Reserves these slots. Once the store has written anything, they must already be covered by another reservation.
     pub fn reserve(self: &Arc<Self>, slots: impl IntoIterator<Item = u32>) -> RetainedSlots {
         let claim = Claim::new(&self.file);
         let slots = slots.into_iter().collect();
@@ -68,7 +68,8 @@ impl PageStore {
         self: &Arc<Self>,
         versions: impl IntoIterator<Item = &'a mut Version>,
     ) -> io::Result<RetainedSlots> {
-        // Until they are reserved, the store accesses keep the old slots, and this keeps the new ones.
+        // Until all slots are reserved below, the versions' store accesses protect the old slots, and this claim
+        // protects the new ones.
         let written = self.reserve([]);
         let mut named = SlotSet::default();
         for version in versions {
@@ -119,15 +120,15 @@ impl RetainedSlots {
         self.store.read(page, address, Caching::Bypass)
     }
 
-    /// These images will be read soon.
+    /// Hints that these images will be read soon.
     pub fn prefetch(&self, addresses: impl Iterator<Item = PageAddress>) {
         self.store.prefetch(addresses);
     }
 }
 
 impl Import {
-    /// Takes a page, and writes it to the file unless it is among the first. One of another size than a slot stays
-    /// in memory.
+    /// Takes a page, and writes it to the file unless it is among the first few. A page whose size differs from a
+    /// slot's stays in memory.
     pub fn add(&self, page: Page) -> io::Result<StoredPage> {
         let less = |left: usize| left.checked_sub(1);
         let is_held = || self.held_max.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
@@ -140,7 +141,7 @@ impl Import {
         let Some(address) = store.write([&page].into_iter(), &mut space)?.pop() else {
             return Ok(page.into());
         };
-        // It may have the image that was there before.
+        // The cache may still hold the slot's previous image.
         store.cache.remove(address.slot());
         space.reserve_taken(claim, address.slot());
         Ok(StoredPage::Evicted(address))

@@ -12,14 +12,14 @@ use crate::pages::Version;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PageDamage {
     Memory,
-    /// With the slot and the reason.
+    /// In the page file. The error has the slot and the reason.
     File(PageError),
 }
 
 /// One pass over the pages of a node.
 #[derive(Debug, Default)]
 pub struct PageScrub {
-    /// Page tables share most slots with the databases.
+    /// The slots checked so far. Page tables share most slots with the databases, and each is read once.
     verified: SlotSet,
 }
 
@@ -32,7 +32,7 @@ impl PageScrub {
         let is_intact = match version.address(no).zip(version.access.as_deref()) {
             None => version.tree.confirm_checksum(no),
             Some((address, access)) => {
-                // The cache first: statements read it without a check.
+                // Check the cache first, since statements read it without verification.
                 let cached = access.store.cache.peek(address.slot());
                 if cached.is_some_and(|it| address.verify(it.as_slice()).is_err()) {
                     return Err(PageDamage::Memory);

@@ -6,11 +6,11 @@ use super::PageStore;
 /// A seeded bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SeededBug {
-    /// Slots that the databases do not name are free at once, whatever older versions name.
+    /// Slots that the current versions do not use are freed at once, even if older versions refer to them.
     NoAccess,
-    /// The versions get their new store access before the slots are counted that they name.
+    /// The versions get their new store access before their slots are collected.
     EarlyAccess,
-    /// An image enters the cache when versions name its slot already.
+    /// An image enters the cache only after versions refer to its slot.
     LateCache,
     /// A snapshot reserves only the slots that it has written itself.
     NotRetained,
@@ -32,13 +32,13 @@ impl PageStore {
         false
     }
 
-    /// A moment at which other threads may do anything: tests do it here.
+    /// A point at which other threads may interleave. Tests run their concurrent actions here.
     #[cfg(test)]
     pub(super) fn interlude(&self) {
         super::tests::interlude();
     }
 
-    /// A moment at which other threads may do anything.
+    /// A point at which other threads may interleave. It does nothing outside tests.
     #[cfg(not(test))]
     #[expect(clippy::unused_self, reason = "as in the tests")]
     pub(super) const fn interlude(&self) {}

@@ -3,9 +3,9 @@
 //! There is no free list, and nothing is noted when a page is replaced. Everything that may read slots has a
 //! [`Claim`], and each claim has a set of slots. A slot is free if it is in the set of no claim that still exists.
 //!
-//! * All versions between two sweeps share a claim. Its set is what the databases and retained sets named at the
-//!   first sweep, and what was written or reserved until the second. So an old reader keeps the slots of its own
-//!   time, however much is written later.
+//! * All versions between two sweeps share a claim. Its set is what the databases and retained sets referred to at the
+//!   first sweep, and what was written or reserved until the second. So an old reader keeps the slots of its own time,
+//!   however much is written later.
 //! * A retained set has a claim of its own.
 
 use std::ops::Range;
@@ -16,13 +16,14 @@ use super::PageIo;
 use super::outside::OutsideReaders;
 use super::slot_set::SlotSet;
 
-/// Slots of one hole at most, 64 MiB: reads of the file may wait while it is made.
+/// The most slots in one hole, 64 MiB. Reads of the file may block while a hole is punched.
 const HOLE_SLOTS_MAX: u64 = 16_384;
 
 /// Keeps a set of slots from being written until it is dropped.
 #[derive(Debug)]
 pub(super) struct Claim {
-    /// For old versions: how many slots are not free because of them and of newer old ones.
+    /// For the claim of old versions: the number of slots that they and later superseded versions keep from being
+    /// freed.
     pub(super) kept: AtomicUsize,
     file: Arc<dyn PageIo>,
 }
@@ -39,28 +40,28 @@ impl Drop for Claim {
     }
 }
 
-/// Numbers of slots.
+/// The usage of the page file, in slots.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {
     pub(super) on_disk: usize,
-    /// Those of them that may be written.
+    /// The allocated slots that may be written again.
     pub(super) free: usize,
 }
 
 #[derive(Debug)]
 pub(super) struct FreeSpace {
-    /// All sets below together.
+    /// The union of `current`, `old` and `retained`.
     taken: SlotSet,
     /// No slot before this one is free.
     next: u32,
-    /// The same for slots that have room on the disk.
+    /// No slot before this one is both free and allocated on disk.
     next_on_disk: u32,
     /// The set of the versions since the last sweep. It includes those of all retained sets.
     current: SlotSet,
-    /// The claims of versions before, oldest first.
+    /// The claims of versions from before the last sweep, with their slots, oldest first.
     old: Vec<(Weak<Claim>, SlotSet)>,
     retained: Vec<(Weak<Claim>, SlotSet)>,
-    /// Slots that take room on the disk.
+    /// The slots for which disk space is allocated.
     on_disk: SlotSet,
     /// Slots that were taken since the last sweep.
     taken_since: usize,
@@ -87,7 +88,7 @@ fn header() -> SlotSet {
 }
 
 impl FreeSpace {
-    /// Takes the lowest free slot that has room on the disk, else the lowest free one.
+    /// Takes the lowest free slot that is already allocated on disk, else the lowest free one.
     pub(super) fn take(&mut self) -> Option<u32> {
         let on_disk = self.taken.first_missing(self.next_on_disk, Some(&self.on_disk));
         self.next_on_disk = on_disk.unwrap_or(u32::MAX);
@@ -103,12 +104,12 @@ impl FreeSpace {
         Some(slot)
     }
 
-    /// A write has shown whether this slot has room on the disk.
+    /// Records whether this slot is allocated on disk, after a write to it has succeeded or failed.
     pub(super) fn note_written(&mut self, slot: u32, is_allocated: bool) {
         if is_allocated { self.on_disk.insert(slot) } else { self.on_disk.remove(slot) }
     }
 
-    /// A slot that was just taken is not used after all.
+    /// Frees a slot that was just taken, and is not used after all.
     pub(super) fn put_back(&mut self, slot: u32) {
         self.taken.remove(slot);
         self.current.remove(slot);
@@ -148,8 +149,8 @@ impl FreeSpace {
         all
     }
 
-    /// Ends a sweep. `named`: the slots of the retained sets, and of the versions of now. `before`: the claim of
-    /// the versions before.
+    /// Ends a sweep. `named` has the slots of the retained sets and of the current versions. `before` is the claim of
+    /// the earlier versions.
     pub(super) fn end_sweep(&mut self, named: SlotSet, before: Weak<Claim>) {
         self.old.push((before, std::mem::replace(&mut self.current, named)));
         self.taken_since = 0;
@@ -182,8 +183,8 @@ impl FreeSpace {
         Usage { on_disk, free: on_disk.saturating_sub(self.taken.len()) }
     }
 
-    /// Ranges of free slots whose room the file system should get back. None while no more are free than will be
-    /// written again soon: an eighth of the file, or `spare_min`.
+    /// Takes the ranges of free slots whose disk space should be returned to the file system. There are none unless
+    /// more slots are free than will soon be reused: an eighth of the file, and at least `spare_min`.
     pub(super) fn take_holes(&mut self, spare_min: usize) -> Vec<Range<u64>> {
         let Usage { on_disk, free } = self.usage();
         match free > spare_min.max(on_disk / 8) {
@@ -192,7 +193,7 @@ impl FreeSpace {
         }
     }
 
-    /// The same for every free slot.
+    /// Like [`Self::take_holes`], but takes every free slot.
     pub(super) fn take_all_holes(&mut self) -> Vec<Range<u64>> {
         self.on_disk.remove_all_but(&self.taken, HOLE_SLOTS_MAX)
     }

@@ -1,7 +1,8 @@
 //! Spill: committed pages are written to the page file and evicted, so that the databases keep within their
 //! memory budget.
 //!
-//! The pages of an eighth of the budget go at a time, neighbours together. Nothing is synced: the log has it all.
+//! An eighth of the budget is written at a time, with adjacent pages together. Nothing is synced, since the log has all
+//! the data.
 
 use std::io;
 use std::ops::Range;
@@ -18,10 +19,10 @@ use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, slot_of
 use crate::pages::tree::Written;
 use crate::pages::{Database, Page, View};
 
-/// Pages that are written with one call, if the file has room for them side by side.
+/// The number of pages that are written with one call, if adjacent slots are free.
 pub(super) const PAGES_PER_WRITE: usize = 256;
 
-/// Pages that are evicted while a database's mutex is held: 30 us.
+/// The number of pages that are evicted in one hold of a database's mutex, which takes 30 us.
 const PAGES_PER_LOCK: usize = 32;
 
 impl PageStore {
@@ -29,7 +30,7 @@ impl PageStore {
     /// store's.
     pub fn attach(self: &Arc<Self>, database: &Arc<Database>) {
         if database.page_size() as usize == SLOT_BYTES && !database.has_store() {
-            // Under the lock: a sweep or a spill that finds the database finds it with its first store access.
+            // Hold the lock throughout, so that no sweep or spill sees the database before it has a store access.
             let mut databases = lock(&self.databases);
             if databases.len() == databases.capacity() {
                 databases.retain(|database| database.strong_count() > 0);
@@ -48,13 +49,13 @@ impl PageStore {
         })
     }
 
-    /// A database is gone, or most of its pages, whose slots a sweep would free.
+    /// Requests a sweep, to free the slots of a database that was dropped or has lost most of its pages.
     pub(in crate::pages) fn note_dropped(&self) {
         self.sweep_wanted.store(true, Ordering::SeqCst);
         self.file.request_spill();
     }
 
-    /// Pages were committed, and are in memory beside the cache.
+    /// Counts newly committed pages, which are in memory outside the cache, and requests a spill if one is due.
     pub(in crate::pages) fn note_committed(&self, pages: usize) {
         let before = self.unspilled.fetch_add(pages, Ordering::Relaxed);
         if before.saturating_add(pages) >= self.spill_at() {
@@ -62,17 +63,17 @@ impl PageStore {
         }
     }
 
-    /// The number of these pages at which a spill is due: an eighth of the budget.
+    /// The number of unspilled pages at which a spill is due: an eighth of the budget.
     pub(super) fn spill_at(&self) -> usize {
         self.budget.bytes / SLOT_BYTES / 8
     }
 
-    /// Pages that may be in memory beside the cache: a quarter of the budget.
+    /// Pages that may be in memory outside the cache: a quarter of the budget.
     fn unspilled_max(&self) -> usize {
         2 * self.spill_at()
     }
 
-    /// The same in bytes.
+    /// [`Self::unspilled_max`] in bytes.
     pub(in crate::pages) fn unspilled_bytes_max(&self) -> u64 {
         bytes_of_slots(self.unspilled_max())
     }
@@ -81,16 +82,16 @@ impl PageStore {
         self.unspilled.load(Ordering::SeqCst) > self.unspilled_max()
     }
 
-    /// Whether so much of the budget is in use that nobody may write, and the file has no room.
+    /// Whether writes must be refused: the budget is exceeded, and the page file cannot grow.
     pub fn is_full(&self) -> bool {
         self.full.load(Ordering::SeqCst) && self.is_beyond_budget()
     }
 
-    /// Whether so much of the budget is in use beside the cache that writers must wait for a spill. While the file
-    /// has no room they do not wait, but are refused.
+    /// Whether so much of the budget is in use outside the cache that writers must wait for a spill. While the file has
+    /// no space they do not wait, but are refused.
     pub fn is_behind(&self) -> bool {
         let is_behind = || self.is_beyond_budget() && !self.full.load(Ordering::SeqCst);
-        // Before the second look: a spill that ends between the two must find out that somebody waits.
+        // Set the flag, then check again: a spill that ends between the two checks must see that a writer is waiting.
         is_behind() && {
             self.awaited.store(true, Ordering::SeqCst);
             is_behind()
@@ -102,7 +103,7 @@ impl PageStore {
         self.awaited.swap(false, Ordering::SeqCst)
     }
 
-    /// Frees the slots that nothing names any more. Then, if a spill is due, writes the committed pages that are in
+    /// Frees the slots that nothing refers to any more. Then, if a spill is due, writes the committed pages that are in
     /// memory to the file, and evicts them. Returns their number.
     ///
     /// # Errors
@@ -130,7 +131,8 @@ impl PageStore {
         for database in self.outside.take_wanted() {
             let held = database.pin(View::Committed).tree.count_held();
             if is_worth_writing(held, self.file.free_bytes()) && !self.spills_paused.load(Ordering::SeqCst) {
-                // The budget does not need this, so a failure stops no writer. The processes go on asking for the images.
+                // The budget does not need this, so a failure stops no writer. The processes keep asking for the
+                // images.
                 count += self.evict_after(&database, PageNo(1), space).unwrap_or(0);
             }
         }
@@ -138,7 +140,7 @@ impl PageStore {
     }
 
     fn free_slots(self: &Arc<Self>, space: &mut FreeSpace) {
-        // A full file has room again only where slots become free.
+        // On a full disk, only a sweep can make slots available.
         let is_wanted = self.sweep_wanted.swap(false, Ordering::SeqCst) || self.full.load(Ordering::SeqCst);
         if is_wanted || space.is_sweep_due() {
             self.sweep(space);
@@ -157,10 +159,11 @@ impl PageStore {
         }
     }
 
-    /// Finds out which slots the databases name now, and gives their versions a new claim. Returns the number
-    /// of slots that only retained sets have.
+    /// Finds out which slots the databases refer to now, and gives their versions a new claim. Returns the number of
+    /// slots that only retained sets have.
     pub(super) fn sweep(self: &Arc<Self>, space: &mut FreeSpace) -> usize {
-        // Before the list of databases, to which an import adds its own before it ends.
+        // Collect the retained slots before listing the databases: an import attaches its databases before it releases
+        // its slots.
         let early = self.has_bug(SeededBug::EarlyDatabases).then(|| self.databases());
         self.interlude();
         let reserved = space.begin_sweep();
@@ -168,7 +171,8 @@ impl PageStore {
         let before = std::mem::replace(&mut *lock(&self.claim), Claim::new(&self.file));
         self.interlude();
         for database in &early.unwrap_or_else(|| self.databases()) {
-            // In one step: a version with the new store access that is unknown here would lose its pages.
+            // Renew the access and get the versions atomically. A version that has the new access but is not scanned
+            // here would lose its pages.
             let mut versions = database.renew_access(&self.access(database));
             self.interlude();
             if self.has_bug(SeededBug::EarlyAccess) {
@@ -191,7 +195,7 @@ impl PageStore {
     fn evict_committed(self: &Arc<Self>, space: &mut FreeSpace) -> io::Result<usize> {
         let databases = self.databases();
         let sizes = databases.iter().map(|database| database.pin(View::Committed).n_pages() as usize);
-        // Small databases take the room of the cache.
+        // Nothing is evicted while all databases fit in the unused part of the cache's budget.
         if sizes.sum::<usize>() + self.cache.len() <= cache_pages(self.budget) {
             return Ok(0);
         }
@@ -205,7 +209,8 @@ impl PageStore {
         Ok(count)
     }
 
-    /// One pass over the committed pages that follow `after`: those committed behind it are left for the next call.
+    /// Evicts the committed pages after page `after`, in one pass. Pages that are committed where the pass has already
+    /// been are left for the next call.
     fn evict_after(
         self: &Arc<Self>,
         database: &Arc<Database>,
@@ -250,7 +255,7 @@ impl PageStore {
             pages.into_iter().zip(addresses).map(|((no, page), address)| (no, page, address)).collect();
         let cache =
             || written.iter().for_each(|(_, page, address)| self.cache.put(address.slot(), page.clone()));
-        // Before any version names the slots: else a reader may find the image that was there before.
+        // Update the cache before any version refers to the slots. Otherwise a reader may find a slot's previous image.
         if !self.has_bug(SeededBug::LateCache) {
             cache();
         }

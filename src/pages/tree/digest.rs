@@ -1,4 +1,4 @@
-//! Digest: a number that stands for the content of a tree, the same on every node and in every run.
+//! Digest: a hash of the content of a tree, the same on every node and in every run.
 //!
 //! It is the sum of one term for each page that is not all zeros, made of the page's number and checksum. So it does
 //! not depend on the height of the tree, nor on which pages are evicted: their addresses have the checksum.
@@ -22,7 +22,7 @@ impl Clone for Sum {
 }
 
 impl Sum {
-    /// A page below the node has changed.
+    /// Invalidates the sum, after a page below the node has changed.
     pub(super) fn forget(&mut self) {
         *self.0.get_mut() = 0;
     }
@@ -57,7 +57,7 @@ impl Clone for LeafSums {
 }
 
 impl LeafSums {
-    /// The page at `at` has changed.
+    /// Invalidates the sum and the checksum of the page at `at`, which has changed.
     pub(super) fn forget(&mut self, at: usize) {
         self.all.forget();
         if let Some(checksum) = self.checksums.get_mut().and_then(|all| all.get_mut(at)) {
@@ -100,7 +100,7 @@ impl Tree {
         self.find(no).is_some_and(|(leaf, at)| leaf.sums.known(at).is_some()) && !self.confirm_checksum(no)
     }
 
-    /// Replaces a page beneath its checksum, as a fault of the memory does.
+    /// Replaces a page without updating its checksum, to simulate memory corruption.
     #[cfg(test)]
     pub(in crate::pages) fn damage(&mut self, no: PageNo, page: crate::pages::Page) {
         let right = self.checksum(no).unwrap();
@@ -123,8 +123,8 @@ impl Tree {
     }
 }
 
-/// `first`: the key of the node's first page. `zeros`: the checksum of a page of zeros, which one node may store and
-/// another may never have written.
+/// The sum of the pages under `node`. `first` is the key of the node's first page. `zeros` is the checksum of a page of
+/// zeros, which one replica may store and another may never have written.
 fn sum(node: &Node, level: u32, first: u64, zeros: u32) -> u64 {
     match node {
         Node::Inner(inner) => inner.sum.get_or(inner.children.iter().zip(0..).filter_map(|(child, at)| {

@@ -24,7 +24,7 @@ impl Tree {
         evict(&mut self.root, self.level, written.part(..end));
     }
 
-    /// Calls `note` with the address of each evicted page, but for nodes that the tree `known` shares.
+    /// Calls `note` with the address of each evicted page, except in nodes that the tree `known` shares.
     pub(in crate::pages) fn addresses(&self, known: Option<&Self>, note: &mut impl FnMut(PageAddress)) {
         addresses(&self.root, known.map(|known| &*known.root), note);
     }
@@ -78,8 +78,8 @@ fn evict(node: &mut Arc<Node>, level: u32, written: &[Written]) {
                 if let Some(found) = leaf.slots.get_mut(at)
                     && found.held().is_some_and(|held| held.is_same(page))
                 {
-                    // It stays lendable: the image is the same.
-                    // If it has changed in memory, it must not get a checksum that fits.
+                    // The page stays lendable, since the image is the same. Keep any known checksum, so that a page
+                    // which was corrupted in memory does not get a matching one.
                     *found = Slot::Evicted(Some(
                         leaf.sums.known(at).map_or(*address, |sum| address.expecting(sum)),
                     ));

@@ -15,10 +15,11 @@ use crate::format::segment::BatchHead;
 
 const BLOCK_BYTES: u64 = CHUNK_BYTES as u64;
 
-/// Limit for remembered batches, at 64 KiB for each GiB. The one that was not used for longest is verified again.
+/// Limit for remembered batches, at 64 KiB for each GiB. The least recently used one is forgotten, and must be verified
+/// again.
 const BATCHES_MAX: usize = 256;
 
-/// See the module's description.
+/// Reads parts of large entries, and remembers the block checksums of their batches.
 #[derive(Default)]
 pub struct PartReader {
     /// The most recently used first.

@@ -7,8 +7,8 @@ use crate::base::{Index, Unread};
 use crate::disk::Disk;
 use crate::storage::snapshots::complete_snapshots;
 
-/// Returns the damage among the entries up to `durable`, which are committed and on disk. Those up to `snapshot` may have
-/// been deleted, but from `oldest` on, where the node's log began, only in their order.
+/// Returns the damage among the entries up to `durable`, which are committed and on disk. Entries up to `snapshot` may
+/// have been deleted. But from `oldest` on, where the node's log began, that must not leave a gap.
 ///
 /// # Errors
 /// The log could not be checked.
@@ -66,7 +66,7 @@ fn check_segments<'a, D: Disk>(
     names: impl IntoIterator<Item = &'a String>,
     (mut next, last): (Index, Index),
 ) -> Result<Option<String>, Unread> {
-    // It wants no entry, and so checks all batches.
+    // This reader wants no entry, so it only verifies all batches.
     let mut reader = Found { entries: Vec::new(), next: Index(u64::MAX), last: Index(u64::MAX), part: None };
     for name in names {
         if next > last {

@@ -37,11 +37,11 @@ pub fn prepare<D: Disk>(disk: &mut D) -> Result<(), LoadError> {
     delete(disk, &useless)
 }
 
-/// Makes the directory that of a new cluster with this node alone, if its id is the bootstrap id and the
-/// directory is empty. Returns whether it did.
+/// Initialises the directory for a new cluster with this node alone, if its id is the bootstrap id and the directory is
+/// empty. Returns whether it did.
 ///
-/// The log comes before the metadata: whatever a crash leaves of this loads as if all had been done. C stores
-/// the metadata first, so a directory with these alone is completed too.
+/// The log is written before the metadata, so whatever a crash leaves loads as if the bootstrap had finished. The C
+/// library stores the metadata first, so a directory with only metadata is completed too.
 ///
 /// # Errors
 /// When a metadata file is damaged, or the disk fails.
@@ -99,7 +99,7 @@ pub fn make_new<D: Disk>(disk: &mut D) -> Result<bool, LoadError> {
     delete(disk, &left).map(|()| true)
 }
 
-/// Makes a new directory that of a cluster which begins with this snapshot.
+/// Initialises a new directory for a cluster which begins with this snapshot.
 ///
 /// # Errors
 /// When the disk fails. The files are gone then.
@@ -112,12 +112,13 @@ pub fn begin_with<D: Disk>(disk: &mut D, snapshot: &FinishedSnapshot) -> Result<
         disk.rename(from, to).map_err(|error| LoadError::disk("rename", from, &error))
     };
     let placed = renames.iter().try_for_each(&mut rename);
-    // Before the metadata: else a crash can leave a node without its databases, where no restore can be repeated.
+    // Sync before the metadata. Otherwise a crash can leave a node without its databases, where no restore can be
+    // repeated.
     let placed = placed.and_then(|()| sync_dir(disk));
     placed.and_then(|()| store_metadata(disk, &first)).inspect_err(|_| {
         let files = renames.iter().flat_map(|(from, to)| [from.as_str(), to]);
         for name in files.chain([names::metadata_name(first.version)]) {
-            // The disk has failed already; the first error says more.
+            // The disk has failed already; the first error is more informative.
             let _ = disk.unlink(name);
         }
     })

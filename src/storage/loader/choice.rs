@@ -14,8 +14,8 @@ pub(super) struct Start<P> {
     pub damaged: Vec<(SnapshotFiles, FormatError)>,
 }
 
-/// Chooses the newest snapshot that the log continues. Older ones count when the log has all that newer ones
-/// promise. C tries the newest only.
+/// Chooses the newest snapshot that the log continues. An older one is usable if the log has all entries that the newer
+/// ones cover. C tries the newest only.
 pub(super) fn choose<D: Disk, P: LoadedPage>(
     disk: &mut D,
     listing: &Listing,
@@ -54,7 +54,7 @@ pub(super) fn choose<D: Disk, P: LoadedPage>(
     Err(refused.into())
 }
 
-/// C's order puts the term before the index. So an entry of an older term behind one of a newer (left by
+/// C's order puts the term before the index. So an entry of an older term after one of a newer (left by
 /// `dqlite_node_recover`) makes a newer snapshot count as an older one. The log shows which is newer.
 fn prefer_higher<D: Disk, P: LoadedPage>(
     disk: &mut D,

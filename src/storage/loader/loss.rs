@@ -1,6 +1,5 @@
-//! Lost entries that were durable. The only node that had them starts only if the operator allows it. A node
-//! of a cluster gets them again from the others. Until then it must not vote for a candidate that lacks them
-//! too.
+//! Lost entries that were durable. If no other node had them, this one starts only if the operator allows it. A node of
+//! a cluster gets them again from the others. Until then it must not vote for a candidate that lacks them too.
 //!
 //! The lost entries may be those that added the other nodes. So the newest configuration among them decides
 //! who is a member, and is kept in the `lacking-*` file.
@@ -31,7 +30,7 @@ pub(super) struct Remains<'a> {
 
 /// Entries that a node starts without, and gets from the others.
 pub(super) struct Lack {
-    /// The last of them.
+    /// The term and index of the last lost entry.
     pub last: (Term, Index),
     /// The newest configuration that the node has had.
     pub configuration: Configuration,
@@ -87,13 +86,14 @@ enum Decision<'a> {
     /// No loss needs to be recorded.
     Proceed,
     ProceedWithout(Lack),
-    /// The loss that this load has found stops it, with this advice.
+    /// The load is refused, with this advice, because of the loss that it has just found.
     RefuseNew(&'a Loss, &'static str),
     /// Entries up to this one are still missing, and no other voter is known that could send them.
     RefuseEarlier(Index),
 }
 
-/// `earlier`: the loss that an earlier start has marked, unless the log has those entries again.
+/// Decides how to handle lost entries. `earlier` is the loss that an earlier start has marked, unless the log has those
+/// entries again.
 fn decide<'a>(
     remains: &Remains<'_>,
     plan: &'a LogPlan,
@@ -134,7 +134,7 @@ fn decide<'a>(
     }
 }
 
-/// Two losses as one. The one that reaches further has the newer configuration, if it has any.
+/// Merges two losses. The one that reaches further has the newer configuration, if it has any.
 fn combined(earlier: LostEntries, new: LostEntries) -> LostEntries {
     let (further, other) = if earlier.last >= new.last { (earlier, new) } else { (new, earlier) };
     LostEntries { last: further.last, configuration: further.configuration.or(other.configuration) }
@@ -165,8 +165,8 @@ pub(super) fn record<D: Disk>(disk: &mut D, listing: &Listing, lack: &Lack) -> R
     let file = if listing.lacking.contains(&lack.last) { disk.open(&name) } else { disk.create(&name) };
     let mut file = file.map_err(failed)?;
     disk.write_at(&mut file, 0, &lack.configuration.encode()).map_err(failed)?;
-    // Before the log is cut: else a crash forgets that there are other voters.
+    // Sync before the log is truncated. Otherwise a crash forgets that there are other voters.
     disk.sync(&mut file).map_err(failed)?;
-    // Before the log is cut: else a crash leaves one that looks complete.
+    // Sync before the log is truncated. Otherwise a crash leaves one that looks complete.
     disk.sync_dir().map_err(|error| LoadError::disk("sync", "the directory", &error))
 }

@@ -29,19 +29,20 @@ pub(super) fn is_short_metadata(name: &str, size: u64) -> bool {
     matches!(FileName::parse(name), FileName::Metadata(_)) && size < metadata::METADATA_BYTES as u64
 }
 
-/// All segments. Of the payloads of commands the last ones are kept, and the lengths of all.
+/// Reads all segments. Only the newest command payloads stay in memory; of the others, only the length is kept.
 ///
 /// # Errors
 /// A segment cannot be read.
 pub fn log<D: Disk>(disk: &mut D, listing: &Listing, files: &[(String, u64)]) -> Result<Log, LoadError> {
     let mut log = Log::default();
     let mut kept = Kept { bytes: 0, files: 0, compared: overlapping(listing) };
-    // Before page tables up to a gigabyte of log stays for peers that lag. It is checked when they need it.
+    // With page tables, up to a gigabyte of log before the snapshot is kept for lagging peers. It is verified only when
+    // they need it.
     let has_tables = table_snapshots(disk).is_ok_and(|tables| !tables.is_empty());
     let oldest = listing.snapshots.iter().map(|files| files.name.index).min();
     for (number, (name, first, last)) in listing.closed.iter().enumerate() {
         let is_old = Some(*last) <= oldest && !kept.compared.contains(&number);
-        // A large transaction that only stays for clients must not take its size in memory at each start.
+        // A large transaction that is kept only for clients must not be loaded into memory at each start.
         let skims = |size: u64| is_old && (has_tables || size > limits::LOG_CACHE_BYTES_MAX as u64);
         let size = files.iter().find(|(file, _)| file == name).filter(|(_, size)| skims(*size));
         let file = match size.and_then(|(_, size)| entries::skim(disk, name, *size, !has_tables)) {
@@ -61,7 +62,7 @@ pub fn log<D: Disk>(disk: &mut D, listing: &Listing, files: &[(String, u64)]) ->
 /// The numbers of the closed segments that share entries with another one.
 fn overlapping(listing: &Listing) -> BTreeSet<usize> {
     let mut found = BTreeSet::new();
-    // Of the segments before: where the one ends that reaches furthest, and its number.
+    // The highest last index of the segments so far, and the number of that segment.
     let mut furthest = None;
     for (number, (_, first, last)) in listing.closed.iter().enumerate() {
         if let Some((_, other)) = furthest.filter(|(end, _)| first <= end) {
@@ -77,12 +78,12 @@ struct Kept {
     bytes: usize,
     /// How many segments, from the first on, have no payloads in memory any more.
     files: usize,
-    /// Segments whose payloads stay all the same, since recovery compares them.
+    /// Segments whose payloads stay in memory regardless, since recovery compares them.
     compared: BTreeSet<usize>,
 }
 
 impl Kept {
-    /// Another segment was read.
+    /// Counts the segment that was just read, and drops the oldest payloads while the limit is exceeded.
     fn bound(&mut self, log: &mut Log) {
         let newest = log.open.last().or(log.closed.last().map(|segment| &segment.file));
         self.bytes = self.bytes.saturating_add(newest.map_or(0, SegmentFile::payload_bytes));

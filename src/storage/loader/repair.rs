@@ -16,14 +16,14 @@ use crate::format::segment::content_end;
 /// Bytes that are rewritten at a time.
 const REWRITE_BYTES: usize = 1 << 20;
 
-/// Plans to put both files of each damaged snapshot aside, the metadata first: data without metadata does not
-/// count as a snapshot.
+/// Plans to quarantine both files of each damaged snapshot, the metadata first: data without metadata does not count as
+/// a snapshot.
 pub(super) fn put_snapshots_aside(
     damaged: &[(SnapshotFiles, FormatError)],
     settings: RecoverySettings,
     plan: &mut LogPlan,
 ) {
-    // Names of segments put aside never equal these, whatever the time in them.
+    // These names cannot collide with those of quarantined segments, even with the same timestamp.
     for (files, error) in damaged {
         for name in [names::meta_name(&files.data), files.data.clone()] {
             let to = names::corrupt_name(settings.aside_ns, &name);
@@ -48,12 +48,12 @@ pub(super) fn carry_out<D: Disk>(
             RecoveryStep::Copy { from, to } => {
                 let bytes = whole(disk, from)?;
                 keep(disk, to, &bytes).map_err(|error| LoadError::disk("write", to, &error))?;
-                // Before the original is cut: else a crash can lose the only copy.
+                // Sync before the original is truncated. Otherwise a crash can lose the only copy.
                 sync_dir(disk)?;
             }
             RecoveryStep::CopyTorn { from, to, used } => {
                 notes.extend(copy_torn(disk, from, to, *used)?);
-                // As for any copy.
+                // Sync before the original is truncated, as above.
                 sync_dir(disk)?;
             }
             RecoveryStep::Cut { name, len, to } => {
@@ -67,8 +67,8 @@ pub(super) fn carry_out<D: Disk>(
     let short = files.iter().filter(|(name, size)| is_short_metadata(name, *size)).map(|(name, _)| name);
     useless.extend(short.chain(&listing.temporary).chain(&listing.orphans).map(String::as_str));
     unlink(disk, &useless)?;
-    // Even if nothing was changed: the loader has read names that an earlier process changed and did not
-    // sync, and a crash can bring the old ones back.
+    // Sync even if nothing was changed: the loader has read names that an earlier process changed and did not sync, and
+    // a crash can bring the old ones back.
     sync_dir(disk)?;
     Ok(notes)
 }
@@ -80,7 +80,7 @@ pub(super) fn sync_metadata<D: Disk>(disk: &mut D, files: &[(String, u64)]) -> R
             let failed = |error| LoadError::disk("write", name, &error);
             let mut file = disk.open(name).map_err(failed)?;
             rewrite(disk, &mut file, *size).map_err(failed)?;
-            // Before this node acts on the vote in it: else a crash forgets that.
+            // Sync before this node acts on the vote in it. Otherwise a crash forgets that.
             disk.sync(&mut file).map_err(failed)?;
         }
     }
@@ -113,15 +113,15 @@ fn cut<D: Disk>(disk: &mut D, name: &str, len: u64) -> Result<(), LoadError> {
     let mut file = disk.open(name).map_err(failed)?;
     rewrite(disk, &mut file, len).map_err(|error| LoadError::disk("write", name, &error))?;
     disk.set_len(&mut file, len).map_err(failed)?;
-    // Before it has the name of a closed segment: that promises its exact size. Bytes that an earlier process
-    // wrote and did not sync become durable here too, before anything depends on them.
+    // Sync before the file is renamed to a closed segment, which must have its exact size. Bytes that an earlier
+    // process wrote and did not sync become durable here too, before anything depends on them.
     disk.sync(&mut file).map_err(failed)
 }
 
 /// Writes the first `len` bytes of the file again, as they are.
 ///
-/// After a failed sync an operating system shows the bytes that it failed to write and takes them for
-/// written. An earlier process gave up then, and a sync alone would succeed without writing anything.
+/// After a failed sync, the operating system still returns the bytes that it failed to write, and treats them as clean.
+/// If an earlier process stopped at such a failure, a sync alone would succeed without writing anything.
 fn rewrite<D: Disk>(disk: &mut D, file: &mut D::File, len: u64) -> io::Result<()> {
     let mut chunk = vec![0; REWRITE_BYTES];
     let mut at = 0;
@@ -146,12 +146,12 @@ fn rename<D: Disk>(disk: &mut D, from: &str, to: &str) -> Result<(), LoadError> 
         return Ok(());
     }
     disk.rename(from, to).map_err(|error| LoadError::disk("rename", from, &error))?;
-    // Before the next one: else a crash can keep a later segment's name and forget an earlier one's.
+    // Sync before the next rename. Otherwise a crash can keep a later segment's name and forget an earlier one's.
     sync_dir(disk)
 }
 
-/// Copies a segment whose last write is torn. On a full disk only the bytes behind `used` are kept, in the space
-/// of the segment's unused end; the result says so.
+/// Copies a segment whose last write is torn. On a full disk only the bytes after `used` are kept, in the space of the
+/// segment's unused end; the result says so.
 fn copy_torn<D: Disk>(disk: &mut D, from: &str, to: &str, used: u64) -> Result<Option<String>, LoadError> {
     let failed = |error| LoadError::disk("write", to, &error);
     let bytes = whole(disk, from)?;
@@ -172,10 +172,10 @@ fn copy_torn<D: Disk>(disk: &mut D, from: &str, to: &str, used: u64) -> Result<O
 
 /// Writes the copy of a file, and makes its content durable, not its name.
 fn keep<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
-    // The zeros at its end are a hole in the copy: there may be no room for megabytes of them.
+    // The zeros at its end are a hole in the copy: there may be no space for megabytes of them.
     let (content, _) = bytes.split_at(content_end(bytes));
     write_new(disk, name, content, bytes.len() as u64).inspect_err(|_| {
-        // Else each start that fails here leaves another one. If the deletion fails, it does no other harm.
+        // Delete the partial copy, or each start that fails here would leave one. A failed deletion does no other harm.
         let _ = disk.unlink(name);
     })
 }
@@ -193,14 +193,14 @@ fn write_new<D: Disk>(disk: &mut D, name: &str, bytes: &[u8], len: u64) -> io::R
 /// Writes a file under a temporary name first; durable with its name when this returns.
 pub(super) fn write_whole<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> Result<(), LoadError> {
     let temporary = names::temporary_name(name);
-    // Before the rename: else a crash can leave the final name with old or no bytes.
+    // Sync before the rename. Otherwise a crash can leave the final name with old or no bytes.
     write_new(disk, &temporary, bytes, bytes.len() as u64)
         .map_err(|error| LoadError::disk("write", &temporary, &error))?;
     rename(disk, &temporary, name)
 }
 
-/// Stores metadata in the file whose turn it is. Never in place, as C does it: a write that fails halfway
-/// would leave a new version with an old vote.
+/// Stores metadata in the file whose turn it is. Unlike the C library, this never overwrites in place: a write that
+/// fails halfway would leave a new version with an old vote.
 pub(super) fn store_metadata<D: Disk>(disk: &mut D, metadata: &Metadata) -> Result<(), LoadError> {
     write_whole(disk, names::metadata_name(metadata.version), &metadata.encode())
 }

@@ -44,7 +44,7 @@ pub(super) fn store<D: Disk>(
     }
     notes.push(format!("term raised from {} to that of the log, {highest}", stored.term));
     let raised = Metadata { version: stored.version.saturating_add(1), term: highest, voted_for: NodeId(0) };
-    // Before this node acts in that term: else a crash forgets a vote given in it.
+    // Sync before this node acts in that term. Otherwise a crash forgets a vote given in it.
     repair::store_metadata(disk, &raised)?;
     Ok(raised)
 }

@@ -1,4 +1,5 @@
-//! Reads and writes of the page file for the page store: counted, and never waiting unannounced.
+//! The page store's reads and writes of the page file. They are counted, and a read notifies the runtime before it
+//! blocks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,8 +20,8 @@ pub trait PageThreads: Send + Sync {
         0
     }
 
-    /// Runs `read`, which waits for the disk, and lets other threads do meanwhile what this one holds up. The disk
-    /// was asked for the page at `asked_ns`.
+    /// Runs `read`, which waits for the disk, and lets other threads take over the work that this one would block. The
+    /// disk was asked for the page at `asked_ns`.
     fn wait(&self, _asked_ns: u64, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         read()
     }
@@ -36,7 +37,7 @@ pub(super) struct Access {
     pub(super) file: Box<dyn SharedFile>,
     pub(super) threads: Box<dyn PageThreads>,
     pub(super) counters: Arc<PageCounters>,
-    /// The node ends: no page is written any more.
+    /// Set when the node shuts down. No page is written afterwards.
     pub(super) ended: AtomicBool,
     /// The error that was logged last: clients that try again would fill the log with it.
     pub(super) logged: Mutex<Option<PageError>>,
@@ -49,7 +50,7 @@ impl Access {
         if !self.ended.load(Ordering::Acquire)
             && let Err(error) = release()
         {
-            // The slots are used again all the same.
+            // The slots are used again regardless.
             log::debug!("page file: the disk space of free slots is not released: {error}");
         }
     }
@@ -57,7 +58,7 @@ impl Access {
 
 impl PageIo for Access {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // An attempt that fails starts the read all the same.
+        // Take the time first, since even a failed `try_read` starts the disk read.
         let asked_ns = self.threads.now_ns();
         if self.file.try_read(offset, out) {
             self.counters.from_system.add(1);
@@ -65,7 +66,8 @@ impl PageIo for Access {
         }
         self.counters.from_disk.add(1);
         self.threads.wait(asked_ns, &mut || {
-            // A failure stops commits until the whole database has been read, so one that does not recur is only reported.
+            // Retry once. A failure stops commits until the whole database has been read, so a transient one is only
+            // reported.
             let Err(error) = self.file.read(offset, out) else { return Ok(()) };
             self.file.read(offset, out)?;
             self.counters.errors.add(1);
@@ -86,7 +88,7 @@ impl PageIo for Access {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        // Zero may be true for other users only.
+        // Treat zero as unknown: this user may still be able to use space that is reserved for root.
         self.file.free_bytes().ok().filter(|free| *free > 0)
     }
 

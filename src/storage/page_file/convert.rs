@@ -10,28 +10,30 @@ use crate::storage::io::{Io, StorageError};
 use crate::storage::snapshots::{SnapshotHeader, table_sources, write_snapshot};
 
 impl PageFile {
-    /// Puts a snapshot with a page table beside the one whose databases these are: the next start is short.
+    /// Adds a snapshot with a page table next to the one from which these databases were loaded, so that the next start
+    /// is fast.
     ///
     /// # Errors
-    /// The reason as text. The directory starts as before.
+    /// The reason as text. A node can still start on the directory.
     pub fn add_table<D: Disk>(
         &self,
         disk: &mut D,
         header: &SnapshotHeader,
         databases: Vec<(Vec<u8>, Version)>,
     ) -> Result<(), String> {
-        // The long sync first: a start that is killed after the header has named a table leaves its pages to the next.
+        // Do the long sync first. If the process is killed after the header has listed a table, the next start has to
+        // keep these pages.
         self.flush()?;
         self.write_snapshot(disk, header, databases)?
             .place(&mut Io::new(disk))
             .map_err(|error| error.to_string())
     }
 
-    /// Replaces all snapshots that have a page table. `newest`: the one that a start uses, if it is among them, and
+    /// Replaces all snapshots that have a page table. `newest` is the one that a start uses, if it is among them, and
     /// the header for a snapshot with its pages.
     ///
     /// # Errors
-    /// As [`StorageError`] says. The directory starts as before, and another call goes on.
+    /// After an error a node can still start on the directory, and another call resumes the work.
     pub fn replace_tables<D: Disk>(
         &self,
         disk: &mut D,

@@ -1,5 +1,5 @@
-//! Receiver of a leader's snapshot: streams it to a temporary file, syncs it, reads it back and decodes it
-//! before it counts. No existing file is touched.
+//! Receiver of a leader's snapshot: streams it to a temporary file, syncs it, reads it back and decodes it before it is
+//! accepted. No existing file is touched.
 
 use std::io::{self, Read};
 use std::sync::Arc;

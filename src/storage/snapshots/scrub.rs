@@ -1,4 +1,4 @@
-//! Snapshot scrub: reads the files of a running node's snapshot, and the slots that its page table names.
+//! Snapshot scrub: reads the files of a running node's snapshot, and the slots that its page table refers to.
 
 use std::io::{self, BufReader};
 
@@ -11,7 +11,7 @@ use crate::pages::PageScrub;
 use crate::storage::io::FileReader;
 use crate::storage::page_file::{PageFile, checked_table};
 
-/// What reading a snapshot back needs beside the directory.
+/// What reading a snapshot back needs besides the directory.
 pub struct SnapshotScrub<'a> {
     pub page_file: Option<&'a PageFile>,
     pub pages: &'a mut PageScrub,

@@ -19,8 +19,8 @@ use crate::storage::page_file::PageFile;
 /// How often another snapshot is chosen because the one before was deleted before it was opened.
 const TRIES: usize = 8;
 
-/// A snapshot that is being read. [`Read`] gives its [`SnapshotSource::data_bytes`] bytes, uncompressed. It
-/// gives the last of them only if all are verified.
+/// A snapshot that is being read. [`Read`] returns its [`SnapshotSource::data_bytes`] bytes, uncompressed. It returns
+/// the last of them only if all are verified.
 pub struct SnapshotSource<D: Disk> {
     pub meta: SnapshotMeta,
     /// How many bytes there are to read.

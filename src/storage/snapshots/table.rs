@@ -1,4 +1,4 @@
-//! Snapshots with a page table: their files, and their pages as those of any snapshot.
+//! Snapshots with a page table: writing their files, and reading their pages as a [`PageSource`].
 
 use std::io;
 
@@ -22,7 +22,7 @@ pub(in crate::storage) fn write_table<D: Disk>(
     Ok(FinishedSnapshot { is_table: true, ..files })
 }
 
-/// One database of a page table. Its pages stay, also when the snapshot is deleted meanwhile.
+/// One database of a page table. Its pages stay, even when the snapshot is deleted meanwhile.
 pub(in crate::storage) struct TableSource {
     database: TableDatabase,
     slots: RetainedSlots,

@@ -18,7 +18,7 @@ impl<D: Disk> DirectoryWriter<D> {
     /// The first call may precede the first append.
     ///
     /// # Errors
-    /// As [`StorageError`] says; a full disk does no harm here.
+    /// A full disk is reported, but does no harm here.
     pub fn take_preparation(&mut self) -> Result<Option<Preparation<D::File>>, StorageError> {
         self.begin()?;
         self.finish_closing()?;
@@ -30,7 +30,7 @@ impl<D: Disk> DirectoryWriter<D> {
         Ok(Some(preparation))
     }
 
-    /// Takes back what [`DirectoryWriter::take_preparation`] gave, finished or not.
+    /// Takes back what [`DirectoryWriter::take_preparation`] returned, finished or not.
     pub fn give_back(
         &mut self,
         preparation: Preparation<D::File>,
@@ -48,11 +48,11 @@ impl<D: Disk> DirectoryWriter<D> {
         self.io.unlink(preparation.name())
     }
 
-    /// Writes a step of zeros into the segment in use, unless its next `bytes` have them. This is for a segment that was
-    /// prepared without zeros. The next append syncs them.
+    /// Writes a step of zeros into the segment in use, unless its next `bytes` are already zeroed. This is for a
+    /// segment that was prepared without zeros. The next append syncs them.
     ///
     /// # Errors
-    /// As [`StorageError`] says; a full disk is none.
+    /// A full disk is not an error here.
     pub fn zero_ahead(&mut self, bytes: u64) -> Result<(), StorageError> {
         if !self.config.prewrite {
             return Ok(());
@@ -64,8 +64,8 @@ impl<D: Disk> DirectoryWriter<D> {
         }
     }
 
-    /// The next segment, if it leaves enough room for the writes that come before it is needed. A preparation that found
-    /// no room the last time is treated as if it had not begun.
+    /// The preparation of the next segment, if it leaves enough space for the writes that come before it is needed. A
+    /// preparation that found no space the last time is treated as if it had not begun.
     fn next_preparation(&mut self) -> Result<Preparation<D::File>, StorageError> {
         if let Some(reserved) = self.preparation.take_if(|begun| begun.is_reserved()) {
             return Ok(reserved);

@@ -6,9 +6,9 @@ use crate::format::names::FileName;
 use crate::storage::io::StorageError;
 
 impl<D: Disk> DirectoryWriter<D> {
-    /// Before every change: finishes work that a full disk interrupted. Before the first one: reads the
-    /// directory, and deletes closed segments which a snapshot has made useless and which would be taken for
-    /// the predecessors of the next open segment.
+    /// Before every change: finishes work that a full disk interrupted. Before the first one: reads the directory, and
+    /// deletes closed segments which a snapshot has made useless and which would be mistaken for the predecessors of
+    /// the next open segment.
     pub(super) fn begin(&mut self) -> Result<(), StorageError> {
         self.io.check()?;
         if self.begun {
@@ -40,7 +40,7 @@ impl<D: Disk> DirectoryWriter<D> {
             self.obsolete_unsynced = true;
         }
         if self.obsolete_unsynced {
-            // Before an open segment is created: else a crash can leave both, and its entries get wrong
+            // Sync before an open segment is created. Otherwise a crash can leave both, and its entries get wrong
             // indexes.
             self.io.sync_dir()?;
             self.obsolete_unsynced = false;
@@ -48,7 +48,7 @@ impl<D: Disk> DirectoryWriter<D> {
         Ok(())
     }
 
-    /// The closed segments follow each other and end where the log ends.
+    /// Checks that the closed segments follow each other and end where the log ends.
     fn check_chain(&mut self) -> Result<(), StorageError> {
         let mut next = self.closed.front().map_or(self.next_index, |&(first, _)| first);
         for &(first, last) in &self.closed {

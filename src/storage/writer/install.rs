@@ -8,14 +8,14 @@ use crate::storage::io::StorageError;
 use crate::storage::segment_file::OpenSegment;
 use crate::storage::snapshots::{FinishedSnapshot, complete_snapshots};
 
-/// How many snapshots stay.
+/// The number of snapshots that are kept.
 const SNAPSHOTS_KEPT: usize = 2;
 
 impl<D: Disk> DirectoryWriter<D> {
     /// Gives this node's new snapshot its final name, then deletes old files. The `trailing` entries before the
     /// snapshot stay, and so do the files that the older kept snapshot needs.
     ///
-    /// Deletions for which the disk has no room are left to the next snapshot.
+    /// Deletions for which the disk has no space are left to the next snapshot.
     ///
     /// # Errors
     /// [`StorageError::Refused`] when the log on disk does not reach it, or when a C library would not take
@@ -35,8 +35,8 @@ impl<D: Disk> DirectoryWriter<D> {
         ignore_no_space(self.drop_segments(snapshot, trailing))
     }
 
-    /// Replaces the whole log by a leader's snapshot, whose last entry the log of this node does not have:
-    /// the next entry is the one behind it.
+    /// Replaces the whole log by a leader's snapshot, whose last entry the log of this node does not have: the next
+    /// entry is the one after it.
     ///
     /// # Errors
     /// [`StorageError::NoSpace`]: the log is as before, or some of the entries from the snapshot's index on
@@ -49,9 +49,9 @@ impl<D: Disk> DirectoryWriter<D> {
         }
         let snapshot = snap.name;
         self.next_index = snapshot.index.next();
-        // Beside a page table an older snapshot would keep as much room again, and is of no use without its log.
+        // With a page table, an older snapshot would double the disk space in use, and is useless without its log.
         let kept = if snap.is_table { 1 } else { SNAPSHOTS_KEPT };
-        // A snapshot that C takes for a newer one is deleted before the log which it would need.
+        // Delete any snapshot that the C library would consider newer, before deleting the log that it would need.
         ignore_no_space(self.drop_snapshots(snapshot, kept, true))?;
         let closed = std::mem::take(&mut self.closed);
         self.obsolete.extend(closed.into_iter().map(|(first, last)| names::closed_name(first, last)));
@@ -72,8 +72,8 @@ impl<D: Disk> DirectoryWriter<D> {
             let text = format!("install snapshot: a term from {} on expected, {term} found", other.term);
             return Err(StorageError::Refused { text });
         }
-        // The anchor: with no closed segment in front of it, the segment in use would be taken for what
-        // follows the new snapshot.
+        // Preserve the anchor invariant (see `writer`): with no closed segment in front of it, the segment in use would
+        // be mistaken for what follows the new snapshot.
         self.finish_closing()?;
         let begun_below = |current: &OpenSegment<D::File>| !current.is_empty() && current.first <= index;
         if self.closed.is_empty() && self.current.as_ref().is_some_and(begun_below) {
@@ -83,12 +83,12 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 
     fn restore(&mut self, snap: &FinishedSnapshot) -> Result<(), StorageError> {
-        // Else a crash before the log is deleted would bring its divergent tail back behind the snapshot.
-        // Consensus may not know that tail any more: a truncation that found no room has left it here.
+        // Truncate first. Otherwise a crash before the log is deleted would bring its divergent tail back after the
+        // snapshot. Consensus may not know that tail any more: a truncation that found no space has left it here.
         self.truncate(snap.name.index)?;
         self.drop_preparation()?;
         self.finish_current()?;
-        // Before the snapshot has its name: else a crash can leave it beside an open segment and a log that
+        // Sync before the snapshot has its name. Otherwise a crash can leave it beside an open segment and a log that
         // ends before it, with which a C library does not start.
         self.io.sync_changed_names()?;
         self.place(snap)
@@ -121,7 +121,7 @@ impl<D: Disk> DirectoryWriter<D> {
             self.io.unlink(&names::snapshot_name(*other))?;
         }
         if replaced && above > 0 {
-            // Before the log is deleted: else a crash can leave C with the wrong snapshot and no log for it.
+            // Sync before the log is deleted. Otherwise a crash can leave C with the wrong snapshot and no log for it.
             self.io.sync_dir()?;
         }
         Ok(())
@@ -133,7 +133,8 @@ impl<D: Disk> DirectoryWriter<D> {
         let kept = self.snapshots()?.first().map_or(newest.index, |oldest| oldest.index.min(newest.index));
         let limit = Index(newest.index.0.saturating_sub(trailing)).min(kept);
         while let Some(&(first, last)) = self.closed.front() {
-            // The anchor: the last one stays while entries may follow it in an open segment.
+            // Preserve the anchor invariant (see `writer`): the last closed segment stays while entries may follow it
+            // in an open one.
             let needed = self.closed.len() == 1 && last.next() != self.snapshot_index.next();
             let followed = self.closed.len() == 1 && self.next_index != last.next();
             if last > limit || needed || followed {
@@ -157,7 +158,7 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 }
 
-/// Deletions may wait until there is room.
+/// Ignores a full disk, for deletions that can wait until there is space.
 fn ignore_no_space(done: Result<(), StorageError>) -> Result<(), StorageError> {
     match done {
         Err(StorageError::NoSpace { .. }) => Ok(()),

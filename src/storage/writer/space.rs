@@ -10,15 +10,15 @@ use crate::storage::io::StorageError;
 use crate::storage::segment_file::{OpenSegment, first_that_fits};
 use crate::storage::snapshots::complete_snapshots;
 
-/// The segment in use keeps this fraction of a segment when the log gives back its reserve: a new leader needs its
-/// first entry stored before it serves reads.
+/// The segment in use keeps this fraction of a segment when the log releases its preallocated space: a new leader needs
+/// its first entry stored before it serves reads.
 const KEPT_DIVISOR: u64 = 8;
 
-/// With so many segments free beside a write, its failure had another cause than a full disk.
+/// If the disk has space for a write plus this many segments, the write did not fail because the disk is full.
 const FREE_SEGMENTS: u64 = 4;
 
 impl<D: Disk> DirectoryWriter<D> {
-    /// Makes sure that there is a segment to write to, which is long enough for so many bytes.
+    /// Makes sure that there is a segment to write to, which is long enough for this many bytes.
     pub(super) fn provide_segment(&mut self, bytes: u64) -> Result<(), StorageError> {
         if self.current.is_none() {
             let mut preparation = match self.preparation.take() {
@@ -47,21 +47,21 @@ impl<D: Disk> DirectoryWriter<D> {
         };
         first_that_fits(candidate_lengths, |len| {
             self.io.preallocate(&current.name, &mut current.file, current.len, len)?;
-            // Before the batch: else a crash can leave its beginning in a file that is too short for the
-            // rest, and a C library that starts on this directory dies of it.
+            // Sync before the batch. Otherwise a crash can leave its beginning in a file that is too short for the
+            // rest, and a C library that starts on this directory crashes.
             self.io.sync(&current.name, &mut current.file)?;
             current.len = len;
             Ok(())
         })
     }
 
-    /// The lengths to try for a segment of `len` bytes that must have `end`: a whole one where that leaves as
-    /// much free as it takes, else as long as that allows, and if necessary as short as possible.
+    /// The preferred and the minimum length for a segment of `len` bytes that must grow to at least `end`. The
+    /// preferred length is that of a whole segment, reduced so that the growth uses at most half of the free space.
     fn candidate_lengths(&mut self, len: u64, end: u64) -> [u64; 2] {
         let least = self.in_blocks(end);
         let whole = if self.is_unreserved { least } else { self.segment_len().max(least) };
         let free = self.io.free_bytes();
-        // On a nearly full disk there may be some room for this segment.
+        // Even if the reported free space is too small, the allocation may succeed, so try a whole segment.
         let fits = if len.saturating_add(free) < least { whole } else { len.saturating_add(free / 2) };
         [whole.min(fits / self.block() * self.block()).max(least), least]
     }
@@ -74,12 +74,12 @@ impl<D: Disk> DirectoryWriter<D> {
         bytes.next_multiple_of(self.block())
     }
 
-    /// The length of a segment where the disk has room.
+    /// The length of a segment where the disk has space.
     pub(super) fn segment_len(&self) -> u64 {
         self.in_blocks(self.config.segment_bytes)
     }
 
-    /// The snapshot that the log was cut for, if it is among these.
+    /// The snapshot at `snapshot_index`, if it is among these.
     pub(super) fn newest_of(&self, snapshots: &[SnapshotName]) -> Option<SnapshotName> {
         snapshots.iter().rfind(|snapshot| snapshot.index == self.snapshot_index).copied()
     }
@@ -87,7 +87,7 @@ impl<D: Disk> DirectoryWriter<D> {
     /// Frees space as requested, then measures. Deletions for which the disk has no space are left to the next request.
     pub fn free_space(&mut self, request: SpaceRequest) -> Result<FileUsage, StorageError> {
         self.is_unreserved = request.unreserves;
-        // Deleted files become free a little later: they are counted here.
+        // The space of deleted files is freed with a delay, so their sizes are added up here.
         let mut counted = self.io.free_bytes();
         let freed = self.begin().and_then(|()| {
             if let Some(trailing) = request.trailing {
@@ -138,7 +138,7 @@ impl<D: Disk> DirectoryWriter<D> {
     /// Deletes what is before the newest snapshot until `free` reaches `wanted`: older snapshots first, then the oldest
     /// entries. Adds their sizes to `free`.
     fn delete_until(&mut self, wanted: u64, free: &mut u64) -> Result<(), StorageError> {
-        // `u64::MAX` asks for everything, also where the free space is unknown.
+        // `u64::MAX` asks for everything, even where the free space is unknown.
         let is_enough = |free: u64| free >= wanted && wanted < u64::MAX;
         if is_enough(*free) {
             return Ok(());
@@ -157,7 +157,7 @@ impl<D: Disk> DirectoryWriter<D> {
             && last <= newest.index
         {
             if self.closed.len() == 1 && self.current.as_ref().is_some_and(|current| !current.is_empty()) {
-                // It is the anchor of the segment in use.
+                // This closed segment determines the first index of the open one, so close that one before deleting it.
                 self.finish_current()?;
             }
             self.drop_segments(newest, newest.index.0 - last.0)?;
@@ -169,14 +169,15 @@ impl<D: Disk> DirectoryWriter<D> {
         Ok(())
     }
 
-    /// Deletes the next segment, and cuts the one in use.
+    /// Releases preallocated space: deletes the prepared segment, and shortens the current one.
     fn unreserve(&mut self) -> Result<(), StorageError> {
         self.drop_preparation()?;
         self.finish_closing()?;
         let len = self.current.as_ref().map_or(0, |current| self.kept_len(current));
         if let Some(current) = self.current.as_mut().filter(|current| len < current.len) {
             current.clean_tail(&mut self.io)?;
-            // First: after a failed cut the length is unknown. The cut need not be durable, since it removes zeros.
+            // Lower the length first, since the real one is unknown after a failed truncation. The truncation need not
+            // be durable, since it removes only zeros.
             current.len = current.len.min(len);
             self.io.set_len(&current.name, &mut current.file, current.len)?;
         }
@@ -187,8 +188,8 @@ impl<D: Disk> DirectoryWriter<D> {
         self.in_blocks(segment.used + self.segment_len() / KEPT_DIVISOR)
     }
 
-    /// Does work that writes so many bytes. If the disk is full and obsolete files have the space, deletes them and
-    /// does it again: a failed write would end a leadership.
+    /// Runs `work`, which writes `bytes` bytes. If the disk is full and obsolete files would free enough space, deletes
+    /// them and retries, since a failed write would make a leader step down.
     pub(super) fn retry_after_freeing_space(
         &mut self,
         bytes: u64,

@@ -1,4 +1,4 @@
-//! Truncation: a leader has other entries at their indexes.
+//! Truncation of the log, when the leader has different entries at the same indexes.
 
 use super::DirectoryWriter;
 use crate::base::{Entry, Index, Payload};
@@ -8,14 +8,14 @@ use crate::format::segment::{Before, SEGMENT_HEADER, decode, encode_batch};
 use crate::storage::io::StorageError;
 
 impl<D: Disk> DirectoryWriter<D> {
-    /// Deletes the entries from `from` on. Meanwhile the log on disk ends earlier and earlier. So a crash
-    /// leaves a log that starts, whose end is anywhere from `from` on.
+    /// Deletes the entries from `from` on, working backwards from the end. So a crash leaves a valid log that has at
+    /// least all entries before `from`.
     ///
     /// # Errors
     /// [`StorageError::NoSpace`]: the log is as before, or some of the entries are gone and
-    /// [`DirectoryWriter::next_index`] gives the new end. Call it again when there is room.
+    /// [`DirectoryWriter::next_index`] gives the new end. Call it again when there is space.
     pub fn truncate(&mut self, from: Index) -> Result<(), StorageError> {
-        // How much of its segment is copied is not known yet.
+        // The number of bytes that will be copied is not known yet.
         self.retry_after_freeing_space(0, |writer| writer.try_truncate(from))
     }
 
@@ -33,14 +33,14 @@ impl<D: Disk> DirectoryWriter<D> {
         }
         self.finish_closing()?;
         self.drop_or_finish_current(from)?;
-        // The rest of the segment that is cut is written before anything is deleted: the disk may have no
-        // room for it.
+        // The surviving part of the truncated segment is written before anything is deleted: the disk may have no space
+        // for it.
         let kept = self.write_kept_part(from)?;
         while let Some(&(first, last)) = self.closed.back().filter(|(first, _)| *first >= from) {
             self.io.unlink(&names::closed_name(first, last))?;
             self.closed.pop_back();
             self.next_index = first;
-            // Before the segment in front of it is deleted: else a crash can leave a gap in the log.
+            // Sync before the segment in front of it is deleted. Otherwise a crash can leave a gap in the log.
             self.io.sync_dir()?;
         }
         if let Some((first, last, temporary)) = kept {
@@ -49,10 +49,10 @@ impl<D: Disk> DirectoryWriter<D> {
             self.closed.push_back((first, from.prev()));
             self.next_index = from;
             self.obsolete.push(names::closed_name(first, last));
-            // Before the old one is deleted: else a crash can lose both.
+            // Sync before the old one is deleted. Otherwise a crash can lose both.
             self.io.sync_dir()?;
         }
-        // Before new entries are written behind the cut: else a crash can bring the old ones back there.
+        // Sync before new entries are written after the cut. Otherwise a crash can bring the old ones back there.
         self.delete_obsolete()
     }
 
@@ -70,8 +70,8 @@ impl<D: Disk> DirectoryWriter<D> {
         self.io.unlink(&name)?;
         self.current = None;
         self.next_index = first;
-        // Before the segments in front of it are deleted: else a crash can leave its entries behind fewer
-        // others.
+        // Sync before the segments in front of it are deleted. Otherwise a crash can bring it back after a shorter log,
+        // where its entries get wrong indexes.
         self.io.sync_dir()
     }
 
@@ -91,7 +91,8 @@ impl<D: Disk> DirectoryWriter<D> {
     }
 }
 
-/// The bytes of the closed segment `name` up to `from`: whole batches as they are, the one that is cut anew.
+/// The bytes of the closed segment `name` up to `from`: whole batches are copied, and the one that contains `from` is
+/// encoded again.
 fn cut_segment(name: &str, bytes: &[u8], first: Index, from: Index) -> Result<Vec<u8>, String> {
     let segment = decode(bytes);
     let mut left = from.0 - first.0;
