@@ -61,9 +61,9 @@ impl Options {
 
     /// Whether the certificate is that of a client, which may use only some databases.
     pub fn is_limited(&self) -> anyhow::Result<bool> {
-        let identity = match self.config.as_ref().filter(|_| self.tls.is_empty()) {
-            Some(path) => Settings::read_config(path)?.tls.identity()?,
-            None => self.tls.identity()?,
+        let identity = match &self.config {
+            Some(path) if self.tls.is_empty() => Settings::read_config(path)?.tls.identity()?,
+            _ => self.tls.identity()?,
         };
         Ok(identity.is_some_and(|identity| identity.current().is_limited))
     }

@@ -89,7 +89,8 @@ fn a_program_copies_a_database_resumes_and_decodes_its_rows() {
     let node = Node::start(place.path(), &["--address", &address(), "--new-cluster"]);
     let sql = |text: &str| assert!(run(&["sql", "--servers", &node.address, "app", text]).status.success());
     let cluster = Cluster::new(Arc::new(Tcp { to_secure: "" }), std::slice::from_ref(&node.address));
-    let (mut lines, mut pages) = (Vec::new(), Pages::default());
+    let mut lines = Vec::new();
+    let mut pages = Pages::default();
     let sink: &mut Sink<'_> = &mut |change| {
         lines.push(describe(change));
         Ok(())

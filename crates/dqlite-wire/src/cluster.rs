@@ -245,7 +245,9 @@ impl Search {
                     _ => None,
                 };
             }
-            silent_spare = silent_spare.or((is_spare && begun.elapsed() >= time).then_some(at));
+            if silent_spare.is_none() && is_spare && begun.elapsed() >= time {
+                silent_spare = Some(at);
+            }
             at += 1;
         }
         if let Some(rest) = silent_spare.and_then(|at| self.candidates.get_mut(at..)) {
@@ -318,7 +320,9 @@ impl Search {
         candidate.again = None;
         candidate.said = Ok(leader.clone());
         servers.sort_by_key(|server| server.role);
-        leader.iter().for_each(|address| self.add(address, false));
+        if let Some(address) = &leader {
+            self.add(address, false);
+        }
         servers.iter().for_each(|server| self.add(&server.address, server.role == Role::Spare));
         None
     }

@@ -335,10 +335,12 @@ impl Connection {
 
     /// The error for a failed write. What the server sent before a reset can still be read, and may say why.
     fn write_failed(&mut self, error: std::io::Error) -> Error {
-        match self.may_expect_tls(&error).then(|| self.header()) {
-            Some(Err(refusal @ Error::WithoutTls { .. })) => refusal,
-            _ => self.io(error),
+        if self.may_expect_tls(&error)
+            && let Err(refusal @ Error::WithoutTls { .. }) = self.header()
+        {
+            return refusal;
         }
+        self.io(error)
     }
 
     /// Whether the server has ended a connection without TLS before its first answer, as one that expects TLS does.

@@ -51,7 +51,10 @@ impl OneCluster {
         let timeout = if self.is_brief { brief } else { ANSWER_TIMEOUT };
         let end = Instant::now() + CHECK_TIMEOUT;
         let ask = |server: &String| {
-            let now = Some(Instant::now()).filter(|now| *now < end)?;
+            let now = Instant::now();
+            if now >= end {
+                return None;
+            }
             NodeView::ask(&mut cluster.connect_until(server, end.min(now + timeout)).ok()?).ok()?
         };
         let views: Vec<NodeView> = others.into_iter().filter_map(ask).collect();

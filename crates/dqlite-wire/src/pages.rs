@@ -62,8 +62,12 @@ impl PageSet {
     /// Turns the image of a changed page into the new one, if its delta came along. Returns whether it did.
     pub fn update(&self, page: u32, image: &mut [u8]) -> bool {
         let at = self.deltas.binary_search_by_key(&PageNo(page), Delta::page).ok();
-        let delta = at.and_then(|at| self.deltas.get(at)).filter(|_| image.len() == self.page_size as usize);
-        delta.map(|delta| delta.apply(image)).is_some()
+        let Some(delta) = at.and_then(|at| self.deltas.get(at)) else { return false };
+        if image.len() != self.page_size as usize {
+            return false;
+        }
+        delta.apply(image);
+        true
     }
 
     fn decode(body: Vec<u8>) -> Result<Self, DecodeError> {

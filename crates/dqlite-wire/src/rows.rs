@@ -65,7 +65,9 @@ impl<'a> Rows<'a> {
             let mut column = 0;
             let mut cut_column = None;
             let value = |code: u8, cell: Cell<'_>| {
-                cut_column = cut_column.or((code == CUT_TEXT).then_some(column));
+                if code == CUT_TEXT && cut_column.is_none() {
+                    cut_column = Some(column);
+                }
                 column += 1;
                 self.has_guessed |= guesses && matches!(cell, Cell::Iso8601([]) | Cell::Boolean(0));
                 if guesses && matches!(cell, Cell::Iso8601([])) { Value::Null } else { cell.into() }

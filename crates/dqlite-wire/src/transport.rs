@@ -163,7 +163,9 @@ fn connect_any(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStr
         match TcpStream::connect_timeout(address, left(deadline)? / untried) {
             Ok(stream) => return Ok(stream),
             Err(error) => {
-                slow = slow.or((error.kind() == io::ErrorKind::TimedOut).then_some(address));
+                if slow.is_none() && error.kind() == io::ErrorKind::TimedOut {
+                    slow = Some(address);
+                }
                 failure = error;
             }
         }

@@ -57,8 +57,14 @@ fn variables(command: &Command, is_node: bool) -> Vec<(Arg, String)> {
     let is_client = command.get_arguments().any(|option| option.get_long() == Some(CLIENT_OPTIONS[0]));
     let named = |option: &Arg| {
         let long = option.get_long()?;
-        let client = (is_client && CLIENT_OPTIONS.contains(&long)).then_some(CLIENT_PREFIX);
-        Some((option.clone(), variable(if is_node { NODE_PREFIX } else { client? }, long)))
+        let prefix = if is_node {
+            NODE_PREFIX
+        } else if is_client && CLIENT_OPTIONS.contains(&long) {
+            CLIENT_PREFIX
+        } else {
+            return None;
+        };
+        Some((option.clone(), variable(prefix, long)))
     };
     command.get_arguments().filter_map(named).collect()
 }
@@ -75,7 +81,11 @@ fn extended(
 ) -> Result<Vec<OsString>, clap::Error> {
     let is_node = is_node(&arguments);
     let subcommand = arguments.get(1).and_then(|name| program.find_subcommand(name));
-    let Some(command) = subcommand.or(is_node.then_some(program)) else { return Ok(arguments) };
+    let command = match subcommand {
+        Some(command) => command,
+        None if is_node => program,
+        None => return Ok(arguments),
+    };
     let words = arguments.iter().map(|word| word.to_string_lossy()).take_while(|word| word != "--");
     let words: Vec<String> = words.filter_map(|word| word.split('=').next().map(str::to_owned)).collect();
     let has = |word: &str| words.iter().any(|given| given == word);

@@ -58,7 +58,10 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let Some(to) = options.to.as_ref().filter(|_| !options.forget) else { return forget(options) };
+    let to = match &options.to {
+        Some(to) if !options.forget => to,
+        _ => return forget(options),
+    };
     let location = Location::parse(to)?;
     let cluster = options.cluster.cluster()?;
     // The other databases would be missing, and with a second archiver they would lack some of their commits.
@@ -68,12 +71,13 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     );
     let recipients = (!options.recipient.is_empty()).then(|| options.recipient.join(","));
     let allows_plaintext = recipients.as_deref() == Some("off");
+    let public_keys = if allows_plaintext { None } else { recipients.as_deref() };
     let archiving = ArchiverOptions {
         location: Location::name(to),
         reads_back: options.read_back,
         interval: options.interval,
         keep_for: options.keep_for,
-        keys: parse_recipients(recipients.as_deref().filter(|_| !allows_plaintext)).context("--recipient")?,
+        keys: parse_recipients(public_keys).context("--recipient")?,
         allows_plaintext,
         secret_keys: None,
         identity: None,

@@ -65,7 +65,8 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
     dqlite_wire::check_name(database.as_bytes())?;
     check_replaceable(target)?;
     let partial = Unfinished::beside(target)?;
-    let (database, file) = (database.to_owned(), partial.path().join("database"));
+    let database = database.to_owned();
+    let file = partial.path().join("database");
     let whole = file.clone();
     let damage = with_progress(move |progress| {
         fill_one(leader, &database, &whole, progress)?;

@@ -34,14 +34,17 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         && !has_run(directory)
         && !found.iter().any(|(kind, _)| matches!(kind, Subject::Member(_)))
     {
-        (starts, found) = (false, vec![(Subject::Error, no_node(directory, "check"))]);
+        starts = false;
+        found = vec![(Subject::Error, no_node(directory, "check"))];
     }
     let renumbered = || Journal::read(directory)?.map_or(Ok(()), |journal| journal.check_finished(directory));
     if let Err(error) = restoration::check_finished(directory).and_then(|()| renumbered()) {
         starts = false;
         found.push((Subject::Error, format!("{error:#}")));
     }
-    if let Some(remedy) = remedy_for_copy(directory).filter(|_| !starts) {
+    if let Some(remedy) = remedy_for_copy(directory)
+        && !starts
+    {
         found = vec![(
             Subject::Error,
             format!("this is no node's directory, but a copy of its writes: {remedy}"),

@@ -238,8 +238,8 @@ fn finish(file: &Path, progress: &Progress) -> anyhow::Result<bool> {
         Some(_) => damage(file, progress)?,
         None => Some("it has no SQLite header".to_owned()),
     };
-    found
-        .iter()
-        .for_each(|text| progress.note(format_args!("damage: the exported database is corrupt: {text}")));
+    if let Some(text) = &found {
+        progress.note(format_args!("damage: the exported database is corrupt: {text}"));
+    }
     Ok(found.is_none())
 }

@@ -115,5 +115,9 @@ fn lacks(directory: &Path, id: u64) -> Vec<String> {
     let texts = found
         .into_iter()
         .filter(|(kind, _)| matches!(kind, Subject::Loss | Subject::Damage | Subject::Error));
-    texts.map(|(_, text)| text).chain(is_empty.then(|| "it has no databases".to_owned())).collect()
+    let mut texts: Vec<String> = texts.map(|(_, text)| text).collect();
+    if is_empty {
+        texts.push("it has no databases".to_owned());
+    }
+    texts
 }

@@ -77,8 +77,11 @@ fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<J
         print_error(format_args!("dqlite-node: this directory knows no member at {old}"));
     }
 
-    let kept =
-        Settings::are_kept(directory).then(|| Settings::read(&directory.join(KEPT), false)).transpose()?;
+    let kept = if Settings::are_kept(directory) {
+        Some(Settings::read(&directory.join(KEPT), false)?)
+    } else {
+        None
+    };
     let files = NewFiles {
         id,
         app_role: if let Content::App { own, .. } = &content { Some(own.role) } else { None },

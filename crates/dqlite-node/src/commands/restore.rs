@@ -65,7 +65,9 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
     variables::check_data_directory(&options.new)?;
     let mut values = SettingValues::default();
-    options.memory.map(|mib| variables::set_memory(&mut values, mib.into())).transpose()?;
+    if let Some(mib) = options.memory {
+        variables::set_memory(&mut values, mib.into())?;
+    }
     let origin = match &options.from {
         Some(location) => Origin::Archive(
             Box::new(options.access.open(location)?),

@@ -54,7 +54,7 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let is_shell = options.sql.is_none() && io::stdin().is_terminal();
     // Elsewhere Ctrl-C ends the program, and the server stops the statement of a client that is gone.
-    let flag = is_shell.then(cancel::interrupt_flag).transpose()?;
+    let flag = if is_shell { Some(cancel::interrupt_flag()?) } else { None };
     let session =
         Session::new(options.cluster.cluster()?, options.cluster.patience(), &options.database, flag);
     // Nothing is left undone if it ends where its reader has enough: `| head`.

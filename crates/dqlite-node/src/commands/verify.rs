@@ -96,14 +96,15 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
         let mut dispute = None;
         let compared = comparison.context("no replica to compare it with");
         match compared.and_then(|expected| source.compare(&expected, &mut dispute, progress)) {
-            Ok(findings) => {
-                findings.into_iter().for_each(|findings| outcome.add(Check::Archive, None, findings))
-            }
+            Ok(Some(findings)) => outcome.add(Check::Archive, None, findings),
+            Ok(None) => {}
             Err(error) => outcome.fail(None, format!("the archive: {error:#}")),
         }
         nodes.record(Check::Archive, outcome);
         // The nodes do not keep it: the archiver reports it, and only for as long as it lasts.
-        dispute.into_iter().for_each(|finding| outcome.add_about_archive(finding));
+        if let Some(finding) = dispute {
+            outcome.add_about_archive(finding);
+        }
     } else if options.clear_archive_findings {
         nodes.clear(Check::Archive, outcome);
     }

@@ -108,14 +108,16 @@ impl Import {
         let pages = Pages { count, size, read: &read };
         let fits = size == PAGE_BYTES && header::reserved_bytes(&first) == 0;
         let new = self.path.with_extension("repacked");
-        let out = (!fits).then(|| File::create_new(&new)).transpose()?;
+        let out = if fits { None } else { Some(File::create_new(&new)?) };
         let checked = header::check(&first).and_then(|()| match &out {
             None => dqlite_formats::btree::check(pages).map(drop),
             Some(out) => dqlite_formats::btree::repack(pages, PAGE_BYTES, &mut |no, image| {
                 noted(out.write_all_at(image, u64::from(no - 1) * u64::from(PAGE_BYTES)))
             }),
         });
-        failure.take().map_or(Ok(()), Err).context("cannot work on its copy")?;
+        if let Some(error) = failure.take() {
+            return Err(error).context("cannot work on its copy");
+        }
         match &checked {
             Ok(()) if !fits => fs::rename(&new, &self.path)?,
             Err(text) if !fits => {

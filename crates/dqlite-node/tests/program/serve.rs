@@ -181,7 +181,8 @@ fn options_come_from_a_file_and_are_kept() {
     let place = TempDir::new().unwrap();
     let config = place.path().join("node.toml");
     let data = place.path().join("data");
-    let (address, bind) = (address(), address());
+    let bind = address();
+    let address = address();
     fs::write(&config, format!("data = {data:?}\naddress = '{address}'\nbind = '{bind}'\n")).unwrap();
     let output = run(&["--config", config.to_str().unwrap()]);
     assert!(!output.status.success(), "a file alone makes no cluster");

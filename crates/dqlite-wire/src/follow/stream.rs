@@ -92,7 +92,8 @@ impl RecordStream {
     fn receive(&mut self, deadline: Instant) -> Result<bool, Error> {
         if self.start == self.end || self.start >= BUFFER_BYTES / 2 {
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         let begun = Instant::now();
         let given_up_at = self.heard_at + SILENCE_MAX;
@@ -102,7 +103,8 @@ impl RecordStream {
         match self.connection.stream().read(self.buffer.part_mut(self.end..)) {
             Ok(0) => Err(self.connection.closed()),
             Ok(count) => {
-                (self.end, self.heard_at) = (self.end + count, Instant::now());
+                self.end += count;
+                self.heard_at = Instant::now();
                 Ok(true)
             }
             Err(error) if error.kind() != ErrorKind::TimedOut => Err(self.connection.io(error)),

@@ -140,10 +140,12 @@ pub fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
 pub fn check_dates(validity: &Validity, time: UnixTime) -> Result<(), webpki::Error> {
     let not_before = unix_time(validity.not_before.timestamp());
     let not_after = unix_time(validity.not_after.timestamp());
-    match () {
-        () if time > not_after => Err(webpki::Error::CertExpired { time, not_after }),
-        () if time < not_before => Err(webpki::Error::CertNotValidYet { time, not_before }),
-        () => Ok(()),
+    if time > not_after {
+        Err(webpki::Error::CertExpired { time, not_after })
+    } else if time < not_before {
+        Err(webpki::Error::CertNotValidYet { time, not_before })
+    } else {
+        Ok(())
     }
 }
 

@@ -174,7 +174,8 @@ fn expiry(
         Err(CertificateError::NotValidYetContext { not_before, .. }) => {
             bail!("the CA of the certificate is not valid before {}: check the clocks", date(not_before))
         }
-        verified => verified.ok().filter(|_| !is_self_issued(&own.parsed)),
+        Ok(expires) if !is_self_issued(&own.parsed) => Some(expires),
+        _ => None,
     };
     let from = own.parsed.validity().not_before.timestamp();
     let certificate = own.parsed.validity().not_after.timestamp();
@@ -191,11 +192,14 @@ fn implied_trust(own: &Leaf<'_>, rest: &[CertificateDer<'_>]) -> (Clients, Optio
     if authorities(rest).any(|(_, ca)| !is_self_issued(&ca)) {
         return (Clients::WithClusterName, None);
     }
+    if is_self_issued(&own.parsed) {
+        return (Clients::Any, None);
+    }
     let foreign = authorities(rest).map(|(_, ca)| ca).find(|ca| {
         let mut names = ca.subject().iter_common_name().filter_map(|name| name.as_str().ok());
         !names.any(|name| name.starts_with(AUTHORITY_NAME))
     });
-    let warning = foreign.filter(|_| !is_self_issued(&own.parsed)).map(|ca| {
+    let warning = foreign.map(|ca| {
         format!(
             "every certificate of the CA {:?} has full access: if it signs for this cluster alone, confirm that by \
              giving its file to --ca",

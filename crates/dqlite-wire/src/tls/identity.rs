@@ -66,7 +66,8 @@ impl Identity {
     /// Reads the files again even if they look unchanged, and logs the outcome.
     pub fn reload(&self) {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        (loaded.stamps, loaded.refusal) = (None, String::new());
+        loaded.stamps = None;
+        loaded.refusal = String::new();
         drop(loaded);
         self.current();
     }
@@ -143,8 +144,8 @@ mod tests {
         let file = |name: &str| place.path().join(name);
         let write = |from: i32, until: i32| {
             let mut params = CertificateParams::new(vec!["cluster".to_owned()]).unwrap();
-            (params.not_before, params.not_after) =
-                (rcgen::date_time_ymd(from, 1, 1), rcgen::date_time_ymd(until, 1, 1));
+            params.not_before = rcgen::date_time_ymd(from, 1, 1);
+            params.not_after = rcgen::date_time_ymd(until, 1, 1);
             let key = KeyPair::generate().unwrap();
             fs::write(file("key"), key.serialize_pem()).unwrap();
             fs::write(file("cert"), params.self_signed(&key).unwrap().pem()).unwrap();

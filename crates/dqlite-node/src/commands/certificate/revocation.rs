@@ -122,7 +122,10 @@ fn replace_list(path: &Path, list: &str, ca: &X509Certificate<'_>) -> anyhow::Re
     let mut text = String::new();
     for part in read_if_present(path)?.split_inclusive(LIST_END) {
         let is_replaced = listed(part, ca).is_ok_and(|(entries, _)| !entries.is_empty());
-        text.push_str(part.split_once(LIST_BEGIN).filter(|_| is_replaced).map_or(part, |(before, _)| before));
+        match part.split_once(LIST_BEGIN) {
+            Some((before, _)) if is_replaced => text.push_str(before),
+            _ => text.push_str(part),
+        }
     }
     files::replace(path, format!("{}\n{list}", text.trim_end()).as_bytes(), 0o644)
 }

@@ -221,7 +221,9 @@ impl Run<'_> {
                 }
                 _ => {
                     replica.apply(&event).context(NOT_WRITTEN)?;
-                    replica.step().map_or(Ok(()), |step| feed.print(step))?;
+                    if let Some(step) = replica.step() {
+                        feed.print(step)?;
+                    }
                 }
             }
         }

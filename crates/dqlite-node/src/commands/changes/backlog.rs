@@ -133,8 +133,11 @@ fn find_unread(
             else {
                 continue;
             };
-            found =
-                found.map(|(first, _)| first).or(is_same(at.position, position).then_some(at)).zip(Some(at));
+            if let Some((_, last)) = &mut found {
+                *last = at;
+            } else if is_same(at.position, position) {
+                found = Some((at, at));
+            }
         }
         if found.is_some() && offset < file.get_ref().metadata()?.len() {
             break;
@@ -199,8 +202,8 @@ impl Writer {
         self.last = Boundary { offset: self.length, position, ..self.last };
         if self.length >= self.limits.file_bytes {
             self.last = Boundary { file: self.last.file + 1, offset: 0, position };
-            (self.file, self.length) =
-                (self.patiently(|| File::create(self.shared.path(self.last.file)))?, 0);
+            self.file = self.patiently(|| File::create(self.shared.path(self.last.file)))?;
+            self.length = 0;
             self.shared.lock().files.push_back((self.last.file, 0));
             // The replica needs disk space to take an entry, and a restart does not empty the backlog.
             self.shared.wait_while(|queue| queue.unread_bytes() > (self.limits.free_bytes)(&self.file));
@@ -276,6 +279,11 @@ impl Reader {
         let bytes = queue.files.front_mut().map_or(0, |(_, unread)| std::mem::take(unread));
         self.file.get_mut().set_limit(bytes);
         self.shared.changed.notify_all();
-        queue.error.take_if(|_| bytes == 0).map_or(Ok(bytes > 0), Err)
+        if bytes == 0
+            && let Some(error) = queue.error.take()
+        {
+            return Err(error);
+        }
+        Ok(bytes > 0)
     }
 }

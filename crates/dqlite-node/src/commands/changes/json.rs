@@ -99,7 +99,9 @@ fn rows(
     RowChange { table, rowid, old, new }: RowChange<'_>,
     style: Style,
 ) -> Result<()> {
-    if let Some(rowid) = rowid.filter(|_| table.key().is_empty()) {
+    if let Some(rowid) = rowid
+        && table.key().is_empty()
+    {
         out.write_all(b",\"rowid\":")?;
         value(out, &Value::Integer(rowid), style)?;
     }

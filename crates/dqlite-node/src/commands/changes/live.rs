@@ -136,8 +136,9 @@ impl Source<'_> {
         let mut backlog = self.resume(replica)?;
         let mut present = None;
         loop {
-            let event = next(&mut backlog)?;
-            event.iter().try_for_each(|event| replica.apply(event)).with_context(|| self.state.name())?;
+            if let Some(event) = next(&mut backlog)? {
+                replica.apply(&event).with_context(|| self.state.name())?;
+            }
             present = present.or(backlog.newest());
             if replica.is_complete()
                 && present.zip(replica.position()).is_some_and(|(to, at)| at.index >= to.index)

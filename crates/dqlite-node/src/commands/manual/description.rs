@@ -40,7 +40,7 @@ fn command(found: &mut Command) -> Value {
 
 fn argument(found: &Arg) -> Value {
     let has_default = found.get_action().takes_values() && !found.is_hide_default_value_set();
-    let defaults = found.get_default_values().iter().filter(|_| has_default);
+    let defaults = if has_default { found.get_default_values() } else { &[] };
     let choices = found.get_possible_values().into_iter().filter(|it| !it.is_hide_set());
     let choices = choices.map(|it| json!([it.get_name(), it.get_help().map(ToString::to_string)]));
     json!({
@@ -49,7 +49,7 @@ fn argument(found: &Arg) -> Value {
         "long": found.get_long(),
         "short": found.get_short(),
         "help": found.get_long_help().or(found.get_help()).map(ToString::to_string),
-        "defaults": defaults.map(|it| it.to_string_lossy()).collect::<Value>(),
+        "defaults": defaults.iter().map(|it| it.to_string_lossy()).collect::<Value>(),
         "choices": choices.collect::<Value>(),
     })
 }

@@ -115,10 +115,15 @@ fn import(
             continue;
         }
         // With one column, an empty line between others may have been meant as a row.
-        skipped = skipped.or(empty_line.filter(|_| layout.has_one_field()));
-        ambiguous =
-            ambiguous.or_else(|| (options.null.is_none() && layout.is_ambiguous(&row)).then_some(line));
-        labelled = labelled.or_else(|| layout.drops_label(&row).then_some(line));
+        if layout.has_one_field() {
+            skipped = skipped.or(empty_line);
+        }
+        if ambiguous.is_none() && options.null.is_none() && layout.is_ambiguous(&row) {
+            ambiguous = Some(line);
+        }
+        if labelled.is_none() && layout.drops_label(&row) {
+            labelled = Some(line);
+        }
         outliers.handle_row(&row, options.null.as_deref());
         dates.begin_row(line);
         let values = layout
@@ -139,7 +144,9 @@ fn import(
         )
     }));
     warnings.extend(dates.warning());
-    warnings.extend(outliers.warning().filter(|_| !options.as_is));
+    if !options.as_is {
+        warnings.extend(outliers.warning());
+    }
     batch.flush(session)
 }
 

@@ -99,9 +99,12 @@ impl Losses<'_> {
             let what = "a text shows only up to its first NUL; select hex() of it";
             self.warnings.push((Loss::Cut, format!("row {}, column {name}: {what}", self.rows)));
         }
+        if self.format == Format::Table {
+            return;
+        }
         let is_json = self.format == Format::Json;
         let mut seen = BTreeSet::new();
-        for (name, value) in self.names.iter().zip(row).filter(|_| self.format != Format::Table) {
+        for (name, value) in self.names.iter().zip(row) {
             if is_json && self.rows == 1 && !seen.insert(name) {
                 let text =
                     format!("several columns are named {name}, and most JSON parsers keep one: use AS");

@@ -67,7 +67,10 @@ impl Interpreter {
         let read = self.run_pieces(source, name.as_deref(), &mut inserts);
         // The waiting statements precede whatever has ended the script.
         let ran = self.flush(&mut inserts).and(read);
-        ran.map_err(|error| name.into_iter().fold(error, anyhow::Error::context))
+        match name {
+            Some(name) => ran.context(name),
+            None => ran,
+        }
     }
 
     fn run_pieces(

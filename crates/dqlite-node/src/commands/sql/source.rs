@@ -137,7 +137,8 @@ impl Source {
             text.truncate(written);
             bytes = text;
         }
-        (self.text, self.at) = (bytes, 0);
+        self.text = bytes;
+        self.at = 0;
         Ok(())
     }
 }

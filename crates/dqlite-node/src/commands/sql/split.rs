@@ -122,7 +122,8 @@ impl Splitter {
 
     /// Returns the piece so far. At the end of the input it needs no semicolon.
     pub fn take(&mut self) -> Option<Piece> {
-        (self.lexeme, self.place) = (Lexeme::Code, Place::Start);
+        self.lexeme = Lexeme::Code;
+        self.place = Place::Start;
         self.word.clear();
         let text = std::mem::take(&mut self.text);
         (!text.is_empty()).then_some(Piece { text, line: self.first_line })

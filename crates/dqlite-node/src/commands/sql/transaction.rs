@@ -19,7 +19,9 @@ impl Transaction {
 
     /// A statement that may have changed the database has succeeded.
     pub fn handle_write(&mut self) {
-        self.oldest_write = self.oldest_write.or(self.is_open().then_some(self.levels.len()));
+        if self.is_open() && self.oldest_write.is_none() {
+            self.oldest_write = Some(self.levels.len());
+        }
     }
 
     /// A statement with these first tokens has succeeded. Only those that control transactions have an effect.
@@ -31,7 +33,8 @@ impl Transaction {
             ["RELEASE", .., name] => {
                 let Some(kept) = level(name) else { return };
                 self.levels.truncate(kept);
-                self.oldest_write = self.oldest_write.map(|depth| depth.min(kept)).filter(|_| kept > 0);
+                self.oldest_write =
+                    if kept == 0 { None } else { self.oldest_write.map(|depth| depth.min(kept)) };
             }
             ["ROLLBACK", .., name] if tokens.contains(&"TO") => {
                 let Some(outside) = level(name) else { return };

@@ -105,7 +105,10 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
         match event {
             Event::Quit | Event::Key(Key::Char('q') | Key::Ctrl('c')) => return Ok(()),
             Event::Key(key) => view.handle_key(key),
-            Event::Sample(Ok(sample)) => (view.next, view.error) = (Some((sample, Instant::now())), None),
+            Event::Sample(Ok(sample)) => {
+                view.next = Some((sample, Instant::now()));
+                view.error = None;
+            }
             Event::Sample(Err(error)) => view.error = Some(visible(format!("{error:#}"))),
             Event::Resized => {}
         }
@@ -160,8 +163,11 @@ impl View {
     }
 
     fn arrange(&mut self) {
-        if let Some(next) = self.next.take_if(|_| !self.is_paused) {
-            (self.sample, self.sampled) = next;
+        if !self.is_paused
+            && let Some((sample, sampled)) = self.next.take()
+        {
+            self.sample = sample;
+            self.sampled = sampled;
         }
         let activity = &mut self.sample.activity;
         self.order.sort(&mut activity.statements);
@@ -172,7 +178,10 @@ impl View {
     /// Why the figures are out of date, if they are.
     fn staleness(&self) -> Option<&str> {
         let answered = self.next.as_ref().map_or(self.sampled, |(_, time)| *time);
-        self.error.as_deref().or((answered.elapsed() >= OVERDUE).then_some("the node does not answer"))
+        match self.error.as_deref() {
+            None if answered.elapsed() >= OVERDUE => Some("the node does not answer"),
+            error => error,
+        }
     }
 
     /// The selected line's statement, with all its numbers.

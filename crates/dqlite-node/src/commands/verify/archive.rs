@@ -133,7 +133,8 @@ impl Source<'_> {
             archive = archive.only(timeline);
             let end = archive.timelines().first().and_then(end_of);
             if end != reached {
-                (reached, advanced) = (end, Instant::now());
+                reached = end;
+                advanced = Instant::now();
             }
             if end.is_some_and(|end| end.index >= index) || advanced.elapsed() >= self.owner.patience {
                 return Ok((archive, end));
@@ -151,7 +152,10 @@ fn restores_same_content(
     progress: &Progress,
 ) -> anyhow::Result<bool> {
     let Replayed { damage, digests } = read_in_scratch(archive, Target::Newest, progress)?;
-    let Some(digests) = digests.filter(|_| damage.is_empty()) else { bail!(damage.join("; ")) };
+    let digests = match digests {
+        Some(digests) if damage.is_empty() => digests,
+        _ => bail!(damage.join("; ")),
+    };
     Ok(digests
         .keys()
         .chain(expected.accepted.keys())

@@ -208,7 +208,7 @@ impl Nodes {
 
 fn store(check: Check, records: Vec<(Vec<String>, &mut Node)>, outcome: &mut Outcome) {
     let nodes = together(records, |(findings, node)| {
-        let outvoted = outcome.outvoted(node.address()).filter(|_| check == Check::Replicas);
+        let outvoted = if check == Check::Replicas { outcome.outvoted(node.address()) } else { None };
         node.send(&VerifyRequest::record(check, findings.into_iter(), outvoted));
         while node.poll() {
             dqlite_wire::pause(POLL / 5);

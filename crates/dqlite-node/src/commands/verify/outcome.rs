@@ -76,8 +76,10 @@ impl Outcome {
     /// The findings that this node is to keep; `None` if the check has no result for it.
     pub fn lines_for(&self, check: Check, node: &str) -> Option<Vec<String>> {
         let findings = self.checks.get(&(check, (check != Check::Archive).then(|| node.to_owned())))?;
-        let is_open = check == Check::Replicas && findings.is_empty() && self.keeps_replica_findings;
-        (!is_open).then(|| findings.iter().map(line).collect())
+        if check == Check::Replicas && findings.is_empty() && self.keeps_replica_findings {
+            return None;
+        }
+        Some(findings.iter().map(line).collect())
     }
 
     pub fn has_findings(&self) -> bool {
@@ -106,12 +108,14 @@ impl Outcome {
         // Damage, which concerns no single database, may have ended the replay.
         let archive = self.checks.get(&(Check::Archive, None));
         let with_archive = archive.is_some_and(|findings| findings.iter().all(|it| !it.database.is_empty()));
-        parts.extend(self.compared.filter(|_| replicas > 1 || with_archive).map(|(index, databases)| {
+        if let Some((index, databases)) = self.compared
+            && (replicas > 1 || with_archive)
+        {
             let databases = counted(databases, "database");
             let replicas = counted(replicas.max(1), "node");
             let archive = if with_archive { " and in the archive" } else { "" };
-            format!("compared {databases} on {replicas}{archive} at entry {index}")
-        }));
+            parts.push(format!("compared {databases} on {replicas}{archive} at entry {index}"));
+        }
         print(format_args!("{}: {}", self.result().1, parts.join("; ")))
     }
 

@@ -75,7 +75,8 @@ fn copy_files(from: &Path, to: &Path, progress: &Progress) -> anyhow::Result<()>
         let state = |found: fs::Metadata| (found.ino(), found.len(), found.mtime(), found.mtime_nsec());
         PARTS.map(|ending| fs::metadata(beside(from, ending)).ok().map(state))
     };
-    let (before, mut needs_recovery) = (state(), false);
+    let before = state();
+    let mut needs_recovery = false;
     for ending in PARTS {
         let file = match File::open(beside(from, ending)) {
             Err(error) if error.kind() == ErrorKind::NotFound && !ending.is_empty() => continue,

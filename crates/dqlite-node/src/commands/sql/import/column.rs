@@ -129,11 +129,10 @@ fn number(text: &str, kind: Kind, decimal: Option<char>, separator: Option<u8>) 
         return Ok(plain.into());
     }
     // A spreadsheet writes a long one with an exponent, and has lost digits then.
-    let integer = whole.parse::<i64>().ok().filter(|_| fraction.bytes().all(|byte| byte == b'0'));
-    Ok(integer
-        .context("an integer of at most 64 bits expected, with all its digits: see --as-is")?
-        .to_string()
-        .into())
+    match whole.parse::<i64>() {
+        Ok(integer) if fraction.bytes().all(|byte| byte == b'0') => Ok(integer.to_string().into()),
+        _ => bail!("an integer of at most 64 bits expected, with all its digits: see --as-is"),
+    }
 }
 
 fn boolean(text: &str) -> anyhow::Result<Vec<u8>> {

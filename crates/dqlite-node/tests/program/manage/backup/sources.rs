@@ -53,7 +53,8 @@ fn sources_in_any_state_give_what_was_committed_and_stay_as_they_are() {
             fs::copy(at(&format!("{name}{ending}")), shelf.join(format!("{name}{ending}"))).unwrap();
         }
     }
-    let (before, live) = (state(&shelf), open(&at("live")));
+    let before = state(&shelf);
+    let live = open(&at("live"));
     live.execute_batch(&format!("PRAGMA journal_mode = WAL; {rows}; {uncommitted}")).unwrap();
     let data = at("data");
     let source = format!("live={}", at("live").display());
