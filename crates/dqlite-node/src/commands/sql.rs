@@ -11,6 +11,7 @@ mod import;
 mod inserts;
 mod literal;
 mod output;
+mod reason;
 mod script;
 mod session;
 mod shell;

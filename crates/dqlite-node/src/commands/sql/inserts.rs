@@ -4,14 +4,12 @@
 //! failed batch are run again one by one.
 
 use super::literal::{self, sql};
+use super::reason::Reason;
 use super::session::{Session, refusal};
 use super::split::Piece;
 
 /// Bounds the server's work for one request. Servers of the C library may use stack for each statement.
 const STATEMENTS_MAX: usize = 200;
-
-/// The refusal of a server whose SQLite is older than the dump's.
-pub const NO_UNISTR: &str = "no such function: unistr";
 
 /// Statements that wait for their round trip.
 #[derive(Default)]
@@ -32,7 +30,7 @@ impl Inserts {
         let [first, .., last] = pieces.as_slice() else { return Ok(pieces) };
         let lines = |error: anyhow::Error| error.context(format!("lines {} to {}", first.line, last.line));
         let mut refused = run_all(session, pieces.iter().map(|piece| piece.text.clone())).map_err(lines)?;
-        if refused.as_deref() == Some(NO_UNISTR) {
+        if refused == Some(Reason::NoUnistr) {
             let plain = |it: &Piece| literal::without_unistr(&it.text).unwrap_or_else(|| it.text.clone());
             refused = run_all(session, pieces.iter().map(plain)).map_err(lines)?;
         }
@@ -41,14 +39,14 @@ impl Inserts {
 }
 
 /// Runs all statements or none. Returns the server's reason for none, and fails if the transaction cannot go on.
-fn run_all(session: &mut Session, inserts: impl Iterator<Item = Vec<u8>>) -> anyhow::Result<Option<String>> {
+fn run_all(session: &mut Session, inserts: impl Iterator<Item = Vec<u8>>) -> anyhow::Result<Option<Reason>> {
     let batch = sql!("SAVEPOINT dqlite_node;", inserts.collect::<Vec<_>>().concat(), "RELEASE dqlite_node");
     let Err(error) = session.execute_all(&batch, "INSERT") else { return Ok(None) };
     match refusal(&error) {
         Some((_, reason))
             if session.execute_all(b"ROLLBACK TO dqlite_node; RELEASE dqlite_node", "").is_ok() =>
         {
-            Ok(Some(reason.to_owned()))
+            Ok(Some(reason))
         }
         _ => Err(error),
     }

@@ -7,8 +7,9 @@ use std::path::Path;
 use anyhow::{Context, anyhow, ensure};
 
 use super::command::{self, Command};
-use super::inserts::{Inserts, NO_UNISTR};
+use super::inserts::Inserts;
 use super::output::{self, Format};
+use super::reason::Reason;
 use super::session::{Session, refusal};
 use super::source::Source;
 use super::split::{Piece, Splitter};
@@ -126,11 +127,10 @@ impl Interpreter {
         self.loads_dump &= self.session.in_transaction();
         let Err(error) = ran else { return Ok(Flow::Continue) };
         // A dump may come from another build of SQLite than the leader's.
-        match refusal(&error).map(|(_, text)| text) {
-            Some(NO_UNISTR) => self.print(&literal::without_unistr(&piece.text).ok_or(error)?)?,
+        match refusal(&error).map(|(_, reason)| reason) {
+            Some(Reason::NoUnistr) => self.print(&literal::without_unistr(&piece.text).ok_or(error)?)?,
             // Samples for the query planner, which the leader's would not use.
-            Some("no such table: sqlite_stat4")
-                if piece.text.starts_with(b"INSERT INTO sqlite_stat4 VALUES(") => {}
+            Some(Reason::NoStat4) if piece.text.starts_with(b"INSERT INTO sqlite_stat4 VALUES(") => {}
             _ => return Err(error),
         }
         Ok(Flow::Continue)

@@ -10,6 +10,7 @@ use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
 use super::c_leader::{self, Precaution};
+use super::reason::Reason;
 use super::state::{ConnectionState, may_commit, pragma_name};
 use crate::connect;
 use crate::terminal::warn;
@@ -227,17 +228,19 @@ impl Session {
         }
         match ran.as_ref().map_err(|failed| failed.error.downcast_ref()) {
             Ok(()) => self.state.handle_success(text),
-            Err(Some(Error::Refused { text: reason, .. })) => self.state.handle_refusal(text, reason),
+            Err(Some(Error::Refused { text: reason, .. })) => {
+                self.state.handle_refusal(text, Reason::classify(reason))
+            }
             Err(_) => {}
         }
         ran
     }
 }
 
-/// Code and text of the server's refusal, if that is what the error is.
-pub fn refusal(error: &anyhow::Error) -> Option<(u64, &str)> {
+/// The code and the reason, if the error is a refusal by the server.
+pub fn refusal(error: &anyhow::Error) -> Option<(u64, Reason)> {
     match error.downcast_ref()? {
-        Error::Refused { code, text } => Some((*code, text)),
+        Error::Refused { code, text } => Some((*code, Reason::classify(text))),
         _ => None,
     }
 }
@@ -322,7 +325,7 @@ fn run_prepared(
     };
     match refused {
         // Releases before 1.12 refuse statements without columns here, and have not run them.
-        Error::Refused { text, .. } if text == "not an error" => {
+        Error::Refused { text, .. } if Reason::classify(&text) == Reason::QueryWithoutColumns => {
             connection.execute_prepared(statement).map(drop).map_err(Failed::within)
         }
         error => Err(Failed::of_request(error)),

@@ -4,6 +4,7 @@
 
 use dqlite::admin::sql_tokens::{Lexeme, Token, Tokens};
 
+use super::reason::Reason;
 use super::transaction::Transaction;
 
 /// PRAGMAs that change the database if they have an argument.
@@ -113,13 +114,9 @@ impl ConnectionState {
     }
 
     /// A statement has failed for this reason. Its transaction may have ended earlier: by `OR ROLLBACK`, or as it idled.
-    pub fn handle_refusal(&mut self, sql: &str, reason: &str) {
+    pub fn handle_refusal(&mut self, sql: &str, reason: Reason) {
         let is_end = may_commit(sql) || tokens(sql).next().as_deref() == Some("ROLLBACK");
-        if is_end
-            && ["no transaction is active", "the transaction was rolled back"]
-                .iter()
-                .any(|it| reason.ends_with(it))
-        {
+        if is_end && reason == Reason::TransactionEnded {
             self.handle_success(sql);
         }
     }
@@ -222,7 +219,7 @@ pub fn tokens(sql: &str) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ConnectionState, is_one_select};
+    use super::{ConnectionState, Reason, is_one_select};
 
     #[test]
     fn a_quoted_semicolon_hides_no_statement() {
@@ -316,12 +313,13 @@ mod tests {
         let sqlite = rusqlite::Connection::open_in_memory().unwrap();
         let mut state = ConnectionState::default();
         state.handle_success("BEGIN");
-        state.handle_refusal("ROLLBACK", &sqlite.execute_batch("ROLLBACK").unwrap_err().to_string());
+        let refusal = sqlite.execute_batch("ROLLBACK").unwrap_err().to_string();
+        state.handle_refusal("ROLLBACK", Reason::classify(&refusal));
         assert!(!state.in_transaction());
         state.handle_success("BEGIN");
         // The node refuses all statements up to its end.
         for (sql, goes_on) in [("DELETE FROM t", true), ("COMMIT", false)] {
-            state.handle_refusal(sql, "idle; the transaction was rolled back");
+            state.handle_refusal(sql, Reason::classify("idle; the transaction was rolled back"));
             assert_eq!(state.in_transaction(), goes_on);
         }
     }
