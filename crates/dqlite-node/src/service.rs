@@ -1,9 +1,11 @@
 //! The process around a node: its signals, its limits, the service manager and the exit status.
 
-mod notify;
 mod signals;
 
 use std::cell::{Cell, OnceCell};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -16,7 +18,6 @@ use crate::directory::Removed;
 use crate::platform;
 use crate::server::{self, Host, Options};
 use crate::terminal::log;
-use notify::{READY, STOPPING, notify};
 use signals::exit_now;
 
 /// The exit status of a node that was removed: the service manager must not start it again.
@@ -103,4 +104,23 @@ impl Host for Service {
         log::finish(self.status.get() != 0);
         exit_now(self.status.get().into());
     }
+}
+
+const READY: &str = "READY=1\n";
+const STOPPING: &str = "STOPPING=1\n";
+
+/// Tells the service manager the state, if there is one.
+fn notify(state: &str) {
+    if let Err(error) = send_notification(state) {
+        log::warn(format_args!("the service manager was not notified: {error}"));
+    }
+}
+
+fn send_notification(state: &str) -> io::Result<()> {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return Ok(()) };
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => platform::abstract_address(name)?,
+        None => SocketAddr::from_pathname(&name)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)
 }

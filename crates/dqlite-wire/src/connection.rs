@@ -1,7 +1,6 @@
 //! A connection to one server: requests and their answers, one after the other.
 
 mod interrupt;
-mod recognition;
 
 use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -9,6 +8,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use dqlite_formats::protocol::archived::{ArchiveHealth, Archived};
+use dqlite_formats::protocol::report::item;
+use dqlite_formats::protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
 use dqlite_formats::protocol::{
     Context, DecodeError, Frame, Header, NodeId, Params, Part, Request, Response, Schema, ServerEntry,
     VERSION, extension, open,
@@ -16,8 +17,7 @@ use dqlite_formats::protocol::{
 
 use crate::codec::{Role, Server, WORD, answer, describe, string};
 use crate::error::Error;
-use crate::files::Files;
-use crate::parts::Parts;
+use crate::files::{Files, Parts};
 use crate::rows::Rows;
 use crate::transport::{Connector, is_reset};
 use crate::waiting::{Patience, SHORT, WaitingStream};
@@ -57,7 +57,15 @@ pub struct Connection {
     has_exact_nulls: bool,
     /// The extensions that [`Self::has_extensions`] has found.
     offers: u64,
-    node: recognition::KnownNode,
+    node: KnownNode,
+}
+
+/// What has been found out about the node at the other end.
+#[derive(Default)]
+struct KnownNode {
+    id: Option<u64>,
+    /// Its address in the cluster.
+    address: Option<String>,
 }
 
 /// The bytes of a request; `None` if it is too long for a header or for the memory.
@@ -83,7 +91,7 @@ impl Connection {
             interrupt_flag: None,
             has_exact_nulls: false,
             offers: 0,
-            node: recognition::KnownNode::default(),
+            node: KnownNode::default(),
         };
         let written = connection.stream.write_all(&VERSION.to_le_bytes());
         written.map_err(|error| connection.write_failed(error))?;
@@ -129,7 +137,7 @@ impl Connection {
     }
 
     fn open_with(&mut self, database: &str, flags: u64) -> Result<(), Error> {
-        crate::check_name(database.as_bytes())?;
+        check_name(database.as_bytes())?;
         let request = Request::Open { filename: checked(database)?, flags, vfs: b"volatile" };
         self.ask(request.encode(), answer::DB).map(drop)
     }
@@ -480,6 +488,28 @@ impl Connection {
     pub(crate) fn closed(&self) -> Error {
         self.io(std::io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection"))
     }
+
+    /// The server's ID. A node of the C library does not tell it.
+    pub fn node_id(&mut self) -> Result<Option<u64>, Error> {
+        if self.node.id.is_none() {
+            self.node.id = self.node_report()?.get(item::ID);
+        }
+        Ok(self.node.id)
+    }
+
+    /// For a leader that a search has found: the address that the cluster knows it by.
+    pub fn member_address(&self) -> &str {
+        self.node.address.as_deref().unwrap_or(self.address())
+    }
+
+    /// Whether the server is this member. It is asked only if it was dialled at another address.
+    pub(crate) fn recognise(&mut self, id: u64, address: &str) -> Result<bool, Error> {
+        let is_member = address == self.address() || self.node_id()? == Some(id);
+        if is_member {
+            self.node.address = Some(address.to_owned());
+        }
+        Ok(is_member)
+    }
 }
 
 /// A text that the server reads to its end.
@@ -488,4 +518,14 @@ fn checked<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&[u8], Error> {
         return Err(Error::Invalid("a text without NUL characters expected".to_owned()));
     }
     Ok(text.as_ref())
+}
+
+/// Checks that a name is short enough for a server, which would close the connection without a word.
+pub fn check_name(database: &[u8]) -> Result<(), Error> {
+    match database.len() {
+        ..=NAME_BYTES_MAX => Ok(()),
+        found => Err(Error::Invalid(format!(
+            "a database name of at most {NAME_BYTES_MAX} bytes expected, found one of {found}"
+        ))),
+    }
 }

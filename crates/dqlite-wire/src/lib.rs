@@ -7,38 +7,32 @@
 //! A server is not trusted with the client's memory or time: memory grows with the bytes that arrive, up to limits,
 //! and each wait ends when the server answers nobody any more.
 
-mod activity;
 mod cluster;
 mod codec;
 mod connection;
+mod diagnostics;
 mod error;
 mod files;
 pub mod follow;
 mod identity;
 pub mod load;
-mod name;
 mod pages;
 mod parallel;
-mod parts;
-mod report;
 mod rows;
 mod small_file;
 pub mod tls;
 mod transport;
-mod verify;
 mod waiting;
 
 pub use cluster::{Cluster, FoundLeader};
 pub use codec::{Role, Server, Value};
-pub use connection::{Changes, Connection, Statement};
+pub use connection::{Changes, Connection, Statement, check_name};
 pub use dqlite_formats::protocol::sql_tokens;
 pub use error::{Error, code};
-pub use files::{CopyError, Files};
+pub use files::{CopyError, Files, Parts};
 pub use identity::NodeView;
-pub use name::check_name;
 pub use pages::{Access, CommitId, Identity, PageSet};
 pub use parallel::{pause, together};
-pub use parts::Parts;
 pub use rows::Rows;
 pub use small_file::read_small_file;
 pub use transport::{

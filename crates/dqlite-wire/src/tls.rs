@@ -15,7 +15,6 @@ mod limits;
 mod pem;
 mod provider;
 mod revoked;
-mod signatures;
 mod trust;
 
 use std::io::{self, Read, Write};

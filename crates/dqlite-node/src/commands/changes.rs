@@ -7,7 +7,6 @@ mod archived;
 mod backlog;
 mod feed;
 mod json;
-mod lines;
 mod live;
 mod state;
 

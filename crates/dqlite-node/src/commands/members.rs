@@ -1,13 +1,12 @@
 //! Changes of the cluster: which servers belong to it, and who leads.
 
-mod quorum;
-
 use std::process::ExitCode;
+use std::thread;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use dqlite_formats::protocol::report::item;
-use dqlite_wire::{Connection, Error, Role, Server, code};
+use dqlite_wire::{Cluster, Connection, Error, Role, Server, code};
 
 use crate::connect::{self, catching_up, changed};
 use crate::terminal::{print, warn};
@@ -44,7 +43,7 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
             node.address
         );
     }
-    quorum::check_removal(&options.cluster.cluster()?, &servers, node)?;
+    check_removal(&options.cluster.cluster()?, &servers, node)?;
     if leader.member_address() == node.address {
         // Its clients would wait for an election otherwise.
         changed(leader.transfer(0), "let another node lead first")?;
@@ -110,4 +109,30 @@ fn find<'a>(servers: &'a [Server], address: &str) -> anyhow::Result<&'a Server> 
         let known: Vec<&str> = servers.iter().map(|server| server.address.as_str()).collect();
         anyhow!("no node has the address {address}; the cluster has {}", known.join(", "))
     })
+}
+
+/// Refuses to remove a voter that the majority depends on because others are down. The removal could not be
+/// committed, and nor could anything after it.
+fn check_removal(cluster: &Cluster, servers: &[Server], removed: &Server) -> anyhow::Result<()> {
+    if removed.role != Role::Voter {
+        return Ok(());
+    }
+    let voters: Vec<_> = servers.iter().filter(|it| it.role == Role::Voter && it.id != removed.id).collect();
+    let is_down = |voter| connect::member(cluster, servers, voter).and_then(|mut it| it.leader()).is_err();
+    let down: Vec<&str> = thread::scope(|scope| {
+        let ask = |voter| scope.spawn(move || is_down(voter).then_some(voter));
+        let asked: Vec<_> = voters.iter().copied().map(ask).collect();
+        asked
+            .into_iter()
+            .filter_map(|thread| thread.join().ok().flatten())
+            .map(|it| it.address.as_str())
+            .collect()
+    });
+    ensure!(
+        down.len() * 2 < voters.len(),
+        "without {} the cluster would have no majority: first start or remove {}",
+        removed.address,
+        down.join(", ")
+    );
+    Ok(())
 }

@@ -3,12 +3,10 @@
 //! Input goes through `source` (encodings) and `split` (statements and dot commands) to `script`, which runs statements
 //! on the `session` and prints their rows with `output`. `command` has the dot commands.
 
-mod c_leader;
 mod command;
 mod dump;
 mod float;
 mod import;
-mod inserts;
 mod literal;
 mod output;
 mod reason;
@@ -18,7 +16,6 @@ mod shell;
 mod source;
 mod split;
 mod state;
-mod transaction;
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;

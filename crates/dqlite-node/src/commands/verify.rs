@@ -3,7 +3,6 @@
 
 mod archive;
 mod compare;
-mod histories;
 mod nodes;
 mod outcome;
 mod owner;
@@ -81,7 +80,7 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
     nodes.record(Check::Replicas, outcome);
     // The nodes do not keep these findings: their health has the conflict for as long as it lasts.
     for (node, conflict) in nodes.conflicts() {
-        outcome.add_about_uncompared(node, histories::finding(conflict, comparison.as_ref()));
+        outcome.add_about_uncompared(node, compare::history_finding(conflict, comparison.as_ref()));
     }
 
     if let Some(location) = &options.from {

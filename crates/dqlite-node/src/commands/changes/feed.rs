@@ -10,7 +10,6 @@ use dqlite_changes::{Change, Decoder, PageSource};
 use dqlite_wire::follow::{CommitTime, Position};
 
 use super::json::{self, Counts, Style};
-use super::lines::Lines;
 use super::{Consumer, OutputFailed};
 use crate::terminal::warn;
 
@@ -114,5 +113,49 @@ impl PageSource for Pages<'_> {
 
     fn read(&self, number: u32) -> io::Result<Arc<[u8]>> {
         self.0.read(number)
+    }
+}
+
+/// The longest write that a pipe never splits, on Linux.
+const ATOMIC_BYTES: usize = 4096;
+
+/// A longer line is passed on in parts.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// A buffered writer. Each line must end with a write that ends with its line feed.
+struct Lines<W> {
+    out: W,
+    buffer: Vec<u8>,
+    /// The bytes of the buffer that are whole lines.
+    whole: usize,
+}
+
+impl<W: Write> Lines<W> {
+    fn new(out: W) -> Self {
+        Self { out, buffer: Vec::new(), whole: 0 }
+    }
+}
+
+impl<W: Write> Write for Lines<W> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.buffer.len() + bytes.len() > ATOMIC_BYTES && self.whole > 0 {
+            self.out.write_all(self.buffer.drain(..std::mem::take(&mut self.whole)).as_slice())?;
+        }
+        if self.buffer.len() + bytes.len() > BUFFER_BYTES {
+            self.flush()?;
+            return self.out.write(bytes);
+        }
+        self.buffer.extend_from_slice(bytes);
+        if bytes.last() == Some(&b'\n') {
+            self.whole = self.buffer.len();
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.whole = 0;
+        self.out.write_all(self.buffer.drain(..).as_slice())?;
+        self.out.flush()
     }
 }

@@ -5,8 +5,7 @@ use dqlite_formats::settings::{Setting, Unit, Values};
 use dqlite_server::refusal;
 use serde_json::{Value, json};
 
-use super::endings::{USUAL_STATUSES, examples, exit_statuses};
-use super::help::COMMAND_GROUPS;
+use super::help::{COMMAND_GROUPS, USUAL_STATUSES, examples, exit_statuses};
 
 pub fn describe(program: Command) -> Value {
     let mut program = program.disable_help_subcommand(true);

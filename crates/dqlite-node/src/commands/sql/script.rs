@@ -7,13 +7,13 @@ use std::path::Path;
 use anyhow::{Context, anyhow, ensure};
 
 use super::command::{self, Command};
-use super::inserts::Inserts;
+use super::literal::{self, sql};
 use super::output::{self, Format};
 use super::reason::Reason;
 use super::session::{Session, refusal};
 use super::source::Source;
 use super::split::{Piece, Splitter};
-use super::{dump, import, literal};
+use super::{dump, import};
 use crate::terminal::warn;
 
 /// Files that may read each other with `.read`, as in SQLite's shell.
@@ -244,4 +244,48 @@ fn next_piece(source: &mut Source, splitter: &mut Splitter) -> anyhow::Result<Ne
     let consumed = length - bytes.len();
     source.consume(consumed);
     Ok(piece.map_or(Next::Incomplete, Next::Piece))
+}
+
+/// Bounds the server's work for one request. Servers of the C library may use stack for each statement.
+const STATEMENTS_MAX: usize = 200;
+
+/// Statements that wait for their round trip.
+#[derive(Default)]
+struct Inserts(Vec<Piece>);
+
+impl Inserts {
+    fn push(&mut self, insert: Piece) {
+        self.0.push(insert);
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.len() >= STATEMENTS_MAX
+    }
+
+    /// Runs the waiting statements together. Returns those that must be run one by one instead.
+    fn send(&mut self, session: &mut Session) -> anyhow::Result<Vec<Piece>> {
+        let pieces = std::mem::take(&mut self.0);
+        let [first, .., last] = pieces.as_slice() else { return Ok(pieces) };
+        let lines = |error: anyhow::Error| error.context(format!("lines {} to {}", first.line, last.line));
+        let mut refused = run_all(session, pieces.iter().map(|piece| piece.text.clone())).map_err(lines)?;
+        if refused == Some(Reason::NoUnistr) {
+            let plain = |it: &Piece| literal::without_unistr(&it.text).unwrap_or_else(|| it.text.clone());
+            refused = run_all(session, pieces.iter().map(plain)).map_err(lines)?;
+        }
+        Ok(if refused.is_some() { pieces } else { Vec::new() })
+    }
+}
+
+/// Runs all statements or none. Returns the server's reason for none, and fails if the transaction cannot go on.
+fn run_all(session: &mut Session, inserts: impl Iterator<Item = Vec<u8>>) -> anyhow::Result<Option<Reason>> {
+    let batch = sql!("SAVEPOINT dqlite_node;", inserts.collect::<Vec<_>>().concat(), "RELEASE dqlite_node");
+    let Err(error) = session.execute_all(&batch, "INSERT") else { return Ok(None) };
+    match refusal(&error) {
+        Some((_, reason))
+            if session.execute_all(b"ROLLBACK TO dqlite_node; RELEASE dqlite_node", "").is_ok() =>
+        {
+            Ok(Some(reason))
+        }
+        _ => Err(error),
+    }
 }

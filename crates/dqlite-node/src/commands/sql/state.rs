@@ -5,7 +5,6 @@
 use dqlite::admin::sql_tokens::{Lexeme, Token, Tokens};
 
 use super::reason::Reason;
-use super::transaction::Transaction;
 
 /// PRAGMAs that change the database if they have an argument.
 const STORED_PRAGMAS: [&str; 3] = ["APPLICATION_ID", "SCHEMA_VERSION", "USER_VERSION"];
@@ -215,6 +214,54 @@ pub fn tokens(sql: &str) -> impl Iterator<Item = String> {
                 .map(|it| it.to_ascii_uppercase())
                 .collect()
         })
+}
+
+/// The open transaction of a connection: its savepoints, and whether a rollback would lose anything.
+#[derive(Debug, Default)]
+struct Transaction {
+    /// The open savepoints, the outermost first. `None` stands for BEGIN.
+    levels: Vec<Option<String>>,
+    /// The number of levels around the oldest write that is neither committed nor rolled back.
+    oldest_write: Option<usize>,
+}
+
+impl Transaction {
+    fn is_open(&self) -> bool {
+        !self.levels.is_empty()
+    }
+
+    fn has_writes(&self) -> bool {
+        self.oldest_write.is_some()
+    }
+
+    /// A statement that may have changed the database has succeeded.
+    fn handle_write(&mut self) {
+        if self.is_open() && self.oldest_write.is_none() {
+            self.oldest_write = Some(self.levels.len());
+        }
+    }
+
+    /// A statement with these first tokens has succeeded. Only those that control transactions have an effect.
+    fn handle_control(&mut self, tokens: &[&str]) {
+        let level = |name| self.levels.iter().rposition(|level| level.as_deref() == Some(name));
+        match *tokens {
+            ["BEGIN", ..] => *self = Self { levels: vec![None], oldest_write: None },
+            ["SAVEPOINT", name] => self.levels.push(Some(name.to_owned())),
+            ["RELEASE", .., name] => {
+                let Some(kept) = level(name) else { return };
+                self.levels.truncate(kept);
+                self.oldest_write =
+                    if kept == 0 { None } else { self.oldest_write.map(|depth| depth.min(kept)) };
+            }
+            ["ROLLBACK", .., name] if tokens.contains(&"TO") => {
+                let Some(outside) = level(name) else { return };
+                self.levels.truncate(outside + 1);
+                self.oldest_write = self.oldest_write.filter(|depth| *depth <= outside);
+            }
+            ["COMMIT" | "END" | "ROLLBACK", ..] => *self = Self::default(),
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]

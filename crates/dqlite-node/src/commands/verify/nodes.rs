@@ -9,7 +9,7 @@ use dqlite_formats::protocol::report::{Report, item};
 use dqlite_formats::protocol::verify::{Check, TaskState, VerifyRequest, VerifyResponse};
 use dqlite_wire::{Cluster, Connection, Error, Role, Server, together};
 
-use super::histories;
+use super::compare::history_conflict;
 use super::outcome::Outcome;
 use crate::connect;
 use crate::terminal::progress::Progress;
@@ -113,7 +113,7 @@ impl Nodes {
             return Ok(Some("an earlier release"));
         }
         let last = connection.verify(&VerifyRequest::Poll)?;
-        let conflict = histories::conflict(&report);
+        let conflict = history_conflict(&report);
         self.nodes.push(Node { server: server.clone(), connection: Some(connection), last, conflict });
         Ok(None)
     }

@@ -1,0 +1,64 @@
+//! Requests that inspect one node: its report, its clients' activity, and the verification of its data.
+
+use std::time::Instant;
+
+use dqlite_formats::protocol::activity::{self, Activity, CancelOutcome};
+use dqlite_formats::protocol::report::Report;
+use dqlite_formats::protocol::request::{ACTIVITY, CANCEL, VERIFY};
+use dqlite_formats::protocol::verify::{self, VerifyRequest, VerifyResponse};
+use dqlite_formats::protocol::{Request, extension};
+
+use crate::codec::answer;
+use crate::connection::Connection;
+use crate::error::{Error, code};
+
+impl Connection {
+    /// The server's state. It is empty for a server of the C library, which has no such request.
+    pub fn node_report(&mut self) -> Result<Report, Error> {
+        self.checked_report(0)
+    }
+
+    /// The same, after the server has started these [checks](dqlite_formats::protocol::report::check).
+    pub fn checked_report(&mut self, checks: u64) -> Result<Report, Error> {
+        if !self.has_extensions()? {
+            return Ok(Report::default());
+        }
+        let answer = self.ask_shortly(Request::CheckedReport { checks }, answer::REPORT)?;
+        let items = self.decoded(extension::decode_report(&answer.body))?;
+        let text = String::from_utf8_lossy;
+        Ok(items.into_iter().map(|(name, value)| (text(name), text(value))).collect())
+    }
+
+    /// Whether the server knows [`Self::activity`] and [`Self::cancel`]. Others must not be sent these.
+    pub fn offers_activity(&mut self) -> Result<bool, Error> {
+        let answer = self.ask_shortly(Request::Client { id: extension::ASK }, answer::WELCOME)?;
+        Ok(self.decoded(extension::decode_offers(&answer.body))? & activity::OFFERED != 0)
+    }
+
+    /// The active connections, and what else the flags ask for.
+    pub fn activity(&mut self, flags: u64) -> Result<Activity, Error> {
+        let answer = self.ask(Request::Activity { flags }.encode(), ACTIVITY)?;
+        self.decoded(Activity::decode(&answer.body))
+    }
+
+    /// Stops a connection's statement and rolls its transaction back. `None`: the server has no such connection.
+    pub fn cancel(&mut self, id: u64, deadline: Instant) -> Result<Option<CancelOutcome>, Error> {
+        self.set_deadline(deadline);
+        match self.ask_now(Request::Cancel { id }.encode(), CANCEL) {
+            Err(Error::Refused { code: code::NOT_FOUND, .. }) => Ok(None),
+            answer => self.decoded(CancelOutcome::decode(&answer?.body)).map(Some),
+        }
+    }
+
+    /// Whether the server knows [`Self::verify`]. Others must not be sent it.
+    pub fn offers_verify(&mut self) -> Result<bool, Error> {
+        let answer = self.ask(Request::Client { id: extension::ASK }.encode(), answer::WELCOME)?;
+        Ok(self.decoded(extension::decode_offers(&answer.body))? & verify::OFFERED != 0)
+    }
+
+    /// Starts a task, or asks for its state.
+    pub fn verify(&mut self, request: &VerifyRequest) -> Result<VerifyResponse, Error> {
+        let answer = self.ask(Request::Verify { body: &request.encode() }.encode(), VERIFY)?;
+        self.decoded(VerifyResponse::decode(&answer.body))
+    }
+}
