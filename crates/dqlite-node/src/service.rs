@@ -21,10 +21,10 @@ use crate::terminal::log;
 use signals::exit_now;
 
 /// The exit status of a node that was removed: the service manager must not start it again.
-const NOT_AGAIN: u8 = 3;
+const EXIT_REMOVED: u8 = 3;
 
 /// The exit status after a second signal, as of a program that it has killed.
-const AT_ONCE: i32 = 143;
+const EXIT_TERMINATED: i32 = 143;
 
 /// Runs a node until a signal ends it.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
@@ -37,7 +37,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 /// Says why the program fails, and returns its exit status.
 pub fn report(error: &anyhow::Error) -> u8 {
     log::error(format_args!("{error:#}"));
-    if error.is::<Removed>() { NOT_AGAIN } else { 1 }
+    if error.is::<Removed>() { EXIT_REMOVED } else { 1 }
 }
 
 #[derive(Default)]
@@ -97,7 +97,7 @@ impl Host for Service {
                 return;
             }
             if self.signals().try_recv().is_ok() {
-                exit_now(AT_ONCE);
+                exit_now(EXIT_TERMINATED);
             }
         }
         report_timeout();

@@ -45,15 +45,15 @@ pub struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        or_unread(StrictStdout.write(bytes), bytes.len())
+        ignore_broken_pipe(StrictStdout.write(bytes), bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        or_unread(StrictStdout.flush(), ())
+        ignore_broken_pipe(StrictStdout.flush(), ())
     }
 }
 
-fn or_unread<T>(written: io::Result<T>, unread: T) -> io::Result<T> {
+fn ignore_broken_pipe<T>(written: io::Result<T>, unread: T) -> io::Result<T> {
     written.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(unread) } else { Err(error) })
 }
 

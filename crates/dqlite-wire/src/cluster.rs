@@ -22,7 +22,7 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::identity::OneCluster;
 use crate::transport::Connector;
-use crate::waiting::SHORT;
+use crate::waiting::SHORT_TIMEOUT;
 
 /// Limit for servers that are asked: more than any cluster has, fewer than an answer could name.
 const SERVERS_MAX: usize = 64;
@@ -33,11 +33,11 @@ const LIMIT_MAX: Duration = Duration::from_secs(1 << 32);
 /// Time between two rounds of questions: the least, and the longest. In between it is a part of the time that has
 /// passed, so that clients of a cluster without a leader do not wear out its servers.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-const PAUSE_PART: u32 = 64;
+const PAUSE_DIVISOR: u32 = 64;
 
 /// How long a server may take at first: a few round trips to another continent. Each time that it takes longer doubles
 /// it.
-const FIRST_TRY: Duration = Duration::from_millis(400);
+const INITIAL_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// How often a server may name another one as the leader in one round: the first may not know of an election yet.
 const HOPS_MAX: usize = 3;
@@ -82,7 +82,7 @@ impl Cluster {
             match Connection::connect(
                 &self.connector,
                 address,
-                Instant::now() + SHORT + self.connector.queue_time(),
+                Instant::now() + SHORT_TIMEOUT + self.connector.queue_time(),
             ) {
                 Err(error) if awaits_name(&error, begun) => {}
                 connected => return connected.map(Connection::without_deadline),
@@ -109,17 +109,17 @@ impl Cluster {
     /// One patient round of the search, for a node that joins and compares the clusters itself. `None` if servers
     /// answer and none leads; if none answers, the reason of each.
     pub fn present_leader(&self) -> Result<Option<Connection>, Vec<Error>> {
-        let mut search = Search::new(self, LIMIT_MAX, SHORT);
+        let mut search = Search::new(self, LIMIT_MAX, SHORT_TIMEOUT);
         loop {
             let leader = search.round();
             let is_pending =
-                |it: &Candidate| it.said.as_ref().is_err_and(|error| awaits_name(error, it.added));
+                |it: &Candidate| it.last_answer.as_ref().is_err_and(|error| awaits_name(error, it.added));
             if leader.is_none() && search.candidates.iter().any(is_pending) {
                 std::thread::park_timeout(PAUSES.0);
             } else if leader.is_some() || search.has_answer() {
                 return Ok(leader);
             } else {
-                return Err(search.candidates.into_iter().filter_map(|it| it.said.err()).collect());
+                return Err(search.candidates.into_iter().filter_map(|it| it.last_answer.err()).collect());
             }
         }
     }
@@ -127,7 +127,7 @@ impl Cluster {
     /// As [`Self::leader`], for callers that report servers of another cluster and go on.
     pub fn find_leader(&self, limit: Duration) -> Result<FoundLeader, Error> {
         let begun = Instant::now();
-        let mut search = Search::new(self, limit, FIRST_TRY);
+        let mut search = Search::new(self, limit, INITIAL_TIMEOUT);
         loop {
             if let Some(mut connection) = search.round() {
                 match self.foreign_to(&mut connection) {
@@ -136,7 +136,7 @@ impl Cluster {
                 }
             }
             search.check_refusals()?;
-            let pause = (begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1);
+            let pause = (begun.elapsed() / PAUSE_DIVISOR).clamp(PAUSES.0, PAUSES.1);
             if Instant::now() + pause >= search.deadline {
                 return Err(Error::NoLeader(search.candidates.iter().map(Candidate::report).collect()));
             }
@@ -157,7 +157,7 @@ struct Search {
     candidates: Vec<Candidate>,
     deadline: Instant,
     /// How long a server may take at first.
-    first_try: Duration,
+    initial_timeout: Duration,
 }
 
 /// A server that may lead, or know who does.
@@ -170,18 +170,18 @@ struct Candidate {
     /// It is known only from a list of members, as a spare.
     is_spare: bool,
     /// How long its next answer may take.
-    time: Duration,
+    timeout: Duration,
     /// While others answer, it is not asked before this.
-    again: Option<Instant>,
+    retry_at: Option<Instant>,
     /// What it said last: the address of the leader, if it knows one.
-    said: Result<Option<String>, Error>,
+    last_answer: Result<Option<String>, Error>,
 }
 
 impl Search {
-    fn new(cluster: &Cluster, limit: Duration, first_try: Duration) -> Self {
+    fn new(cluster: &Cluster, limit: Duration, initial_timeout: Duration) -> Self {
         let connector = Arc::clone(&cluster.connector);
         let deadline = Instant::now() + limit.min(LIMIT_MAX);
-        let mut search = Self { connector, candidates: Vec::new(), deadline, first_try };
+        let mut search = Self { connector, candidates: Vec::new(), deadline, initial_timeout };
         cluster.servers.iter().for_each(|server| search.add(server, false));
         search
     }
@@ -192,7 +192,7 @@ impl Search {
         } else if self.candidates.len() < SERVERS_MAX {
             let unasked =
                 || Error::Io { address: address.to_owned(), error: io::Error::other("a spare, not asked") };
-            let said = if is_spare { Err(unasked()) } else { Ok(None) };
+            let last_answer = if is_spare { Err(unasked()) } else { Ok(None) };
             let address = address.to_owned();
             let added = Instant::now();
             let candidate = Candidate {
@@ -201,9 +201,9 @@ impl Search {
                 connection: None,
                 is_alias: false,
                 is_spare,
-                time: self.first_try,
-                again: None,
-                said,
+                timeout: self.initial_timeout,
+                retry_at: None,
+                last_answer,
             };
             self.candidates.push(candidate);
         }
@@ -215,15 +215,15 @@ impl Search {
 
     fn note_failure(&mut self, address: &str, error: Error) {
         if let Some(candidate) = self.candidates.iter_mut().find(|candidate| candidate.address == address) {
-            candidate.said = Err(error);
+            candidate.last_answer = Err(error);
         }
     }
 
     /// Whether a server is to be asked now. One that was silent has to wait, unless all are.
     fn is_due(&self, at: usize) -> bool {
-        let again = self.candidates.get(at).and_then(|candidate| candidate.again);
-        again.is_none_or(|again| again <= Instant::now())
-            || self.candidates.iter().all(|candidate| candidate.said.is_err())
+        let retry_at = self.candidates.get(at).and_then(|candidate| candidate.retry_at);
+        retry_at.is_none_or(|retry_at| retry_at <= Instant::now())
+            || self.candidates.iter().all(|candidate| candidate.last_answer.is_err())
     }
 
     /// Asks each server once, those that become known on the way included. Spares may be many, and matter only if the
@@ -231,7 +231,7 @@ impl Search {
     fn round(&mut self) -> Option<Connection> {
         let mut at = 0;
         let mut silent_spare = None;
-        while let Some(&Candidate { is_spare, time, .. }) = self.candidates.get(at) {
+        while let Some(&Candidate { is_spare, timeout, .. }) = self.candidates.get(at) {
             let asks_spares = silent_spare.is_none() && self.named_leaders().next().is_none();
             let begun = Instant::now();
             let mut next = (!is_spare || asks_spares).then_some(at);
@@ -240,12 +240,12 @@ impl Search {
                 if let Some(leader) = self.ask(asked) {
                     return Some(leader.without_deadline());
                 }
-                next = match self.candidates.get(asked).map(|candidate| &candidate.said) {
+                next = match self.candidates.get(asked).map(|candidate| &candidate.last_answer) {
                     Some(Ok(Some(leader))) => self.find(leader),
                     _ => None,
                 };
             }
-            if silent_spare.is_none() && is_spare && begun.elapsed() >= time {
+            if silent_spare.is_none() && is_spare && begun.elapsed() >= timeout {
                 silent_spare = Some(at);
             }
             at += 1;
@@ -260,11 +260,11 @@ impl Search {
     }
 
     fn named_leaders(&self) -> impl Iterator<Item = &String> {
-        self.candidates.iter().filter_map(|candidate| candidate.said.as_ref().ok()?.as_ref())
+        self.candidates.iter().filter_map(|candidate| candidate.last_answer.as_ref().ok()?.as_ref())
     }
 
     fn has_answer(&self) -> bool {
-        self.candidates.iter().any(|candidate| candidate.said.is_ok())
+        self.candidates.iter().any(|candidate| candidate.last_answer.is_ok())
     }
 
     /// Fails where some servers refuse for good and none answers.
@@ -273,8 +273,9 @@ impl Search {
             return Ok(());
         }
         // Servers that cannot be reached would refuse, too.
-        let refuses = |candidate: &Candidate| candidate.said.as_ref().is_err_and(Error::is_refusal_for_good);
-        match self.candidates.iter().position(refuses).map(|at| self.candidates.swap_remove(at).said) {
+        let refuses =
+            |candidate: &Candidate| candidate.last_answer.as_ref().is_err_and(Error::is_refusal_for_good);
+        match self.candidates.iter().position(refuses).map(|at| self.candidates.swap_remove(at).last_answer) {
             Some(Err(error)) => Err(error),
             _ => Ok(()),
         }
@@ -288,37 +289,37 @@ impl Search {
         let candidate = self.candidates.get_mut(at)?;
         let begun = Instant::now();
         let Answer { mut connection, leader, mut servers } =
-            match candidate.ask(&self.connector, self.deadline.min(begun + candidate.time + queue_time)) {
+            match candidate.ask(&self.connector, self.deadline.min(begun + candidate.timeout + queue_time)) {
                 Ok(answer) => answer,
                 Err(error) => {
-                    if begun.elapsed() >= candidate.time {
-                        candidate.time = (candidate.time * 2).min(SHORT);
-                        candidate.again = Some(Instant::now() + candidate.time * 2);
+                    if begun.elapsed() >= candidate.timeout {
+                        candidate.timeout = (candidate.timeout * 2).min(SHORT_TIMEOUT);
+                        candidate.retry_at = Some(Instant::now() + candidate.timeout * 2);
                     }
                     if awaits_name(&error, candidate.added) {
-                        self.deadline = self.deadline.max(Instant::now() + SHORT);
+                        self.deadline = self.deadline.max(Instant::now() + SHORT_TIMEOUT);
                     }
                     // The end of the search has cut this attempt short: the last failure tells more.
-                    if candidate.said.is_ok() || Instant::now() < self.deadline {
-                        candidate.said = Err(error);
+                    if candidate.last_answer.is_ok() || Instant::now() < self.deadline {
+                        candidate.last_answer = Err(error);
                     }
                     return None;
                 }
             };
-        connection.set_deadline(self.deadline.min(Instant::now() + candidate.time));
+        connection.set_deadline(self.deadline.min(Instant::now() + candidate.timeout));
         let leads = leader.as_ref().map_or(Ok(false), |(id, address)| connection.recognise(*id, address));
         match leads {
             Ok(true) => return Some(connection),
             Ok(false) => candidate.connection = Some(connection),
             // The leader that it has named is still worth asking.
-            Err(_) => candidate.time = (candidate.time * 2).min(SHORT),
+            Err(_) => candidate.timeout = (candidate.timeout * 2).min(SHORT_TIMEOUT),
         }
         if leader.is_none() || !servers.is_empty() {
             candidate.is_alias = servers.iter().all(|server| server.address != candidate.address);
         }
         let leader = leader.map(|(_, address)| address);
-        candidate.again = None;
-        candidate.said = Ok(leader.clone());
+        candidate.retry_at = None;
+        candidate.last_answer = Ok(leader.clone());
         servers.sort_by_key(|server| server.role);
         if let Some(address) = &leader {
             self.add(address, false);
@@ -331,7 +332,7 @@ impl Search {
 impl Candidate {
     /// What it said, for people.
     fn report(&self) -> String {
-        match &self.said {
+        match &self.last_answer {
             Ok(None) => format!("{} knows no leader", self.address),
             Ok(Some(leader)) => format!("{} names {leader}", self.address),
             Err(error) => error.to_string(),

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::files::{Files, Parts};
 use crate::rows::Rows;
 use crate::transport::{Connector, is_reset};
-use crate::waiting::{Patience, SHORT, WaitingStream};
+use crate::waiting::{SHORT_TIMEOUT, WaitLimit, WaitingStream};
 
 /// The longest answer that is read into memory. SQLite's largest value has less.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
@@ -100,12 +100,12 @@ impl Connection {
 
     /// Limits how long the next answers may take.
     pub(crate) fn set_deadline(&mut self, deadline: Instant) {
-        self.stream.patience = Patience::Until(deadline);
+        self.stream.wait_limit = WaitLimit::Until(deadline);
     }
 
     /// Ends the deadline that the connection was made with.
     pub(crate) fn without_deadline(mut self) -> Self {
-        self.stream.patience = Patience::WhileAlive;
+        self.stream.wait_limit = WaitLimit::WhileAlive;
         self
     }
 
@@ -116,16 +116,18 @@ impl Connection {
 
     /// The leader's id and address, as far as this server knows one.
     pub fn leader(&mut self) -> Result<Option<(u64, String)>, Error> {
-        let answer = self.ask_shortly(Request::Leader, answer::SERVER)?;
-        let Response::Server { id, address } = self.decode(&answer)? else { return Err(self.other(&answer)) };
+        let answer = self.ask_with_timeout(Request::Leader, answer::SERVER)?;
+        let Response::Server { id, address } = self.decode(&answer)? else {
+            return Err(self.unexpected_type(&answer));
+        };
         Ok((!address.is_empty()).then(|| (id.0, string(address))))
     }
 
     /// The members of the cluster, as far as this server knows them.
     pub fn servers(&mut self) -> Result<Vec<Server>, Error> {
-        let answer = self.ask_shortly(Request::Cluster { format: 1 }, answer::SERVERS)?;
+        let answer = self.ask_with_timeout(Request::Cluster { format: 1 }, answer::SERVERS)?;
         let Response::Servers { servers, .. } = self.decode(&answer)? else {
-            return Err(self.other(&answer));
+            return Err(self.unexpected_type(&answer));
         };
         let owned = |ServerEntry { id, address, role }| Server { id: id.0, address: string(address), role };
         Ok(servers.into_iter().map(owned).collect())
@@ -138,7 +140,7 @@ impl Connection {
 
     fn open_with(&mut self, database: &str, flags: u64) -> Result<(), Error> {
         check_name(database.as_bytes())?;
-        let request = Request::Open { filename: checked(database)?, flags, vfs: b"volatile" };
+        let request = Request::Open { filename: without_nul(database)?, flags, vfs: b"volatile" };
         self.ask(request.encode(), answer::DB).map(drop)
     }
 
@@ -162,15 +164,19 @@ impl Connection {
     pub fn execute_bytes(&mut self, sql: &[u8]) -> Result<Changes, Error> {
         let schema = Schema::V0;
         let params = Params::default();
-        self.send(Request::ExecSql { schema, db: 0, sql: checked(sql)?, params }.encode())?;
+        self.send(Request::ExecSql { schema, db: 0, sql: without_nul(sql)?, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
     }
 
     /// Runs the only statement of a text.
     pub fn query(&mut self, sql: &str) -> Result<Rows<'_>, Error> {
-        let request =
-            Request::QuerySql { schema: Schema::V0, db: 0, sql: checked(sql)?, params: Params::default() };
+        let request = Request::QuerySql {
+            schema: Schema::V0,
+            db: 0,
+            sql: without_nul(sql)?,
+            params: Params::default(),
+        };
         let answer = self.ask(request.encode(), answer::ROWS)?;
         Rows::new(self, answer)
     }
@@ -182,9 +188,11 @@ impl Connection {
 
     /// As [`Self::prepare`], for a text that need not be UTF-8.
     pub fn prepare_bytes(&mut self, sql: &[u8]) -> Result<Statement, Error> {
-        let request = Request::Prepare { schema: Schema::V1, db: 0, sql: checked(sql)? };
+        let request = Request::Prepare { schema: Schema::V1, db: 0, sql: without_nul(sql)? };
         let answer = self.ask(request.encode(), answer::STMT)?;
-        let Response::Stmt { id, tail, .. } = self.decode(&answer)? else { return Err(self.other(&answer)) };
+        let Response::Stmt { id, tail, .. } = self.decode(&answer)? else {
+            return Err(self.unexpected_type(&answer));
+        };
         let is_boundary = |tail: &usize| {
             *tail == sql.len()
                 || str::from_utf8(sql).map_or(*tail < sql.len(), |sql| sql.is_char_boundary(*tail))
@@ -220,7 +228,7 @@ impl Connection {
 
     /// Adds a server, as a spare.
     pub fn add(&mut self, id: u64, address: &str) -> Result<(), Error> {
-        self.ask(Request::Add { id: NodeId(id), address: checked(address)? }.encode(), answer::EMPTY)
+        self.ask(Request::Add { id: NodeId(id), address: without_nul(address)? }.encode(), answer::EMPTY)
             .map(drop)
     }
 
@@ -241,21 +249,21 @@ impl Connection {
 
     /// The database as this server has it committed now: a main file and its WAL.
     pub fn dump(mut self, database: &str) -> Result<Files, Error> {
-        self.send(Request::Dump { filename: checked(database)? }.encode())?;
+        self.send(Request::Dump { filename: without_nul(database)? }.encode())?;
         Files::new(self)
     }
 
     /// The database, or all as of one entry of the log if the name is empty. Only a server with
     /// [`Self::has_extensions`] knows the request.
     pub fn dump_parts(mut self, database: &str) -> Result<Parts, Error> {
-        self.send(Request::DumpParts { filename: checked(database)? }.encode())?;
+        self.send(Request::DumpParts { filename: without_nul(database)? }.encode())?;
         Ok(Parts::new(self))
     }
 
     /// Whether the server is one of this library, with [`Self::report`] and [`Self::dump_parts`]. Servers of the C
     /// library must not be sent these: those of 1.11 never answer an unknown request.
     pub fn has_extensions(&mut self) -> Result<bool, Error> {
-        let answer = self.ask_shortly(Request::Client { id: extension::ASK }, answer::WELCOME)?;
+        let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
         self.offers = self.decoded(extension::decode_offers(&answer.body))?;
         Ok(self.offers & extension::REPORT_AND_PARTS != 0)
     }
@@ -267,7 +275,7 @@ impl Connection {
 
     /// The server's state, as names and values.
     pub fn report(&mut self) -> Result<Vec<(String, String)>, Error> {
-        let answer = self.ask_shortly(Request::Report, answer::REPORT)?;
+        let answer = self.ask_with_timeout(Request::Report, answer::REPORT)?;
         let items = self.decoded(extension::decode_report(&answer.body))?;
         Ok(items.into_iter().map(|(name, value)| (string(name), string(value))).collect())
     }
@@ -281,33 +289,33 @@ impl Connection {
     pub fn tell_archived(&mut self, times: Archived, health: Option<&ArchiveHealth>) -> Result<(), Error> {
         if self.has_extensions()? {
             let health = &health.map(ArchiveHealth::encode).unwrap_or_default();
-            self.ask_shortly(Request::Archived { times, health }, answer::EMPTY)?;
+            self.ask_with_timeout(Request::Archived { times, health }, answer::EMPTY)?;
         }
         Ok(())
     }
 
     fn changes(&self, answer: &Message) -> Result<Changes, Error> {
         let Response::Result { last_insert_id, rows_affected } = self.decode(answer)? else {
-            return Err(self.other(answer));
+            return Err(self.unexpected_type(answer));
         };
         Ok(Changes { last_insert_id: last_insert_id.cast_signed(), rows: rows_affected })
     }
 
     /// For requests that a server answers at once.
-    pub(crate) fn ask_shortly(&mut self, request: Request<'_>, expected: u8) -> Result<Message, Error> {
-        let before = self.stream.patience;
-        let soon = Instant::now() + SHORT;
-        self.stream.patience = match before {
-            Patience::Until(deadline) => Patience::Until(deadline.min(soon)),
-            Patience::WhileAlive => Patience::Until(soon),
+    pub(crate) fn ask_with_timeout(&mut self, request: Request<'_>, expected: u8) -> Result<Message, Error> {
+        let before = self.stream.wait_limit;
+        let soon = Instant::now() + SHORT_TIMEOUT;
+        self.stream.wait_limit = match before {
+            WaitLimit::Until(deadline) => WaitLimit::Until(deadline.min(soon)),
+            WaitLimit::WhileAlive => WaitLimit::Until(soon),
         };
         let answer = self.ask_now(request.encode(), expected);
-        self.stream.patience = before;
+        self.stream.wait_limit = before;
         answer
     }
 
     pub(crate) fn ask(&mut self, request: Encoded, expected: u8) -> Result<Message, Error> {
-        self.stream.patience = Patience::WhileAlive;
+        self.stream.wait_limit = WaitLimit::WhileAlive;
         self.ask_now(request, expected)
     }
 
@@ -317,7 +325,7 @@ impl Connection {
     }
 
     /// Sends a request that has no answer. It may wait a moment for the next one: then the server wakes only once.
-    pub(crate) fn tell(&mut self, request: Encoded) -> Result<(), Error> {
+    pub(crate) fn send_deferred(&mut self, request: Encoded) -> Result<(), Error> {
         self.stream.set_deferred(!self.unread);
         let sent = self.send(request);
         self.stream.set_deferred(false);
@@ -325,7 +333,7 @@ impl Connection {
     }
 
     fn send(&mut self, request: Encoded) -> Result<(), Error> {
-        self.stream.patience = Patience::WhileAlive;
+        self.stream.wait_limit = WaitLimit::WhileAlive;
         self.send_now(request)
     }
 
@@ -374,7 +382,7 @@ impl Connection {
     fn failure(&self, message: &Message) -> Error {
         match self.decode(message) {
             Ok(Response::Failure { code, text }) => Error::Refused { code, text: string(text) },
-            Ok(_) => self.other(message),
+            Ok(_) => self.unexpected_type(message),
             Err(error) => error,
         }
     }
@@ -465,7 +473,7 @@ impl Connection {
     }
 
     /// The error for a response of another type than the request has.
-    fn other(&self, message: &Message) -> Error {
+    fn unexpected_type(&self, message: &Message) -> Error {
         self.malformed(format!("another type, found {}", message.kind))
     }
 
@@ -513,7 +521,7 @@ impl Connection {
 }
 
 /// A text that the server reads to its end.
-fn checked<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&[u8], Error> {
+fn without_nul<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&[u8], Error> {
     if text.as_ref().contains(&0) {
         return Err(Error::Invalid("a text without NUL characters expected".to_owned()));
     }

@@ -23,7 +23,7 @@ impl Connection {
         if !self.has_extensions()? {
             return Ok(Report::default());
         }
-        let answer = self.ask_shortly(Request::CheckedReport { checks }, answer::REPORT)?;
+        let answer = self.ask_with_timeout(Request::CheckedReport { checks }, answer::REPORT)?;
         let items = self.decoded(extension::decode_report(&answer.body))?;
         let text = String::from_utf8_lossy;
         Ok(items.into_iter().map(|(name, value)| (text(name), text(value))).collect())
@@ -31,7 +31,7 @@ impl Connection {
 
     /// Whether the server knows [`Self::activity`] and [`Self::cancel`]. Others must not be sent these.
     pub fn offers_activity(&mut self) -> Result<bool, Error> {
-        let answer = self.ask_shortly(Request::Client { id: extension::ASK }, answer::WELCOME)?;
+        let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
         Ok(self.decoded(extension::decode_offers(&answer.body))? & activity::OFFERED != 0)
     }
 

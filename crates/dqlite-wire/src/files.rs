@@ -47,7 +47,7 @@ impl Files {
             return if self.left == 0 { Ok(None) } else { Err(self.wrong("the end of the files")) };
         }
         self.count -= 1;
-        let name = name_of(|| self.word())?.ok_or_else(|| self.wrong("a name of a file"))?;
+        let name = read_name(|| self.word())?.ok_or_else(|| self.wrong("a name of a file"))?;
         let length = u64::from_le_bytes(self.word()?);
         if length > self.left {
             return Err(self.wrong("the length of a file within the message"));
@@ -95,7 +95,7 @@ fn copy(connection: &mut Connection, left: &mut u64, out: &mut dyn Write) -> Res
 }
 
 /// Reads a name word by word; `None`: it is too long for one.
-fn name_of(mut word: impl FnMut() -> Result<[u8; WORD], Error>) -> Result<Option<Vec<u8>>, Error> {
+fn read_name(mut word: impl FnMut() -> Result<[u8; WORD], Error>) -> Result<Option<Vec<u8>>, Error> {
     let mut name = Vec::new();
     while name.len() < NAME_BYTES_MAX {
         name.extend(word()?);
@@ -162,7 +162,7 @@ impl Parts {
         match kind {
             answer::EMPTY => self.word().map(|_| None),
             answer::PART => {
-                let name = name_of(|| self.word())?;
+                let name = read_name(|| self.word())?;
                 let name = name.ok_or_else(|| self.connection.malformed("a name expected".to_owned()))?;
                 Ok(Some((name, u64::from_le_bytes(self.word()?))))
             }

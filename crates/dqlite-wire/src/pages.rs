@@ -161,7 +161,7 @@ impl Connection {
         next: Access,
     ) -> Result<PageSet, Error> {
         let rest = self.send_most_of_commit(id, n_pages, pages, false)?;
-        self.tell(rest)?;
+        self.send_deferred(rest)?;
         // Servers answer in order: this reads the answer to the commit.
         self.ask_pages(begin(next, None, Duration::ZERO, 0, true))
     }
@@ -179,7 +179,7 @@ impl Connection {
         };
         for (_, image) in pages {
             if part.len() >= PART_BYTES && part.len().is_multiple_of(8) {
-                self.tell(Some(std::mem::take(&mut part)))?;
+                self.send_deferred(Some(std::mem::take(&mut part)))?;
             }
             part.extend_from_slice(image);
         }
@@ -201,7 +201,7 @@ impl Connection {
     /// Tells the server that it need not keep the version any longer, and waits for nothing. Only for a server whose
     /// answers have an [`Identity`].
     pub fn release_pages(&mut self) -> Result<(), Error> {
-        self.tell(Request::Pages { body: &RELEASE_BODY }.encode())
+        self.send_deferred(Request::Pages { body: &RELEASE_BODY }.encode())
     }
 
     /// Whether a commit succeeded whose answer was lost. `entry`: the one that its transaction began after, with the

@@ -40,7 +40,7 @@ impl Connector for Secured {
         let configs = self.0.current();
         let deadline = Instant::now() + timeout;
         let tls = ClientConnection::new(Arc::clone(&configs.client), configs.name.clone());
-        shake_hands(
+        handshake(
             tls.map_err(io::Error::other)?,
             Box::new(connect_tcp(address, timeout)?),
             deadline,
@@ -49,7 +49,7 @@ impl Connector for Secured {
     }
 }
 
-fn shake_hands(
+fn handshake(
     mut tls: ClientConnection,
     tcp: Box<dyn Stream>,
     deadline: Instant,
@@ -175,7 +175,7 @@ mod tests {
             .unwrap();
         let config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         let tls = ClientConnection::new(Arc::new(config), "a".try_into().unwrap()).unwrap();
-        shake_hands(tls, Box::new(tcp), Instant::now() + Duration::from_millis(20), None).err().unwrap()
+        handshake(tls, Box::new(tcp), Instant::now() + Duration::from_millis(20), None).err().unwrap()
     }
 
     #[test]

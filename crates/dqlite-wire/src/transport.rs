@@ -210,12 +210,12 @@ mod tests {
     use socket2::SockRef;
 
     use super::{Stream, connect_any, connect_tcp, prepare, with_port};
-    use crate::waiting::SHORT;
+    use crate::waiting::SHORT_TIMEOUT;
 
     #[test]
     fn a_server_that_has_vanished_is_noticed_while_its_answer_is_awaited() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let stream = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        let stream = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT_TIMEOUT).unwrap();
         let socket = SockRef::from(stream.tcp().unwrap());
         assert!(socket.keepalive().unwrap() && socket.tcp_nodelay().unwrap());
         assert!(socket.tcp_keepalive_time().unwrap().as_secs() <= 60);
@@ -230,11 +230,11 @@ mod tests {
     #[test]
     fn deferred_bytes_arrive_though_no_others_follow() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut socket = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        let mut socket = connect_tcp(&server.local_addr().unwrap().to_string(), SHORT_TIMEOUT).unwrap();
         let (mut client, _) = server.accept().unwrap();
         socket.set_deferred(true);
         socket.write_all(&[7]).unwrap();
-        client.set_read_timeout(Some(SHORT)).unwrap();
+        client.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
         client.read_exact(&mut [0]).unwrap();
     }
 
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn a_connection_ends_with_its_process_not_with_one_that_was_forked() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT_TIMEOUT).unwrap();
         for (forked, ends) in [(0, true), (1, false)] {
             let mut socket = connect();
             let (mut client, _) = server.accept().unwrap();
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn a_forked_process_leaves_a_descriptor_open_that_is_another_socket_by_now() {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT).unwrap();
+        let connect = || connect_tcp(&server.local_addr().unwrap().to_string(), SHORT_TIMEOUT).unwrap();
         for (is_replaced, closes) in [(false, true), (true, false)] {
             let mut socket = connect();
             let _first = server.accept().unwrap();

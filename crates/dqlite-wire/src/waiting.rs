@@ -12,23 +12,24 @@ use crate::connection::Connection;
 use crate::transport::{Connector, Stream};
 
 /// How long a connection may be silent before the server is asked on another one.
-pub const SILENCE: Duration = if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(10) };
+pub const LIVENESS_INTERVAL: Duration =
+    if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(10) };
 
 /// How long connecting and a short answer may take.
-pub const SHORT: Duration = Duration::from_secs(5);
+pub const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the local member is asked for its leader during [`SILENCE`].
+/// How often the local member is asked for its leader during [`LIVENESS_INTERVAL`].
 const LEADER_CHECKS: u32 = 20;
 
-/// Replaces [`SHORT`] for the local member, and for a server that it no longer follows.
-const BRIEF: Duration = Duration::from_secs(1);
+/// Replaces [`SHORT_TIMEOUT`] for the local member, and for a server that it no longer follows.
+const LOCAL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause before a dial is repeated for which the connector was too busy.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum WaitLimit {
     Until(Instant),
     /// As long as the server answers on other connections.
     WhileAlive,
@@ -40,18 +41,18 @@ pub struct WaitingStream {
     stream: BufReader<Box<dyn Stream>>,
     connector: Arc<dyn Connector>,
     address: String,
-    pub patience: Patience,
+    pub wait_limit: WaitLimit,
     /// What the stream was told last.
     timeout: Option<Duration>,
 }
 
 impl WaitingStream {
     pub fn connect(connector: &Arc<dyn Connector>, address: &str, deadline: Instant) -> io::Result<Self> {
-        let left = left(deadline)?.min(SHORT + connector.queue_time());
+        let left = left(deadline)?.min(SHORT_TIMEOUT + connector.queue_time());
         let stream = BufReader::new(connector.connect(address, left)?);
         let connector = Arc::clone(connector);
         let address = address.to_owned();
-        Ok(Self { stream, connector, address, patience: Patience::Until(deadline), timeout: None })
+        Ok(Self { stream, connector, address, wait_limit: WaitLimit::Until(deadline), timeout: None })
     }
 
     pub fn address(&self) -> &str {
@@ -69,17 +70,21 @@ impl WaitingStream {
     }
 
     /// Runs `step`, a read or a write, until it is done or the patience is at its end.
-    fn patiently(
+    fn retry_within_limit(
         &mut self,
         mut step: impl FnMut(&mut BufReader<Box<dyn Stream>>) -> io::Result<usize>,
     ) -> io::Result<usize> {
-        let pause = if self.connector.local_member().is_some() { SILENCE / LEADER_CHECKS } else { SILENCE };
+        let pause = if self.connector.local_member().is_some() {
+            LIVENESS_INTERVAL / LEADER_CHECKS
+        } else {
+            LIVENESS_INTERVAL
+        };
         let mut interrupted_at = None;
         let mut silence = Duration::ZERO;
         loop {
-            let timeout = match self.patience {
-                Patience::Until(deadline) => left(deadline)?,
-                Patience::WhileAlive => pause,
+            let timeout = match self.wait_limit {
+                WaitLimit::Until(deadline) => left(deadline)?,
+                WaitLimit::WhileAlive => pause,
             };
             if self.timeout != Some(timeout) {
                 self.stream.get_mut().set_timeout(timeout)?;
@@ -97,7 +102,7 @@ impl WaitingStream {
                     ) =>
                 {
                     interrupted_at = None;
-                    if self.patience == Patience::WhileAlive {
+                    if self.wait_limit == WaitLimit::WhileAlive {
                         silence = self.check_silent_server(silence + pause)?;
                     }
                 }
@@ -108,7 +113,7 @@ impl WaitingStream {
 
     /// Fails if the server is lost. Otherwise returns for how long it has been silent, checks included.
     fn check_silent_server(&self, silence: Duration) -> io::Result<Duration> {
-        if silence >= SILENCE {
+        if silence >= LIVENESS_INTERVAL {
             return self.check_alive().map(|()| Duration::ZERO);
         }
         let begun = Instant::now();
@@ -116,7 +121,7 @@ impl WaitingStream {
         if let Some(leader) = self.local_leader().filter(|leader| *leader != self.address) {
             let replaced =
                 |error: io::Error| io::Error::new(error.kind(), format!("{leader:?} leads, and {error}"));
-            self.check_alive_within(BRIEF).map_err(replaced)?;
+            self.check_alive_within(LOCAL_CHECK_TIMEOUT).map_err(replaced)?;
         }
         Ok(silence + begun.elapsed())
     }
@@ -124,13 +129,14 @@ impl WaitingStream {
     /// The leader that the local member names.
     fn local_leader(&self) -> Option<String> {
         let member = self.connector.local_member()?;
-        let mut member = Connection::connect(&self.connector, member, Instant::now() + BRIEF).ok()?;
+        let mut member =
+            Connection::connect(&self.connector, member, Instant::now() + LOCAL_CHECK_TIMEOUT).ok()?;
         member.leader().ok()?.map(|(_, address)| address)
     }
 
     /// Asks the server something short on a connection of its own.
     pub fn check_alive(&self) -> io::Result<()> {
-        self.check_alive_within(SHORT)
+        self.check_alive_within(SHORT_TIMEOUT)
     }
 
     fn check_alive_within(&self, limit: Duration) -> io::Result<()> {
@@ -164,17 +170,17 @@ pub fn left(deadline: Instant) -> io::Result<Duration> {
 
 impl io::Read for WaitingStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.patiently(|stream| stream.read(buffer))
+        self.retry_within_limit(|stream| stream.read(buffer))
     }
 }
 
 impl io::Write for WaitingStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.patiently(|stream| stream.get_mut().write(bytes))
+        self.retry_within_limit(|stream| stream.get_mut().write(bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.patiently(|stream| stream.get_mut().flush().map(|()| 0)).map(drop)
+        self.retry_within_limit(|stream| stream.get_mut().flush().map(|()| 0)).map(drop)
     }
 }
 

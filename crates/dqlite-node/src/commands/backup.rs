@@ -23,7 +23,7 @@ use crate::terminal::progress::Progress;
 use crate::terminal::{print, warn};
 use crate::{connect, sqlite};
 
-const BROKE_OFF: &str = "the backup was interrupted; nothing was kept";
+const INTERRUPTED: &str = "the backup was interrupted; nothing was kept";
 
 /// Files of a backup that are open at a time: half of the usual limit for descriptors.
 const OPEN_FILES_MAX: usize = 512;
@@ -103,10 +103,10 @@ fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Prog
     let (_, length) = files.next_file()?.with_context(missing)?;
     // Servers of 1.11 send an empty file for a database that they do not have.
     ensure!(length > 0, missing());
-    files.copy_to(&mut partial).context(BROKE_OFF)?;
+    files.copy_to(&mut partial).context(INTERRUPTED)?;
     // They also send the log beside the file.
     if let Some((_, 1..)) = files.next_file()? {
-        partial.fill_log(&mut files)?;
+        partial.apply_wal(&mut files)?;
     }
     ensure!(files.next_file()?.is_none(), "one database expected, found more files");
     partial.finish()
@@ -143,7 +143,7 @@ fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> an
     let mut parts = leader.dump_parts("")?;
     let mut count = 0;
     let mut large = Vec::new();
-    let mut next = parts.next_part_exactly().context(BROKE_OFF)?;
+    let mut next = parts.next_part_exactly().context(INTERRUPTED)?;
     while let Some((database, _)) = &next {
         let file = database_name::to_path(directory, database, count)?;
         match write_database(&mut parts, &mut next, &file, progress)? {
@@ -169,9 +169,9 @@ fn write_database(
     let mut partial = Partial::new(target, progress)?;
     let database = next.as_ref().map(|(name, _)| name.clone());
     while let Some((_, offset)) = next.take_if(|(name, _)| Some(&*name) == database.as_ref()) {
-        partial.go_to(offset);
-        parts.copy_to(&mut partial).context(BROKE_OFF)?;
-        *next = parts.next_part_exactly().context(BROKE_OFF)?;
+        partial.seek_to(offset);
+        parts.copy_to(&mut partial).context(INTERRUPTED)?;
+        *next = parts.next_part_exactly().context(INTERRUPTED)?;
     }
     Ok(partial)
 }

@@ -12,7 +12,7 @@ use dqlite_formats::protocol::Request;
 use super::{Connection, Message};
 use crate::codec::answer;
 use crate::error::Error;
-use crate::waiting::{Patience, SILENCE};
+use crate::waiting::{LIVENESS_INTERVAL, WaitLimit};
 
 /// SQLite's code for a statement that was interrupted.
 const INTERRUPTED: u64 = 9;
@@ -71,14 +71,14 @@ impl Connection {
     fn wait_for_bytes(&mut self, flag: &AtomicBool) -> Result<bool, Error> {
         let mut alive_at = Instant::now();
         while !flag.load(Ordering::Relaxed) {
-            self.stream.patience = Patience::Until(Instant::now() + POLL);
+            self.stream.wait_limit = WaitLimit::Until(Instant::now() + POLL);
             // This fills the stream's buffer, and takes nothing out of it.
             let filled = self.stream.read(&mut []);
-            self.stream.patience = Patience::WhileAlive;
+            self.stream.wait_limit = WaitLimit::WhileAlive;
             match filled {
                 Ok(_) => return Ok(true),
                 Err(error) if error.kind() != ErrorKind::TimedOut => return Err(self.io(error)),
-                Err(_) if alive_at.elapsed() < SILENCE => {}
+                Err(_) if alive_at.elapsed() < LIVENESS_INTERVAL => {}
                 Err(_) => {
                     self.stream.check_alive().map_err(|error| self.io(error))?;
                     alive_at = Instant::now();

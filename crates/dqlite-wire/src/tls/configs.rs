@@ -179,8 +179,9 @@ fn expiry(
     };
     let from = own.parsed.validity().not_before.timestamp();
     let certificate = own.parsed.validity().not_after.timestamp();
-    let own_turn = certificate - ((certificate - from) / 10).min(URGENT_MAX);
-    let renew_by = ca.filter(|ca| *ca < certificate).map_or(own_turn, |ca| ca - (certificate - own_turn));
+    let own_renew_by = certificate - ((certificate - from) / 10).min(URGENT_MAX);
+    let renew_by =
+        ca.filter(|ca| *ca < certificate).map_or(own_renew_by, |ca| ca - (certificate - own_renew_by));
     Ok(Expiry { certificate, ca, renew_by })
 }
 

@@ -49,8 +49,8 @@ impl Connector for Frozen {
 #[test]
 fn signals_do_not_hide_a_server_that_stands_still() {
     let connector: Arc<dyn Connector> = Arc::<Frozen>::default();
-    let mut stream = WaitingStream::connect(&connector, "a", Instant::now() + SHORT).unwrap();
-    stream.patience = Patience::WhileAlive;
+    let mut stream = WaitingStream::connect(&connector, "a", Instant::now() + SHORT_TIMEOUT).unwrap();
+    stream.wait_limit = WaitLimit::WhileAlive;
     let error = stream.read(&mut [0]).unwrap_err().to_string();
     assert!(error.starts_with("the server does not answer any more"), "{error}");
 }
@@ -109,8 +109,8 @@ impl Connector for Members {
 fn read_beside(leader: u8, timeouts: u32, is_alive: bool) -> io::Result<usize> {
     let connector: Arc<dyn Connector> =
         Arc::new(Members { leader, timeouts, is_alive, is_taken: false.into() });
-    let mut stream = WaitingStream::connect(&connector, "a", Instant::now() + SHORT).unwrap();
-    stream.patience = Patience::WhileAlive;
+    let mut stream = WaitingStream::connect(&connector, "a", Instant::now() + SHORT_TIMEOUT).unwrap();
+    stream.wait_limit = WaitLimit::WhileAlive;
     stream.read(&mut [0])
 }
 
@@ -147,5 +147,5 @@ impl Connector for Crowded {
 #[test]
 fn a_busy_connector_does_not_mean_that_the_server_is_lost() {
     let connector: Arc<dyn Connector> = Arc::<Crowded>::default();
-    WaitingStream::connect(&connector, "a", Instant::now() + SHORT).unwrap().check_alive().unwrap();
+    WaitingStream::connect(&connector, "a", Instant::now() + SHORT_TIMEOUT).unwrap().check_alive().unwrap();
 }

@@ -16,7 +16,7 @@ use anyhow::{Context, ensure};
 use dqlite_formats::btree::header;
 use dqlite_wire::Files;
 
-use super::BROKE_OFF;
+use super::INTERRUPTED;
 use crate::files::{parent, sync_names};
 use crate::terminal::progress::Progress;
 use crate::{platform, sqlite};
@@ -51,15 +51,15 @@ impl Partial {
     }
 
     /// The next bytes belong at this offset.
-    pub fn go_to(&mut self, offset: u64) {
+    pub fn seek_to(&mut self, offset: u64) {
         self.position = offset;
     }
 
     /// Adds the log to the database.
-    pub fn fill_log(&self, files: &mut Files) -> anyhow::Result<()> {
+    pub fn apply_wal(&self, files: &mut Files) -> anyhow::Result<()> {
         let path = sqlite::beside(&self.path, "-wal");
         let mut log = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        let copied = files.copy_to(&mut log).context(BROKE_OFF);
+        let copied = files.copy_to(&mut log).context(INTERRUPTED);
         let copied = copied.and_then(|()| sqlite::recover(&self.path));
         match fs::remove_file(&path) {
             // SQLite has deleted it.

@@ -202,7 +202,7 @@ impl Writer {
         self.last = Boundary { offset: self.length, position, ..self.last };
         if self.length >= self.limits.file_bytes {
             self.last = Boundary { file: self.last.file + 1, offset: 0, position };
-            self.file = self.patiently(|| File::create(self.shared.path(self.last.file)))?;
+            self.file = self.retry_when_full(|| File::create(self.shared.path(self.last.file)))?;
             self.length = 0;
             self.shared.lock().files.push_back((self.last.file, 0));
             // The replica needs disk space to take an entry, and a restart does not empty the backlog.
@@ -219,7 +219,7 @@ impl Writer {
 
     fn write(&mut self) -> io::Result<()> {
         self.shared.wait_while(|queue| queue.unread_bytes() >= self.limits.unread_bytes);
-        self.patiently(|| self.file.write_all_at(&self.unwritten, self.length))?;
+        self.retry_when_full(|| self.file.write_all_at(&self.unwritten, self.length))?;
         let bytes = self.unwritten.len() as u64;
         self.length += bytes;
         self.unwritten.clear();
@@ -231,7 +231,7 @@ impl Writer {
     }
 
     /// A full disk counts as a full backlog, as long as the reader will delete a file.
-    fn patiently<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn retry_when_full<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
         loop {
             let files = self.shared.lock().files.len();
             match work() {

@@ -36,7 +36,7 @@ impl Feed {
             Decoder::new(&Pages(state), &consumer.tables)
         };
         let decoder = explain(decoder, position)?;
-        warn_of_silence(consumer, state, &decoder);
+        warn_of_unknown_names(consumer, state, &decoder);
         printer.commit(position, time).map_err(OutputFailed)?;
         Ok(Self { decoder, printer })
     }
@@ -63,7 +63,7 @@ fn explain<T>(decoded: Result<T, dqlite_changes::Error>, position: Position) -> 
 }
 
 /// A misspelt name would otherwise look like a quiet database.
-fn warn_of_silence(consumer: &Consumer, state: Snapshot<'_>, decoder: &Decoder) {
+fn warn_of_unknown_names(consumer: &Consumer, state: Snapshot<'_>, decoder: &Decoder) {
     if state.page_count() == 0 {
         return warn(format_args!("the database '{}' is empty or does not exist yet", consumer.database));
     }

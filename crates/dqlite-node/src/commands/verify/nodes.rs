@@ -60,11 +60,11 @@ impl Node {
 
     /// Asks again, unless the task has ended. Returns whether it goes on.
     pub fn poll(&mut self) -> bool {
-        let goes_on = |task: &TaskState| matches!(task, TaskState::Waiting | TaskState::Running { .. });
-        if goes_on(&self.last.task) {
+        let is_unfinished = |task: &TaskState| matches!(task, TaskState::Waiting | TaskState::Running { .. });
+        if is_unfinished(&self.last.task) {
             self.send(&VerifyRequest::Poll);
         }
-        goes_on(&self.last.task)
+        is_unfinished(&self.last.task)
     }
 }
 

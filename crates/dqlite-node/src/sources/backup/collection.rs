@@ -35,7 +35,7 @@ pub fn add(
     let added = write(&unfinished.join(&name))
         .and_then(|()| fs::rename(unfinished.join(&name), directory.join(&name)).with_context(failed))
         .and_then(|()| Ok(sync_names(directory)?))
-        .and_then(|()| thin_out(directory, &unfinished, &name, keep.into()));
+        .and_then(|()| prune(directory, &unfinished, &name, keep.into()));
     added.and(remove(&unfinished))
 }
 
@@ -61,7 +61,7 @@ pub fn newest_backup(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
 }
 
 /// Keeps the new backup, whatever the clock said when the others were made, and the newest of those.
-fn thin_out(directory: &Path, unfinished: &Path, new: &str, keep: usize) -> anyhow::Result<()> {
+fn prune(directory: &Path, unfinished: &Path, new: &str, keep: usize) -> anyhow::Result<()> {
     let names =
         fs::read_dir(directory)?.map(|found| Ok(found?.file_name().into_string().unwrap_or_default()));
     let mut names = names.collect::<std::io::Result<Vec<_>>>()?;
