@@ -80,7 +80,7 @@ enum Command {
     Manual(manual::Manual),
 }
 
-/// Names the library too, which is part of the program and has its version.
+/// The version, including that of the built-in library, which has the same number.
 fn long_version() -> String {
     version(&format!(" (libdqlite {})", dqlite_formats::protocol::C_API_VERSION))
 }

@@ -1,4 +1,4 @@
-//! The subcommands. None imports another: what they share is in the modules below.
+//! The subcommands. None imports another: shared code is in the crate's lower layers.
 
 pub mod archive;
 pub mod backup;

@@ -48,7 +48,8 @@ impl Options {
         let node = Settings::read_config(path)?;
         let servers = match given.as_slice() {
             [] => {
-                // The file of a cluster's first node names no other.
+                // The first node's configuration file names no other members, so add those that its data directory
+                // knows.
                 let others = node.data.iter().flat_map(|data| directory::known_addresses(data));
                 node.address.into_iter().chain(node.join).chain(node.peers).chain(others).collect()
             }
@@ -68,7 +69,7 @@ impl Options {
         Ok(identity.is_some_and(|identity| identity.current().is_limited))
     }
 
-    /// The same options for another command, each after a space.
+    /// These options as shell arguments for another command, each preceded by a space.
     pub fn arguments(&self) -> String {
         let Self { servers, config, data, tls, .. } = self;
         let paths = [("config", config), ("data", data)].into_iter().chain(tls.paths());
@@ -108,7 +109,7 @@ pub fn leader(cluster: &Cluster, patience: Duration) -> anyhow::Result<Connectio
     cluster.leader(patience).map_err(|error| explain_search(error, patience))
 }
 
-/// Says what failed, and that it may have been done all the same where nobody can know.
+/// Adds context to the error of a change: `what` failed, and whether it may have taken effect anyway.
 pub fn changed<T>(result: Result<T, Error>, what: &str) -> anyhow::Result<T> {
     result.map_err(|error| {
         let hint =

@@ -3,7 +3,7 @@
 //! The node itself is in `dqlite_server`. Of the library this uses `dqlite::admin` and the client protocol (`dqlite_wire`), nothing else.
 //! `cli` has the command line; each subcommand has a module in `commands`. `docs/internals/architecture.md` has the layers.
 
-// They panic where nobody reads: see `terminal`.
+// The print macros panic on a closed pipe. Use `terminal` instead.
 #![deny(clippy::print_stderr, clippy::print_stdout)]
 
 mod cli;
@@ -20,7 +20,7 @@ use dqlite_server::{archive, directory, files, platform, server, settings};
 
 /// The program.
 pub fn main() -> ExitCode {
-    // Nothing here reads them, and they cost a mutex in each allocation.
+    // Nothing here reads SQLite's memory statistics, and they cost a mutex lock in each allocation.
     dqlite::admin::disable_memory_statistics();
     terminal::install();
     let status = cli::run(cli::environment::parse()).unwrap_or_else(|error| service::report(&error).into());

@@ -23,7 +23,7 @@ use signals::exit_now;
 /// The exit status of a node that was removed: the service manager must not start it again.
 const EXIT_REMOVED: u8 = 3;
 
-/// The exit status after a second signal, as of a program that it has killed.
+/// The exit status after a second signal: what shells report for a process killed by SIGTERM.
 const EXIT_TERMINATED: i32 = 143;
 
 /// Runs a node until a signal ends it.
@@ -72,7 +72,7 @@ impl Host for Service {
 
     fn handle_serving(&self, id: NodeId, address: &str) {
         self.signals();
-        // Not before: whoever waits for this may send a signal at once.
+        // Announce this only once signals are forwarded, since a script that waits for it may send one immediately.
         log::notice(format_args!("node {id} serves at {address}"));
         notify(READY);
     }
@@ -89,7 +89,7 @@ impl Host for Service {
         self.status.set(report(&error));
     }
 
-    /// A second signal, or the end of the time, ends the process at once.
+    /// Waits for the node to stop. A second signal or the timeout ends the process immediately.
     fn wait_for_end(&self, ended: &Receiver<anyhow::Result<()>>, report_timeout: &dyn Fn()) {
         let wait = Duration::from_millis(20);
         for _ in 0..server::STOP_TIMEOUT.as_millis() / wait.as_millis() {
@@ -109,7 +109,8 @@ impl Host for Service {
 const READY: &str = "READY=1\n";
 const STOPPING: &str = "STOPPING=1\n";
 
-/// Tells the service manager the state, if there is one.
+/// Reports the state to the service manager, if there is one, as in sd_notify(3). The `sd-notify` crate lacks abstract
+/// sockets.
 fn notify(state: &str) {
     if let Err(error) = send_notification(state) {
         log::warn(format_args!("the service manager was not notified: {error}"));

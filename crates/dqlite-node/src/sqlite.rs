@@ -17,8 +17,8 @@ use dqlite_formats::btree::header;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, ffi};
 
-/// Stack sizes for a thread that reads a schema, of which the first one that the system grants is used. Only the used
-/// part takes memory. The first holds 2,000 generated columns, each 1,000 levels deep, that read each other.
+/// The stack sizes to try, in order, for a thread that reads a schema. Only the used part of a stack takes memory. The
+/// largest is enough for 2,000 generated columns that refer to each other, each nested 1,000 levels deep.
 const STACK_BYTES: [usize; 3] = [1 << 30, 64 << 20, 2 << 20];
 
 /// Whether the text ends a statement, as SQLite's own shell decides it.
@@ -47,16 +47,17 @@ pub fn beside(database: &Path, ending: &str) -> PathBuf {
     path.into()
 }
 
-/// Gives a database without a log a rollback journal, so that it can be opened where nothing can be written.
+/// Switches a database that has no WAL file to rollback journal mode, so that it can be opened in a read-only location.
 pub fn leave_wal_mode(path: &Path) -> io::Result<()> {
     File::options().write(true).open(path)?.write_all_at(&[1, 1], header::FORMATS as u64)
 }
 
-/// Applies the log beside a database to it, or rolls back its journal.
+/// Checkpoints a database's WAL, or rolls back its hot journal.
 pub fn recover(path: &Path) -> anyhow::Result<()> {
     with_deep_stack(&|| {
         let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-        // This reads the header alone. A writable schema would also hide that the file's end is missing.
+        // This reads only the header. It comes first because `writable_schema` would also hide that the file is
+        // truncated.
         database.pragma_query_value(None, "schema_version", |_| Ok(()))?;
         // Apple's SQLite begins in defensive mode, which ignores the pragma.
         database.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
@@ -67,7 +68,8 @@ pub fn recover(path: &Path) -> anyhow::Result<()> {
     })
 }
 
-/// Why SQLite cannot parse the schema of a database. It evaluates nothing for that, and needs no collation or function.
+/// Returns SQLite's error if it cannot parse the database's schema. Parsing evaluates nothing, and needs no collation
+/// or function.
 pub fn schema_error(path: &Path) -> anyhow::Result<Option<String>> {
     with_deep_stack(&|| {
         let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;

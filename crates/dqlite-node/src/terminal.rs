@@ -1,5 +1,5 @@
-//! The standard output and the standard error. Whoever reads them from a pipe may have enough, as in `| head`, or have
-//! died: the program does its work, and has its exit status, all the same.
+//! Standard output and standard error. The reader of a pipe may close it early, as `| head` does, or may have died. The
+//! program still finishes its work and exits with the usual status.
 //!
 //! Names, values and errors come from clients, and a terminal would obey their control characters. Messages always
 //! show those as escapes, since logs end up on terminals too. Data is exact in files and pipes.
@@ -40,7 +40,7 @@ impl Write for StrictStdout {
     }
 }
 
-/// As [`StrictStdout`], but it drops what nobody reads.
+/// Like [`StrictStdout`], but discards the output once the pipe is closed.
 pub struct Stdout;
 
 impl Write for Stdout {
@@ -57,7 +57,7 @@ fn ignore_broken_pipe<T>(written: io::Result<T>, unread: T) -> io::Result<T> {
     written.or_else(|error| if error.kind() == ErrorKind::BrokenPipe { Ok(unread) } else { Err(error) })
 }
 
-/// Prints one line, if anybody reads it. Line feeds within it are escaped too: see [`print_lines`].
+/// Prints one line, ignoring a closed pipe. Line feeds within it are escaped too: see [`print_lines`].
 pub fn print(line: impl Display) -> io::Result<()> {
     print_lines(visible(line.to_string()))
 }
@@ -102,7 +102,7 @@ fn write_message(line: impl Display, when_full: WhenFull) {
     }
 }
 
-/// Says that the work goes on, though not quite as the user may expect.
+/// Prints a warning: the work continues, though not quite as the user may expect.
 pub fn warn(line: impl Display) {
     print_error(format_args!("dqlite-node: warning: {line}"));
 }

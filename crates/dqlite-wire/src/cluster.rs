@@ -1,14 +1,14 @@
-//! Finds the leader, from a list of servers of which some may be gone.
+//! Finds the leader from a list of servers, some of which may be down.
 //!
-//! One server is asked after the other, on the thread of the caller: programs that have one thread keep it so. The
-//! connections stay for the next round, which costs a few bytes then, so that a new leader is found soon after its
-//! election. A server that is silent gets little time at first, and is asked less often than those that answer. Where none
-//! accepts the client, as without the right certificate, it does not wait.
+//! Servers are asked one at a time on the caller's thread, so a single-threaded program stays single-threaded.
+//! Connections are reused in the next round, which makes polling cheap enough to find a new leader soon after its
+//! election. An unresponsive server gets a short timeout at first, and is asked less often than those that answer. If
+//! the servers reject the client, for example for its certificate, the search fails without waiting.
 //!
-//! The leader is recognised by its ID, so it is usable at any address that leads to it. While no member answers at its
-//! own address, the others are dialled anew in each round: a load balancer may choose the leader next.
+//! The leader is recognised by its ID, so it is usable at any address that reaches it. While no member answers at its
+//! own address, the other addresses are redialled in each round, because a load balancer may pick the leader next time.
 //!
-//! Names are looked up in the background. While the first look-up of one runs, the search goes on beyond its limit.
+//! Host names are resolved in the background. The search's deadline is extended while a name's first lookup is pending.
 
 use std::io;
 use std::sync::Arc;
@@ -24,25 +24,24 @@ use crate::identity::OneCluster;
 use crate::transport::Connector;
 use crate::waiting::SHORT_TIMEOUT;
 
-/// Limit for servers that are asked: more than any cluster has, fewer than an answer could name.
+/// The most servers that a search asks. It exceeds any real cluster, but bounds the work that a member list can cause.
 const SERVERS_MAX: usize = 64;
 
-/// The longest wait for a leader: the clock has no room for an unlimited one.
+/// Caps the wait for a leader, so that the deadline does not overflow `Instant`.
 const LIMIT_MAX: Duration = Duration::from_secs(1 << 32);
 
-/// Time between two rounds of questions: the least, and the longest. In between it is a part of the time that has
-/// passed, so that clients of a cluster without a leader do not wear out its servers.
+/// The minimum and maximum pause between two rounds. Within these bounds, the pause is the elapsed time divided by
+/// `PAUSE_DIVISOR`, so that clients do not overload a cluster that has no leader.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 const PAUSE_DIVISOR: u32 = 64;
 
-/// How long a server may take at first: a few round trips to another continent. Each time that it takes longer doubles
-/// it.
+/// A server's initial timeout: a few intercontinental round trips. It doubles each time that the server exceeds it.
 const INITIAL_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// How often a server may name another one as the leader in one round: the first may not know of an election yet.
+/// The longest chain of redirects to follow. The first server in it may not know of the latest election yet.
 const HOPS_MAX: usize = 3;
 
-/// A cluster, by some of its servers.
+/// A cluster, identified by the addresses of some of its servers.
 #[derive(Clone)]
 pub struct Cluster {
     connector: Arc<dyn Connector>,
@@ -53,18 +52,18 @@ pub struct Cluster {
 /// The result of a search.
 pub struct FoundLeader {
     pub connection: Connection,
-    /// The error that names a given server of another cluster.
+    /// Set if one of the given servers belongs to another cluster. The error names that server.
     pub foreign: Option<Error>,
 }
 
 impl Cluster {
-    /// The cluster to which these servers belong, by the addresses where they listen.
+    /// Describes the cluster whose servers listen at these addresses, without connecting yet.
     pub fn new(connector: Arc<dyn Connector>, servers: &[String]) -> Self {
         Self { connector, servers: servers.to_vec(), one_cluster: OneCluster::default() }
     }
 
-    /// For clients that connect often: if the leader hears most of the servers, the check of their cluster hardly
-    /// waits for the rest.
+    /// Shortens the check that all servers belong to one cluster, for clients that connect often. If the leader is in
+    /// contact with most of the servers, the check waits only briefly for the rest.
     #[must_use]
     pub fn with_brief_check(self) -> Self {
         Self { one_cluster: OneCluster::brief(), ..self }
@@ -95,7 +94,8 @@ impl Cluster {
         Connection::connect(&self.connector, address, deadline)
     }
 
-    /// The error that names a given server of another cluster than that of `server`, if there is one.
+    /// Checks that the given servers belong to the same cluster as `server`. Returns `Some` error for one that does
+    /// not.
     pub(crate) fn foreign_to(&self, server: &mut Connection) -> Result<Option<Error>, Error> {
         self.one_cluster.check(self, server)
     }
@@ -106,8 +106,8 @@ impl Cluster {
         foreign.map_or(Ok(connection), Err)
     }
 
-    /// One patient round of the search, for a node that joins and compares the clusters itself. `None` if servers
-    /// answer and none leads; if none answers, the reason of each.
+    /// Runs one round of the search with long timeouts, for a joining node, which compares cluster identities itself.
+    /// Returns `None` if servers answer but none is the leader. If none answers, returns each server's error.
     pub fn present_leader(&self) -> Result<Option<Connection>, Vec<Error>> {
         let mut search = Search::new(self, LIMIT_MAX, SHORT_TIMEOUT);
         loop {
@@ -124,7 +124,7 @@ impl Cluster {
         }
     }
 
-    /// As [`Self::leader`], for callers that report servers of another cluster and go on.
+    /// Like [`Self::leader`], for callers that report a server of another cluster and then continue.
     pub fn find_leader(&self, limit: Duration) -> Result<FoundLeader, Error> {
         let begun = Instant::now();
         let mut search = Search::new(self, limit, INITIAL_TIMEOUT);
@@ -146,7 +146,7 @@ impl Cluster {
     }
 }
 
-/// Whether this error only says that a name has no address yet, and it may still get one.
+/// Whether the error only means that a DNS lookup is still pending and has not timed out.
 fn awaits_name(error: &Error, since: Instant) -> bool {
     matches!(error, Error::Io { error, .. } if is_pending(error)) && since.elapsed() < FIRST_TIMEOUT
 }
@@ -156,7 +156,7 @@ struct Search {
     connector: Arc<dyn Connector>,
     candidates: Vec<Candidate>,
     deadline: Instant,
-    /// How long a server may take at first.
+    /// The timeout with which each new candidate starts.
     initial_timeout: Duration,
 }
 
@@ -165,15 +165,15 @@ struct Candidate {
     address: String,
     added: Instant,
     connection: Option<Connection>,
-    /// It has listed the members, and none has this address.
+    /// The server's own member list lacks this address, which may be a forwarded port or a load balancer.
     is_alias: bool,
-    /// It is known only from a list of members, as a spare.
+    /// The server is known only from a member list, where it is a spare.
     is_spare: bool,
-    /// How long its next answer may take.
+    /// The timeout for the next attempt.
     timeout: Duration,
-    /// While others answer, it is not asked before this.
+    /// After a timeout, the server is skipped until this time, as long as other servers answer.
     retry_at: Option<Instant>,
-    /// What it said last: the address of the leader, if it knows one.
+    /// The result of the last attempt: the leader's address, if the server knows one.
     last_answer: Result<Option<String>, Error>,
 }
 
@@ -219,15 +219,16 @@ impl Search {
         }
     }
 
-    /// Whether a server is to be asked now. One that was silent has to wait, unless all are.
+    /// Whether to ask this server now. One that timed out waits for its backoff, unless all servers have failed.
     fn is_due(&self, at: usize) -> bool {
         let retry_at = self.candidates.get(at).and_then(|candidate| candidate.retry_at);
         retry_at.is_none_or(|retry_at| retry_at <= Instant::now())
             || self.candidates.iter().all(|candidate| candidate.last_answer.is_err())
     }
 
-    /// Asks each server once, those that become known on the way included. Spares may be many, and matter only if the
-    /// list is old: none is asked while a leader is named, or after a silent one.
+    /// Asks each server once, including those discovered during the round. There may be many spares, and they matter
+    /// only if the member list is stale. So they are skipped while any server names a leader, or once one spare has
+    /// timed out.
     fn round(&mut self) -> Option<Connection> {
         let mut at = 0;
         let mut silent_spare = None;
@@ -267,7 +268,7 @@ impl Search {
         self.candidates.iter().any(|candidate| candidate.last_answer.is_ok())
     }
 
-    /// Fails where some servers refuse for good and none answers.
+    /// Fails if no server answers and at least one rejects this client permanently.
     fn check_refusals(&mut self) -> Result<(), Error> {
         if self.has_answer() {
             return Ok(());
@@ -281,9 +282,10 @@ impl Search {
         }
     }
 
-    /// Asks one server. Returns the connection if it leads; else notes what it said.
+    /// Asks one server. Returns the connection if it is the leader, and otherwise records its answer.
     fn ask(&mut self, at: usize) -> Option<Connection> {
-        // A dial to the leader keeps its place in a queue: one to a silent server would take it.
+        // Only a dial to a reported leader gets extra time to wait in the connector's queue. A dial to an unresponsive
+        // server would take its place there.
         let is_named = self.named_leaders().any(|leader| self.find(leader) == Some(at));
         let queue_time = if is_named { self.connector.queue_time() } else { Duration::ZERO };
         let candidate = self.candidates.get_mut(at)?;
@@ -299,7 +301,8 @@ impl Search {
                     if awaits_name(&error, candidate.added) {
                         self.deadline = self.deadline.max(Instant::now() + SHORT_TIMEOUT);
                     }
-                    // The end of the search has cut this attempt short: the last failure tells more.
+                    // If the search's deadline cut this attempt short, keep the previous error, which is more
+                    // informative.
                     if candidate.last_answer.is_ok() || Instant::now() < self.deadline {
                         candidate.last_answer = Err(error);
                     }
@@ -330,7 +333,7 @@ impl Search {
 }
 
 impl Candidate {
-    /// What it said, for people.
+    /// Describes the last answer, for an error message.
     fn report(&self) -> String {
         match &self.last_answer {
             Ok(None) => format!("{} knows no leader", self.address),
@@ -339,8 +342,9 @@ impl Candidate {
         }
     }
 
-    /// Asks for the leader, and, where none is named, for the members: spares and stand-bys know voters. Takes the
-    /// connection of the last time if it still works, and then asks for the members in any case.
+    /// Asks for the leader. If the server knows none, also asks for the members, since spares and stand-bys know the
+    /// voters. Reuses the previous round's connection if it still works, and then asks for the members even if another
+    /// server is named as the leader.
     fn ask(&mut self, connector: &Arc<dyn Connector>, until: Instant) -> Result<Answer, Error> {
         if let Some(mut connection) = self.connection.take() {
             connection.set_deadline(until);
@@ -354,7 +358,7 @@ impl Candidate {
 
 struct Answer {
     connection: Connection,
-    /// The ID and the address.
+    /// The leader's ID and address, if the server knows one.
     leader: Option<(u64, String)>,
     servers: Vec<Server>,
 }

@@ -1,9 +1,9 @@
-//! The client's own forms of what `dqlite_formats::protocol` decodes: values that outlive their message.
+//! Owned versions of the types that `dqlite_formats::protocol` decodes, so that values can outlive their message.
 
 use dqlite_formats::protocol::{Cell, DecodeError};
 pub use dqlite_formats::protocol::{Role, response as answer};
 
-/// The bytes of a word, and of a message's header.
+/// The size in bytes of a protocol word, and of a message header.
 pub const WORD: usize = 8;
 
 /// A member of the cluster.
@@ -14,7 +14,7 @@ pub struct Server {
     pub role: Role,
 }
 
-/// A value of SQLite. Dates and booleans are what SQLite stores for them.
+/// An SQLite value. Dates and booleans appear as the integers or text that SQLite stores for them.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     Null,

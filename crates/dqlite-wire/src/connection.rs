@@ -1,4 +1,4 @@
-//! A connection to one server: requests and their answers, one after the other.
+//! A connection to one server, with one request in flight at a time.
 
 mod interrupt;
 
@@ -22,10 +22,10 @@ use crate::rows::Rows;
 use crate::transport::{Connector, is_reset};
 use crate::waiting::{SHORT_TIMEOUT, WaitLimit, WaitingStream};
 
-/// The longest answer that is read into memory. SQLite's largest value has less.
+/// The longest response that is read into memory. SQLite's largest value is smaller.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
 
-/// What is read at once of a longer answer, before the memory for more.
+/// The initial buffer size for a long response. More memory is allocated only once this much has arrived.
 const ANSWER_BYTES_FIRST: usize = 1 << 20;
 
 /// What a statement changed, as SQLite counts it.
@@ -39,16 +39,16 @@ pub struct Changes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Statement {
     id: u32,
-    /// Where the next statement begins in the text; `None` from releases before 1.15, which do not tell.
+    /// The offset of the next statement in the SQL text. Releases before 1.15 do not report it.
     pub tail: Option<usize>,
 }
 
 /// A connection to a server, with at most one database.
 pub struct Connection {
     stream: WaitingStream,
-    /// The server has sent an answer.
+    /// The server has sent at least one response on this connection.
     answered: bool,
-    /// A result was not read to its end: its rest stands before the next answer.
+    /// A result was not read to its end. Its remaining messages must be skipped before the next response.
     unread: bool,
     /// An interrupt was sent, and its answer has not been read.
     interrupting: bool,
@@ -60,7 +60,8 @@ pub struct Connection {
     node: KnownNode,
 }
 
-/// What has been found out about the node at the other end.
+/// What is known about the node at the other end. Behind a forwarded port or a load balancer, only its ID identifies
+/// it.
 #[derive(Default)]
 struct KnownNode {
     id: Option<u64>,
@@ -68,10 +69,10 @@ struct KnownNode {
     address: Option<String>,
 }
 
-/// The bytes of a request; `None` if it is too long for a header or for the memory.
+/// An encoded request, or `None` if its length does not fit the header or its memory cannot be allocated.
 pub(crate) type Encoded = Option<Vec<u8>>;
 
-/// An answer in memory.
+/// A response that has been read completely.
 pub(crate) struct Message {
     pub kind: u8,
     pub schema: u8,
@@ -103,7 +104,7 @@ impl Connection {
         self.stream.wait_limit = WaitLimit::Until(deadline);
     }
 
-    /// Ends the deadline that the connection was made with.
+    /// Removes the connect deadline. Requests then wait for as long as the server is alive.
     pub(crate) fn without_deadline(mut self) -> Self {
         self.stream.wait_limit = WaitLimit::WhileAlive;
         self
@@ -133,7 +134,7 @@ impl Connection {
         Ok(servers.into_iter().map(owned).collect())
     }
 
-    /// Opens the connection's database. One that does not exist is made by the first write.
+    /// Opens the connection's database. If it does not exist, the first write creates it.
     pub fn open(&mut self, database: &str) -> Result<(), Error> {
         self.open_with(database, open::NULLS)
     }
@@ -144,8 +145,8 @@ impl Connection {
         self.ask(request.encode(), answer::DB).map(drop)
     }
 
-    /// As [`Self::open`], and finds out whether the server tells NULL from an empty date. That takes one more request.
-    /// It also asks for [`Rows::cut_column`].
+    /// Like [`Self::open`], but uses one more request to find out whether the server distinguishes NULL from an empty
+    /// date. It also asks the server to flag truncated text, for [`Rows::cut_column`].
     pub fn open_for_exact_values(&mut self, database: &str) -> Result<(), Error> {
         self.has_exact_nulls = self.has_extensions()?;
         self.open_with(database, open::NULLS | open::CUTS)
@@ -155,7 +156,7 @@ impl Connection {
         self.has_exact_nulls
     }
 
-    /// Runs all statements of a text that give no rows.
+    /// Runs all statements in `sql`, without returning rows.
     pub fn execute(&mut self, sql: &str) -> Result<Changes, Error> {
         self.execute_bytes(sql.as_bytes())
     }
@@ -169,7 +170,7 @@ impl Connection {
         self.changes(&answer)
     }
 
-    /// Runs the only statement of a text.
+    /// Runs a single statement and returns its rows.
     pub fn query(&mut self, sql: &str) -> Result<Rows<'_>, Error> {
         let request = Request::QuerySql {
             schema: Schema::V0,
@@ -203,7 +204,7 @@ impl Connection {
         }
     }
 
-    /// Runs a prepared statement that gives no rows.
+    /// Runs a prepared statement that returns no rows.
     pub fn execute_prepared(&mut self, statement: Statement) -> Result<Changes, Error> {
         let schema = Schema::V0;
         let params = Params::default();
@@ -221,7 +222,7 @@ impl Connection {
         Rows::new(self, answer)
     }
 
-    /// Forgets a prepared statement.
+    /// Frees a prepared statement on the server.
     pub fn finalize(&mut self, statement: Statement) -> Result<(), Error> {
         self.ask(Request::Finalize { db: 0, stmt: statement.id }.encode(), answer::EMPTY).map(drop)
     }
@@ -247,21 +248,21 @@ impl Connection {
         self.ask(Request::Transfer { id: NodeId(id) }.encode(), answer::EMPTY).map(drop)
     }
 
-    /// The database as this server has it committed now: a main file and its WAL.
+    /// Dumps the database's current committed state on this server, as a main file and its WAL.
     pub fn dump(mut self, database: &str) -> Result<Files, Error> {
         self.send(Request::Dump { filename: without_nul(database)? }.encode())?;
         Files::new(self)
     }
 
-    /// The database, or all as of one entry of the log if the name is empty. Only a server with
-    /// [`Self::has_extensions`] knows the request.
+    /// Dumps one database or, if the name is empty, all databases as of one log entry. Requires
+    /// [`Self::has_extensions`].
     pub fn dump_parts(mut self, database: &str) -> Result<Parts, Error> {
         self.send(Request::DumpParts { filename: without_nul(database)? }.encode())?;
         Ok(Parts::new(self))
     }
 
-    /// Whether the server is one of this library, with [`Self::report`] and [`Self::dump_parts`]. Servers of the C
-    /// library must not be sent these: those of 1.11 never answer an unknown request.
+    /// Whether the server runs this library, and so supports [`Self::report`] and [`Self::dump_parts`]. Do not send
+    /// those requests to the C library: its release 1.11 never answers an unknown request.
     pub fn has_extensions(&mut self) -> Result<bool, Error> {
         let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
         self.offers = self.decoded(extension::decode_offers(&answer.body))?;
@@ -301,7 +302,7 @@ impl Connection {
         Ok(Changes { last_insert_id: last_insert_id.cast_signed(), rows: rows_affected })
     }
 
-    /// For requests that a server answers at once.
+    /// Sends a request that servers answer immediately, and waits at most [`SHORT_TIMEOUT`] for the response.
     pub(crate) fn ask_with_timeout(&mut self, request: Request<'_>, expected: u8) -> Result<Message, Error> {
         let before = self.stream.wait_limit;
         let soon = Instant::now() + SHORT_TIMEOUT;
@@ -324,7 +325,8 @@ impl Connection {
         self.receive(expected)
     }
 
-    /// Sends a request that has no answer. It may wait a moment for the next one: then the server wakes only once.
+    /// Sends a request without reading a response. The bytes may be delayed briefly to share a packet with the next
+    /// request, so that the server wakes only once.
     pub(crate) fn send_deferred(&mut self, request: Encoded) -> Result<(), Error> {
         self.stream.set_deferred(!self.unread);
         let sent = self.send(request);
@@ -359,8 +361,8 @@ impl Connection {
         self.io(error)
     }
 
-    /// Whether the server has ended a connection without TLS before its first answer, as one that expects TLS does.
-    /// Go's servers send no alert then.
+    /// Whether the server closed a plaintext connection before its first response, as a server that expects TLS does.
+    /// Go servers send no TLS alert in that case.
     fn may_expect_tls(&self, error: &std::io::Error) -> bool {
         let ended = is_reset(error) || error.kind() == ErrorKind::UnexpectedEof;
         ended && !self.answered && self.stream.to_secure().is_some()
@@ -395,7 +397,7 @@ impl Connection {
         let mut body = Vec::new();
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         while body.len() < length {
-            // Grows with what arrives, whatever length was announced.
+            // Grow the buffer as bytes arrive, instead of trusting the announced length.
             let begun = body.len();
             body.resize(length.min(begun.saturating_mul(2).max(ANSWER_BYTES_FIRST)), 0);
             let rest = body.part_mut(begun..);
@@ -438,10 +440,10 @@ impl Connection {
         Ok(count)
     }
 
-    /// Says why the server may have closed the connection after `bytes` of an answer.
+    /// The error for a connection that closed after only these `bytes` of a header.
     fn ended(&self, bytes: &[u8]) -> Error {
         match self.stream.to_secure() {
-            // An alert of TLS has seven bytes. No dqlite server ends within a header.
+            // A TLS alert is seven bytes long, and a dqlite server never closes in the middle of a header.
             Some(to_secure) if bytes.len() == 7 && bytes.starts_with(&[21, 3]) => {
                 Error::WithoutTls { address: self.address().to_owned(), to_secure: to_secure.to_owned() }
             }
@@ -453,7 +455,7 @@ impl Connection {
         &mut self.stream
     }
 
-    /// The failure whose header was read already.
+    /// Reads the body of a failure response whose header has been read, and returns it as an error.
     pub(crate) fn rest_of_failure(&mut self, length: u64) -> Error {
         let mut body = Vec::new();
         match (&mut self.stream).take(length.min(1 << 20)).read_to_end(&mut body) {
@@ -472,7 +474,7 @@ impl Connection {
         result.map_err(|error| self.malformed(describe(&error)))
     }
 
-    /// The error for a response of another type than the request has.
+    /// The error for a response whose type does not match the request.
     fn unexpected_type(&self, message: &Message) -> Error {
         self.malformed(format!("another type, found {}", message.kind))
     }
@@ -483,7 +485,7 @@ impl Connection {
 
     pub(crate) fn io(&self, error: std::io::Error) -> Error {
         let error = match self.stream.to_secure() {
-            // The kind stays: after a reset callers try again, since the server may just be starting.
+            // Keep the error kind: callers retry after a reset, since the server may just be starting.
             Some(to_secure) if self.may_expect_tls(&error) => std::io::Error::new(
                 error.kind(),
                 format!("the server closed the connection: if it expects TLS, {to_secure}"),
@@ -497,7 +499,7 @@ impl Connection {
         self.io(std::io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection"))
     }
 
-    /// The server's ID. A node of the C library does not tell it.
+    /// The server's ID. Nodes of the C library do not report it.
     pub fn node_id(&mut self) -> Result<Option<u64>, Error> {
         if self.node.id.is_none() {
             self.node.id = self.node_report()?.get(item::ID);
@@ -505,12 +507,13 @@ impl Connection {
         Ok(self.node.id)
     }
 
-    /// For a leader that a search has found: the address that the cluster knows it by.
+    /// The server's address in the member list if a search recognised it as the leader, and otherwise the dialled
+    /// address.
     pub fn member_address(&self) -> &str {
         self.node.address.as_deref().unwrap_or(self.address())
     }
 
-    /// Whether the server is this member. It is asked only if it was dialled at another address.
+    /// Whether the server is this member. Its ID is requested only if it was dialled at a different address.
     pub(crate) fn recognise(&mut self, id: u64, address: &str) -> Result<bool, Error> {
         let is_member = address == self.address() || self.node_id()? == Some(id);
         if is_member {
@@ -520,7 +523,7 @@ impl Connection {
     }
 }
 
-/// A text that the server reads to its end.
+/// Rejects text that contains a NUL, where the server would truncate it.
 fn without_nul<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&[u8], Error> {
     if text.as_ref().contains(&0) {
         return Err(Error::Invalid("a text without NUL characters expected".to_owned()));
@@ -528,7 +531,7 @@ fn without_nul<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&[u8], Error> {
     Ok(text.as_ref())
 }
 
-/// Checks that a name is short enough for a server, which would close the connection without a word.
+/// Checks the length of a database name. If it is too long, a server closes the connection without an error message.
 pub fn check_name(database: &[u8]) -> Result<(), Error> {
     match database.len() {
         ..=NAME_BYTES_MAX => Ok(()),

@@ -18,7 +18,7 @@ impl Connection {
         self.checked_report(0)
     }
 
-    /// The same, after the server has started these [checks](dqlite_formats::protocol::report::check).
+    /// Like [`Self::node_report`], but the server first starts these [checks](dqlite_formats::protocol::report::check).
     pub fn checked_report(&mut self, checks: u64) -> Result<Report, Error> {
         if !self.has_extensions()? {
             return Ok(Report::default());
@@ -29,13 +29,13 @@ impl Connection {
         Ok(items.into_iter().map(|(name, value)| (text(name), text(value))).collect())
     }
 
-    /// Whether the server knows [`Self::activity`] and [`Self::cancel`]. Others must not be sent these.
+    /// Whether the server supports [`Self::activity`] and [`Self::cancel`]. Call them only if it does.
     pub fn offers_activity(&mut self) -> Result<bool, Error> {
         let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
         Ok(self.decoded(extension::decode_offers(&answer.body))? & activity::OFFERED != 0)
     }
 
-    /// The active connections, and what else the flags ask for.
+    /// Lists the active connections, plus any details that `flags` requests.
     pub fn activity(&mut self, flags: u64) -> Result<Activity, Error> {
         let answer = self.ask(Request::Activity { flags }.encode(), ACTIVITY)?;
         self.decoded(Activity::decode(&answer.body))
@@ -50,7 +50,7 @@ impl Connection {
         }
     }
 
-    /// Whether the server knows [`Self::verify`]. Others must not be sent it.
+    /// Whether the server supports [`Self::verify`]. Call it only if it does.
     pub fn offers_verify(&mut self) -> Result<bool, Error> {
         let answer = self.ask(Request::Client { id: extension::ASK }.encode(), answer::WELCOME)?;
         Ok(self.decoded(extension::decode_offers(&answer.body))? & verify::OFFERED != 0)

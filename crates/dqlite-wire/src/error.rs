@@ -4,30 +4,30 @@ use std::{fmt, io};
 
 pub use dqlite_formats::protocol::code;
 
-/// Why a request has no result.
+/// Why a request failed.
 #[derive(Debug)]
 pub enum Error {
     /// The server refused it.
     Refused { code: u64, text: String },
     /// There is no connection, or it broke.
     Io { address: String, error: io::Error },
-    /// The server expects TLS, and this connection has none: what the user does about it.
+    /// The server expects TLS, but this connection is plaintext. `to_secure` tells the user how to enable TLS.
     WithoutTls { address: String, to_secure: String },
     /// The server sent something that no dqlite server sends.
     Malformed { address: String, text: String },
     /// The request cannot be sent.
     Invalid(String),
-    /// None of the servers leads, or knows who does: what each of them said.
+    /// No leader was found. Holds each server's answer or error.
     NoLeader(Vec<String>),
 }
 
 impl Error {
-    /// Whether the server refused the request because it does not lead: another one may take it.
+    /// Whether the server refused the request because it is not the leader, so that another server may accept it.
     pub fn is_not_leader(&self) -> bool {
         matches!(self, Self::Refused { code: code::NOT_LEADER, .. })
     }
 
-    /// Whether the server will refuse this client the next time, too: only another certificate helps.
+    /// Whether the refusal is permanent: retrying helps only with a different certificate.
     pub fn is_refusal_for_good(&self) -> bool {
         match self {
             Self::WithoutTls { .. } => true,
@@ -36,7 +36,7 @@ impl Error {
         }
     }
 
-    /// Whether a write may have been made all the same.
+    /// Whether a write may have been committed despite the error.
     pub fn is_in_doubt(&self) -> bool {
         matches!(
             self,
@@ -64,7 +64,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        // `Display` has the text already.
+        // `Display` already includes the source's text.
         None
     }
 }

@@ -1,4 +1,4 @@
-//! Files of a dump, read as they come: a database may be larger than the client's memory.
+//! Streams a dump, as whole files or in parts, because a database may be larger than the client's memory.
 
 use std::io::{self, Read, Write};
 
@@ -8,7 +8,7 @@ use crate::codec::{WORD, answer};
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// Limit for the name of a file. That of a database has at most 504 bytes.
+/// The longest file name. A database name has at most 504 bytes.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// Bytes that are read and written at a time.
@@ -38,7 +38,7 @@ impl Files {
         Ok(Self { connection, count, left: length - WORD as u64, file_left: 0 })
     }
 
-    /// Name and length of the next file, whose bytes [`Files::copy_to`] gives.
+    /// Returns the name and length of the next file. [`Files::copy_to`] reads its content.
     pub fn next_file(&mut self) -> Result<Option<(String, u64)>, Error> {
         if self.file_left > 0 {
             self.copy_to(&mut io::sink()).map_err(CopyError::into_error)?;
@@ -94,7 +94,7 @@ fn copy(connection: &mut Connection, left: &mut u64, out: &mut dyn Write) -> Res
     Ok(())
 }
 
-/// Reads a name word by word; `None`: it is too long for one.
+/// Reads a NUL-terminated name word by word. Returns `None` if it is too long.
 fn read_name(mut word: impl FnMut() -> Result<[u8; WORD], Error>) -> Result<Option<Vec<u8>>, Error> {
     let mut name = Vec::new();
     while name.len() < NAME_BYTES_MAX {
@@ -134,7 +134,8 @@ impl std::fmt::Display for CopyError {
 
 impl std::error::Error for CopyError {}
 
-/// Databases as of one moment, in parts. Those of one database follow each other, in any order.
+/// A consistent dump of databases, in parts. The parts of one database arrive together, in an order that the server
+/// chooses.
 pub struct Parts {
     connection: Connection,
     /// Bytes of the message that were not read yet.
@@ -146,7 +147,7 @@ impl Parts {
         Self { connection, left: 0 }
     }
 
-    /// Database and offset of the next part, whose bytes [`Parts::copy_to`] gives.
+    /// Returns the database and offset of the next part. [`Parts::copy_to`] reads its content.
     pub fn next_part(&mut self) -> Result<Option<(String, u64)>, Error> {
         let part = self.next_part_exactly()?;
         Ok(part.map(|(name, offset)| (String::from_utf8_lossy(&name).into_owned(), offset)))

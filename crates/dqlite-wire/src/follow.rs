@@ -27,10 +27,10 @@ use self::search::Servers;
 use self::stream::RecordStream;
 use crate::{Cluster, Error};
 
-/// The least time between two searches for a server.
+/// The minimum time between two searches for a server.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
-/// The same while a member is awaited that may have the position.
+/// The time between searches while waiting for an unavailable member whose log may still have the position.
 const MEMBER_PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest wait for an event: the clock cannot represent an unlimited one.
@@ -39,14 +39,15 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(1 << 32);
 /// What to follow, and from where.
 #[derive(Clone, Debug, Default)]
 pub struct FollowOptions {
-    /// The state that the caller has. Without one, the first event is [`FollowEvent::CopyBegin`].
+    /// The position of the caller's copy. Without one, the first event is [`FollowEvent::CopyBegin`].
     pub after: Option<Position>,
     /// At most 256 names, which need not exist yet. Empty for all that the certificate may read. A copy of named
     /// databases has their free pages blanked.
     pub databases: Vec<Vec<u8>>,
     /// Start again with a copy, instead of failing with [`FollowError::TooOld`] or [`FollowError::OtherHistory`].
     pub copy_after_gap: bool,
-    /// The least time between two batches of entries, up to a second. A commit after a quiet time is sent at once.
+    /// The minimum time between two batches of entries, up to a second. A commit after an idle period is sent
+    /// immediately.
     pub pace: Duration,
 }
 
@@ -64,9 +65,9 @@ pub enum CopyReason {
 /// One step of the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FollowEvent {
-    /// A copy begins, from no databases at all. `bytes` estimates its size.
+    /// A full copy begins, starting from an empty set of databases. `bytes` estimates its size.
     ///
-    /// Commits go on meanwhile, so databases and pages may come several times. The last image counts.
+    /// Commits continue during the copy, so databases and pages may be sent several times. The last image wins.
     CopyBegin { reason: CopyReason, history: u64, bytes: u64 },
     /// The copy is the state at `position`. Before this event it is not consistent.
     CopyEnd { position: Position, time: CommitTime },
@@ -82,7 +83,7 @@ pub enum FollowEvent {
     /// The caller's state is also that at `position`: entries in between did not change its databases. `now_us` is the
     /// server's time. With `is_newest`, the server has applied nothing later.
     Heartbeat { position: Position, now_us: u64, is_newest: bool },
-    /// The connection broke within a copy or an entry. The caller discards all since the last position.
+    /// The connection broke within a copy or an entry. The caller must discard everything since the last position.
     Abandoned,
 }
 

@@ -12,7 +12,8 @@ use crate::codec::Server;
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// How long [`OneCluster`] waits for one server, and for all. A silent server must not hold up those that serve.
+/// How long [`OneCluster`] waits for one server, and for all. An unresponsive server must not delay access to a working
+/// cluster.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(400);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 const NEAR_TIMEOUT: Duration = Duration::from_millis(5);
@@ -71,10 +72,11 @@ impl OneCluster {
     }
 }
 
-/// How long to wait for each of the `others` that do not answer the leader, out of `listed` servers.
+/// How long to wait for each of the `others` that are not in contact with the leader, out of `listed` servers.
 ///
-/// Only one cluster can have most of the list, so clients of that one cannot be split between two. They wait just long
-/// enough for a server that is as near as the leader, since a frozen machine would delay each new connection.
+/// Only one cluster can contain a majority of the list, so clients that find such a cluster cannot be split between
+/// two. In that case they wait just long enough for a server with the leader's latency, since a frozen machine would
+/// otherwise delay every new connection.
 fn answer_timeout(others: usize, listed: usize, leader_took: Duration) -> Duration {
     if 2 * others < listed { (3 * leader_took).clamp(NEAR_TIMEOUT, ANSWER_TIMEOUT) } else { ANSWER_TIMEOUT }
 }
@@ -85,7 +87,7 @@ pub struct NodeView {
     /// The node's address or directory.
     pub place: String,
     pub view: ClusterView,
-    /// The members that answer this node, if it leads and tells them.
+    /// The members that respond to this node, if it is the leader and reports them.
     in_contact: Option<Vec<NodeId>>,
 }
 

@@ -1,11 +1,10 @@
 //! The client side of dqlite's client protocol, for programs in this repository.
 //!
-//! [`Cluster`] finds the leader among the servers it was told of, a [`Connection`] has one request at a time, and
-//! `transport` is what they speak over: TCP, with [`tls`], or whatever a program brings as a [`Connector`]. The bytes of
-//! messages are in `dqlite_formats::protocol`.
+//! [`Cluster`] finds the leader among the given servers, and a [`Connection`] runs one request at a time. The transport
+//! is plain TCP, [`tls`], or a program's own [`Connector`]. Message encodings are in `dqlite_formats::protocol`.
 //!
-//! A server is not trusted with the client's memory or time: memory grows with the bytes that arrive, up to limits,
-//! and each wait ends when the server answers nobody any more.
+//! A server cannot make the client allocate or wait without bound. Buffers grow only as bytes arrive, up to fixed
+//! limits, and every wait ends once the server stops responding on other connections too.
 
 mod cluster;
 mod codec;

@@ -19,9 +19,9 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// A file to load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Its length, in whole pages of the server's size.
+    /// The file's length, which must be a multiple of the server's page size.
     pub bytes: u64,
-    /// Whether the database may have tables.
+    /// Whether to overwrite a database that already has tables.
     pub replace: bool,
 }
 
@@ -32,13 +32,14 @@ impl Load {
 }
 
 impl Connection {
-    /// Whether the server knows [`Self::check_load`] and [`Self::load`]. Others must not be sent these.
+    /// Whether the server supports [`Self::check_load`] and [`Self::load`]. Call them only if it does.
     pub fn offers_load(&mut self) -> Result<bool, Error> {
         let answer = self.ask(Request::Client { id: extension::ASK }.encode(), answer::WELCOME)?;
         Ok(extension::decode_offers(&answer.body).is_ok_and(|offers| offers & OFFERED != 0))
     }
 
-    /// Fails as [`Self::load`] would with a sound file. The answer has what [`Self::commit_outcome`] needs.
+    /// A dry run, which fails if [`Self::load`] would refuse a valid file. The result has the arguments for
+    /// [`Self::commit_outcome`].
     pub fn check_load(&mut self, load: Load) -> Result<PageSet, Error> {
         self.ask_pages(PagesRequest::Load(load.request([0; 16])).encode_message())
     }

@@ -1,4 +1,4 @@
-//! Pages: requests of programs that run SQLite themselves, over pages of the leader.
+//! Page-level requests, for programs that run SQLite themselves on pages fetched from the leader.
 
 use std::time::Duration;
 
@@ -17,22 +17,21 @@ pub use dqlite_formats::protocol::pages::{Access, CommitId};
 /// A larger commit is sent in parts of this size, so that it needs no second copy of its pages.
 const PART_BYTES: usize = 256 << 10;
 
-/// What tells a version apart from those of a cluster that was recovered or restored, where log entries have the same
-/// numbers.
+/// Distinguishes a version from those of a recovered or restored cluster, which reuses the same log indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Stands for the content of the version, on any server.
+    /// A digest of the version's content, which is the same on every server.
     pub digest: u64,
     /// The term of the last log entry that the server has applied.
     pub term: u64,
-    /// Random number of this run of the server.
+    /// A random number that changes each time the server starts.
     pub run: u64,
 }
 
-/// A version of the database, with pages of it.
+/// A version of the database, with some of its pages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PageSet {
-    /// The database's number in this run of the server, and that of the version.
+    /// The database's instance number in this run of the server, and the version number.
     pub version: (u64, u64),
     /// The last log entry that may have changed the database; 0 unless this version is the newest committed one.
     pub entry: u64,
@@ -47,7 +46,7 @@ pub struct PageSet {
     images: Vec<PageNo>,
     /// In ascending order of their pages.
     deltas: Vec<Delta>,
-    /// The images stand from here on.
+    /// The offset in `body` at which the page images start.
     at: usize,
     body: Vec<u8>,
 }
@@ -59,7 +58,8 @@ impl PageSet {
         self.images.iter().map(|page| page.0).zip(bytes.chunks_exact(self.page_size.max(1) as usize))
     }
 
-    /// Turns the image of a changed page into the new one, if its delta came along. Returns whether it did.
+    /// Applies the page's delta to its old `image`, if the response included one. Returns whether the image was
+    /// updated.
     pub fn update(&self, page: u32, image: &mut [u8]) -> bool {
         let at = self.deltas.binary_search_by_key(&PageNo(page), Delta::page).ok();
         let Some(delta) = at.and_then(|at| self.deltas.get(at)) else { return false };
@@ -93,9 +93,9 @@ fn begin(
 }
 
 impl Connection {
-    /// Begins a transaction. `known`: the version whose pages the program has. `wait`: how long to wait for the
-    /// write lock. At most `images` pages are sent along. `releases`: [`Self::release_pages`] follows when the
-    /// transaction is over.
+    /// Begins a transaction. `known` is the version whose pages the program has cached, and `wait` is how long to wait
+    /// for the write lock. The response includes at most `images` pages. Set `releases` if the program will call
+    /// [`Self::release_pages`] after the transaction.
     pub fn begin_pages(
         &mut self,
         access: Access,
@@ -128,8 +128,8 @@ impl Connection {
         )
     }
 
-    /// Replaces pages, ascending and with their images, and ends the write. `n_pages`: the page count of the
-    /// database afterwards. Returns once a majority has stored it.
+    /// Commits these page images, which must be in ascending order, and ends the write transaction. `n_pages` is the
+    /// database's new page count. Returns once a majority has stored the commit.
     pub fn commit_pages<'a>(
         &mut self,
         id: CommitId,
@@ -166,7 +166,7 @@ impl Connection {
         self.ask_pages(begin(next, None, Duration::ZERO, 0, true))
     }
 
-    /// Returns the last part of the message, which is all of a small one.
+    /// Sends all but the last part of a commit message, and returns that part. A small message has only one part.
     fn send_most_of_commit<'a>(
         &mut self,
         id: CommitId,
@@ -193,19 +193,20 @@ impl Connection {
         self.decoded(PageSet::decode(answer.body))
     }
 
-    /// Gives the write lock back. The answer comes when the version that the transaction began with is committed.
+    /// Releases the write lock. The server responds once the version that the transaction began with is committed.
     pub fn end_pages(&mut self) -> Result<(), Error> {
         self.ask(PagesRequest::End.encode_message(), answer::EMPTY).map(drop)
     }
 
-    /// Tells the server that it need not keep the version any longer, and waits for nothing. Only for a server whose
-    /// answers have an [`Identity`].
+    /// Lets the server unpin the version. This request has no response, and may only be sent to a server whose
+    /// responses include an [`Identity`].
     pub fn release_pages(&mut self) -> Result<(), Error> {
         self.send_deferred(Request::Pages { body: &RELEASE_BODY }.encode())
     }
 
-    /// Whether a commit succeeded whose answer was lost. `entry`: the one that its transaction began after, with the
-    /// `identity` of that answer. From then on the answer is final. Fails with code 1 if the server cannot know.
+    /// Asks whether a commit succeeded, after its response was lost. `entry` is the log entry after which the
+    /// transaction began, and `identity` comes from the same response as `entry`. The result is final: a commit
+    /// reported as lost cannot succeed later. Fails with code 1 if the server cannot know.
     pub fn commit_outcome(
         &mut self,
         id: CommitId,

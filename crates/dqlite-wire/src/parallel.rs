@@ -1,11 +1,11 @@
-//! Requests to several servers at once, so that the waits for silent ones do not add up.
+//! Sends requests to several servers concurrently, so that their timeouts do not add up.
 
 use std::panic::resume_unwind;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Limit for the threads of one call. Further items take turns.
+/// The most threads that one call uses. Further items wait for a free thread.
 const THREADS_MAX: usize = 64;
 
 /// The pause between two polls. `park_timeout` would return at once after [`together`]: scoped threads unpark their parent.
@@ -14,7 +14,8 @@ pub fn pause(time: Duration) {
     thread::sleep(time);
 }
 
-/// The results of `ask` for all items, in their order. Where no thread can be started, the caller's does the work.
+/// Runs `ask` on all items concurrently, and returns the results in the items' order. If no thread can be started, the
+/// calling thread does all the work.
 pub fn together<T: Send, R: Send>(items: impl IntoIterator<Item = T>, ask: impl Fn(T) -> R + Sync) -> Vec<R> {
     let items = Vec::from_iter(items);
     let threads = items.len().min(THREADS_MAX);

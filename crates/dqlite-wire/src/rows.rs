@@ -10,7 +10,7 @@ use crate::codec::{Value, WORD, answer, describe, string};
 use crate::connection::{Connection, Message};
 use crate::error::Error;
 
-/// Limit for columns: SQLite can be built with as many.
+/// The highest column limit with which SQLite can be built.
 const COLUMNS_MAX: u64 = 32767;
 
 /// A result. If it is dropped before its last row, the server stops the statement.
@@ -18,7 +18,7 @@ pub struct Rows<'a> {
     connection: &'a mut Connection,
     columns: Vec<String>,
     body: Vec<u8>,
-    /// The next row in `body`.
+    /// The offset of the next row in `body`.
     at: usize,
     done: bool,
     has_guessed: bool,
@@ -40,19 +40,19 @@ impl<'a> Rows<'a> {
         Ok(rows)
     }
 
-    /// The names of the columns; none for a statement that gives no rows.
+    /// The column names, which are empty for a statement that returns no rows.
     pub fn columns(&self) -> &[String] {
         &self.columns
     }
 
-    /// Whether a row so far had a value that the server may not tell from another one. The C library sends NULL as an
-    /// empty text in columns of dates, which is taken for NULL, and as 0 in columns of booleans.
+    /// Whether any row so far had an ambiguous value. The C library sends NULL as empty text in date columns, which
+    /// this client reads as NULL, and as 0 in boolean columns.
     pub fn has_guessed(&self) -> bool {
         self.has_guessed
     }
 
-    /// The first column of the latest row whose text goes on behind a NUL, at which the protocol ends it. The C library
-    /// and earlier releases do not tell.
+    /// The first column of the latest row whose text the protocol truncated at an embedded NUL. The C library and
+    /// earlier releases do not report this.
     pub fn cut_column(&self) -> Option<usize> {
         self.cut_column
     }
@@ -114,7 +114,7 @@ impl Drop for Rows<'_> {
 }
 
 impl Rows<'_> {
-    /// Whether nothing follows the message that is here.
+    /// Whether the buffered message is the last one of the result.
     fn is_at_the_end(&self) -> bool {
         self.body.last_chunk::<WORD>().is_some_and(|word| u64::from_le_bytes(*word) == DONE)
     }

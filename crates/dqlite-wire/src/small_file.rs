@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Limit for such a file. The bundle of all public CAs has a fifth of it.
+/// The size limit: about five times the bundle of all public CAs.
 const BYTES_MAX: u64 = 1 << 20;
 
 /// The bytes of a file of at most 1 MiB. A larger one is refused without being read to its end.

@@ -1,7 +1,7 @@
-//! TLS, with a certificate on both sides.
+//! Mutual TLS: both sides present a certificate.
 //!
-//! `identity` watches the files, `configs` reads them, `trust` decides whom to believe, `limits` has the rights of a
-//! client certificate, `revoked` the revocation lists, `explain` says what went wrong.
+//! `identity` watches the files, `configs` reads them, and `trust` verifies peers. `limits` holds the permissions of a
+//! client certificate, `revoked` holds the revocation lists, and `explain` writes the error messages.
 
 mod authorities;
 mod configs;
@@ -77,8 +77,8 @@ fn hinted(error: io::Error, hint: Option<&str>) -> io::Error {
     }
 }
 
-/// A stream whose interruptions pass through rustls, wrapped in other errors. It would repeat the call each time with a
-/// whole timeout, for ever in a program that gets signals.
+/// Wraps `Interrupted` errors so that rustls passes them on. Otherwise rustls would retry with a full timeout each
+/// time, and never time out in a program that receives frequent signals.
 struct Interruptible(Box<dyn Stream>);
 
 fn wrapped(error: io::Error) -> io::Error {
@@ -114,8 +114,8 @@ struct SecuredStream {
 }
 
 impl SecuredStream {
-    /// With TLS 1.3 the handshake ends here before the server has looked at the certificate. Its refusal may be lost
-    /// with the connection.
+    /// Adds the likely cause to an error. In TLS 1.3, the client finishes its handshake before the server checks the
+    /// certificate, and the server's alert may be lost when it resets the connection.
     fn explained(&self, error: io::Error) -> io::Error {
         let error = match is_reset(&error) {
             true if self.answered => error,

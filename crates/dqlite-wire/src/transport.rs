@@ -1,4 +1,4 @@
-//! What the client speaks over: plain TCP here, TLS in `tls`.
+//! The client's transport traits, and their implementation for plain TCP. The one for TLS is in `tls`.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpStream};
@@ -19,12 +19,12 @@ pub trait Stream: Read + Write + Send {
     /// `WouldBlock`, and can be repeated.
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()>;
 
-    /// Sets whether the next writes may wait a moment for later ones, and leave in one packet with those.
+    /// Sets whether writes may be delayed briefly, to share a packet with later ones.
     fn set_deferred(&mut self, _deferred: bool) {}
 }
 
-/// A TCP socket. Its connection ends when the process that made it drops it, though others that were forked meanwhile have
-/// copies; they only close those.
+/// A TCP socket that is safe across `fork`. Dropping it in the process that created it shuts the connection down, even
+/// if child processes hold copies. Dropping it in a child only closes the child's descriptor.
 #[derive(Debug)]
 pub struct Socket {
     /// `None` only while this is dropped.
@@ -99,13 +99,13 @@ pub trait Connector: Send + Sync {
         Duration::ZERO
     }
 
-    /// What the user does to get TLS, for connections without it.
+    /// For a plaintext connector, the advice that tells the user how to enable TLS.
     fn to_secure(&self) -> Option<&str> {
         None
     }
 
-    /// The address of a member on this machine, for a client that waits only for leaders. A silent server is given up
-    /// early once that member names another leader.
+    /// The address of a member on this machine, for a client that only waits for leaders. The client gives up early on
+    /// an unresponsive server once this member reports a different leader.
     fn local_member(&self) -> Option<&str> {
         None
     }
@@ -114,7 +114,7 @@ pub trait Connector: Send + Sync {
 /// Plain TCP.
 #[derive(Debug, Clone, Copy)]
 pub struct Tcp {
-    /// What the user does to get TLS. A server that expects it is refused with these words.
+    /// Tells the user how to enable TLS. It is part of the error if a server expects TLS.
     pub to_secure: &'static str,
 }
 
@@ -128,8 +128,8 @@ impl Connector for Tcp {
     }
 }
 
-/// Connects to any address that a name stands for, within `timeout`. A look-up gets half of that; a slower one goes on for
-/// the next call.
+/// Resolves `address` and connects to any of the results within `timeout`. The DNS lookup gets half of that time. A
+/// slower lookup continues in the background, for the next call to use.
 pub fn connect_tcp(address: &str, timeout: Duration) -> io::Result<Socket> {
     let deadline = Instant::now() + timeout;
     let addresses = dqlite_os::resolver::resolve(&with_port(address), timeout / 2)?;
@@ -141,8 +141,8 @@ pub fn connect_tcp(address: &str, timeout: Duration) -> io::Result<Socket> {
 /// As [`prepare`], for the client's end of a connection.
 pub fn prepare_client(stream: &TcpStream) -> io::Result<()> {
     prepare(stream)?;
-    // Nothing is probed while sent bytes are not acknowledged: the system would send them again for a quarter of an
-    // hour. Not for a server's connections: a client may pause while it reads a result.
+    // TCP sends no keepalive probes while data is unacknowledged, and would retransmit for 15 minutes instead. Servers
+    // must not set this limit, because a client may pause while it reads a result.
     limit_silence(&SockRef::from(stream), Duration::from_secs(120))
 }
 
@@ -170,15 +170,15 @@ fn connect_any(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStr
             }
         }
     }
-    // What those that refused have left is for one that may only be far away.
+    // Use any remaining time to retry the first address that timed out, which may only be far away.
     match (slow, left(deadline)) {
         (Some(address), Ok(left)) => TcpStream::connect_timeout(address, left),
         _ => Err(failure),
     }
 }
 
-/// Small messages leave at once, and a machine that has vanished is noticed: one that is back after a power cut answers
-/// on new connections, and would never end the old one.
+/// Disables Nagle's algorithm, and enables keepalive to detect a peer that has vanished. A machine that restarts after
+/// a power cut responds on new connections, but would never close the old one.
 pub fn prepare<'s>(tcp: impl Into<SockRef<'s>>) -> io::Result<()> {
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(60))

@@ -1,5 +1,5 @@
-//! Waits for a server without waiting for ever: a short request has a deadline; a long one may take as long as the
-//! server still answers others.
+//! Bounds every wait for a server. A short request has a deadline. A long one may wait for as long as the server still
+//! responds on other connections.
 
 use std::io::{self, BufReader, ErrorKind};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::codec::WORD;
 use crate::connection::Connection;
 use crate::transport::{Connector, Stream};
 
-/// How long a connection may be silent before the server is asked on another one.
+/// How long a connection may be silent before a second connection checks that the server is alive.
 pub const LIVENESS_INTERVAL: Duration =
     if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(10) };
 
@@ -24,7 +24,7 @@ const LEADER_CHECKS: u32 = 20;
 /// Replaces [`SHORT_TIMEOUT`] for the local member, and for a server that it no longer follows.
 const LOCAL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause before a dial is repeated for which the connector was too busy.
+/// The pause before retrying a dial that the connector was too busy to start.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long to wait.
@@ -35,14 +35,14 @@ pub enum WaitLimit {
     WhileAlive,
 }
 
-/// A stream whose reads and writes wait as its patience says.
+/// A stream whose reads and writes wait according to its [`WaitLimit`].
 pub struct WaitingStream {
     /// With a buffer, so that a short answer takes one read.
     stream: BufReader<Box<dyn Stream>>,
     connector: Arc<dyn Connector>,
     address: String,
     pub wait_limit: WaitLimit,
-    /// What the stream was told last.
+    /// The timeout that was last set on the stream.
     timeout: Option<Duration>,
 }
 
@@ -59,7 +59,7 @@ impl WaitingStream {
         &self.address
     }
 
-    /// What the user does to get TLS, if this is without.
+    /// See [`Connector::to_secure`].
     pub fn to_secure(&self) -> Option<&str> {
         self.connector.to_secure()
     }
@@ -69,7 +69,7 @@ impl WaitingStream {
         self.stream.get_mut().set_deferred(deferred);
     }
 
-    /// Runs `step`, a read or a write, until it is done or the patience is at its end.
+    /// Retries `step`, a read or a write, until it completes or the wait limit is reached.
     fn retry_within_limit(
         &mut self,
         mut step: impl FnMut(&mut BufReader<Box<dyn Stream>>) -> io::Result<usize>,
@@ -91,7 +91,7 @@ impl WaitingStream {
                 self.timeout = Some(timeout);
             }
             match step(&mut self.stream) {
-                // The timeout begins anew after each signal, and a program may get them all the time.
+                // Each signal restarts the socket's timeout, so measure the time here in case signals keep arriving.
                 Err(error)
                     if error.kind() == ErrorKind::Interrupted
                         && interrupted_at.get_or_insert_with(Instant::now).elapsed() < pause => {}
@@ -134,7 +134,7 @@ impl WaitingStream {
         member.leader().ok()?.map(|(_, address)| address)
     }
 
-    /// Asks the server something short on a connection of its own.
+    /// Checks that the server is alive, by sending a short request on a new connection.
     pub fn check_alive(&self) -> io::Result<()> {
         self.check_alive_within(SHORT_TIMEOUT)
     }
@@ -149,7 +149,7 @@ impl WaitingStream {
             io::Read::read_exact(&mut other, &mut [0; WORD])
         };
         let mut asked = ask();
-        // Connections that began to wait together also check together.
+        // Connections that began waiting together also check together, which can make the connector busy.
         while asked.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
             && Instant::now() + BUSY_PAUSE < deadline
         {

@@ -16,7 +16,7 @@ use crate::terminal::{log, print_error, queue_messages};
 
 const CLIENT_PREFIX: &str = "DQLITE_";
 
-/// The options that have variables in the commands for a running cluster. Those commands have the first one.
+/// The client options that can come from variables. A command counts as a client if it has the first of these.
 const CLIENT_OPTIONS: [&str; 4] = ["servers", "cert", "key", "ca"];
 
 /// Adds the name of its variable to the help of each option, and groups the options.
@@ -89,7 +89,8 @@ fn extended(
     let words = arguments.iter().map(|word| word.to_string_lossy()).take_while(|word| word != "--");
     let words: Vec<String> = words.filter_map(|word| word.split('=').next().map(str::to_owned)).collect();
     let has = |word: &str| words.iter().any(|given| given == word);
-    // The variables may be those of another cluster, or be meant for dqlite-run alone.
+    // Ignore the variables if the arguments name a cluster: they may describe another one, or be meant only for
+    // dqlite-run.
     let names_cluster = !is_node && (has("--config") || has("--servers") || has("--data"));
     if names_cluster || ["-h", "--help", "-V", "--version"].into_iter().any(has) {
         return Ok(arguments);
@@ -130,7 +131,7 @@ fn argument(option: &Arg, name: &str, value: &OsStr) -> Result<Option<OsString>,
     let mut argument = OsString::from(format!("--{long}="));
     // Values from files and YAML blocks end with a line break.
     argument.push(value.to_str().map_or(value, |text| text.trim().as_ref()));
-    // On its own, so that the error can name the variable.
+    // Parse this argument on its own, so that an error can name the variable.
     let alone = Command::new("").no_binary_name(true).arg(
         Arg::new("option")
             .long(long.to_owned())
@@ -147,7 +148,7 @@ fn argument(option: &Arg, name: &str, value: &OsStr) -> Result<Option<OsString>,
     }
 }
 
-/// A misspelt variable would be ignored silently otherwise.
+/// Warns of variables with the node's prefix that match no option, since a misspelt one would otherwise go unnoticed.
 fn warn_of_unknown(program: &Command) {
     let known = variables(program, true);
     for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {

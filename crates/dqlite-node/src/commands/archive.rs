@@ -21,7 +21,7 @@ use crate::terminal::signal::{Signal, signal};
 /// How long the last commits may take to be stored after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the leader may take to name them.
+/// How long to search for the leader at shutdown, to learn the index of the last commit.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often the command checks whether the archiver has failed.
@@ -64,7 +64,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     };
     let location = Location::parse(to)?;
     let cluster = options.cluster.cluster()?;
-    // The other databases would be missing, and with a second archiver they would lack some of their commits.
+    // A limited certificate would leave the other databases out of the archive. Even with a second archiver, they would
+    // lack some of their commits.
     ensure!(
         !options.cluster.is_limited()?,
         "a certificate for all databases expected, found that of a client"
@@ -94,7 +95,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         [signal(Signal::TERM)?, signal(Signal::INT)?]
     };
     let archiver = Archiver::start(store, cluster.clone(), archiving, Host::Command, write_log)?;
-    // Only the wait is asynchronous: an S3 store has a runtime of its own, which must not end within another.
+    // Only the wait is asynchronous: an S3 store has its own runtime, which must not be dropped inside another runtime.
     runtime.block_on(async {
         loop {
             tokio::select! {
@@ -110,7 +111,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `None` if the cluster has stopped first, or runs the C library where it is asked.
+/// The applied index of the leader, or else of a given server. `None` if the cluster has stopped, or those nodes run
+/// the C library.
 fn applied_index(cluster: &Cluster) -> Option<u64> {
     let ask = |mut node: dqlite_wire::Connection| node.node_report().ok()?.get(item::APPLIED_INDEX);
     let of_given = || cluster.servers().iter().find_map(|address| ask(cluster.connect(address).ok()?));

@@ -1,6 +1,7 @@
 //! Backups of a running cluster: one database as a file, or all of them as of one moment.
 //!
-//! A backup has its name only when it is whole and durable. Nobody but its owner can read it. `partial` writes a file.
+//! A backup is renamed to its final name only once it is complete and durable. Only its owner can read it. `partial`
+//! writes the individual files.
 
 mod partial;
 
@@ -25,7 +26,7 @@ use crate::{connect, sqlite};
 
 const INTERRUPTED: &str = "the backup was interrupted; nothing was kept";
 
-/// Files of a backup that are open at a time: half of the usual limit for descriptors.
+/// The most backup files to keep open at once: half of the usual descriptor limit.
 const OPEN_FILES_MAX: usize = 512;
 
 #[derive(Args)]
@@ -70,13 +71,13 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
     let whole = file.clone();
     let damage = with_progress(move |progress| {
         fill_one(leader, &database, &whole, progress)?;
-        // A program has only opened it, or it was deleted: an older backup is worth more.
+        // A database without a schema was only ever opened, or has been deleted. It must not replace an older backup.
         let has_schema = header::has_schema(&sqlite::read_header(&whole)?);
         ensure!(has_schema, "the database '{database}' has no tables: nothing was written");
         progress.stage("checking", Some(fs::metadata(&whole)?.len()));
         damage(&whole, progress)
     })?;
-    // A program may have opened the old one meanwhile.
+    // Check again, since a program may have opened the existing target in the meantime.
     check_replaceable(target)?;
     fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
     sync_names(parent(target))?;
@@ -104,7 +105,7 @@ fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Prog
     // Servers of 1.11 send an empty file for a database that they do not have.
     ensure!(length > 0, missing());
     files.copy_to(&mut partial).context(INTERRUPTED)?;
-    // They also send the log beside the file.
+    // They also send the WAL, as a second file.
     if let Some((_, 1..)) = files.next_file()? {
         partial.apply_wal(&mut files)?;
     }
@@ -147,19 +148,20 @@ fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> an
     while let Some((database, _)) = &next {
         let file = database_name::to_path(directory, database, count)?;
         match write_database(&mut parts, &mut next, &file, progress)? {
-            // The server ends a backup of which nothing is read for long.
+            // Finish large files later, because the server aborts a dump if the client stops reading for long.
             partial if partial.is_large() && large.len() < OPEN_FILES_MAX => large.push(partial),
             partial => partial.finish()?,
         }
         count += 1;
     }
     large.into_iter().try_for_each(Partial::finish)?;
-    // Else it would count as a backup, for which an older one is deleted.
+    // An empty directory would count as a backup, and cause an older one to be deleted.
     ensure!(count > 0, "the cluster has no databases: nothing was written");
     Ok(count)
 }
 
-/// Writes the database whose first part is `next`, which is then the first part of another one.
+/// Writes the database whose first part is `next`. On return, `next` is the first part of the following database, if
+/// any.
 fn write_database(
     parts: &mut Parts,
     next: &mut Option<(Vec<u8>, u64)>,

@@ -25,8 +25,8 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use crate::files;
 use crate::terminal::{print, print_error};
 
-/// The DNS name that all certificates have first: nodes ask for it, whatever the machine is called. So each machine's
-/// certificate can be renewed without the others.
+/// The first DNS name of every certificate. Nodes verify this name instead of the machine's own, so each machine's
+/// certificate can be renewed independently.
 const CLUSTER_NAME: &str = "dqlite";
 
 const AUTHORITY_DAYS: u32 = 7300;
@@ -122,9 +122,9 @@ fn certify_client(options: &Options, client: &str) -> anyhow::Result<()> {
     authority.describe(&params, &rights)
 }
 
-/// The names in one value of `--database`. Blanks next to a comma, and empty items, are no part of the list.
+/// Splits one value of `--database` into names. Whitespace around commas and empty items are ignored.
 fn split_names(list: &str) -> Vec<String> {
-    // No argument has a NUL.
+    // NUL is a safe placeholder for an escaped comma, since arguments cannot contain it.
     let list = list.replace("\\,", "\0");
     let items: Vec<&str> = match list.contains(',') {
         true => list.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
@@ -157,7 +157,7 @@ fn leaf(days: u32, common_name: String) -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-/// The entry of a certificate for an address or a name.
+/// The subject alternative name for an IP address or a host name.
 fn subject(machine: &str) -> anyhow::Result<SanType> {
     if let Ok(ip) = machine.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(ip));
@@ -169,7 +169,7 @@ fn subject(machine: &str) -> anyhow::Result<SanType> {
     Ok(SanType::DnsName(machine.try_into().context("the name of a machine expected")?))
 }
 
-/// The number of the files for a machine: that of its certificate, or the next free one.
+/// The number that names a machine's files: that of its existing certificate, or else the next free one.
 fn number_of(dir: &Path, name: &SanType) -> anyhow::Result<u32> {
     for number in 1.. {
         let path = dir.join(format!("{number}.crt"));
@@ -189,7 +189,7 @@ fn number_of(dir: &Path, name: &SanType) -> anyhow::Result<u32> {
 fn is_for(certificate: &CertificateDer<'_>, machine: &SanType) -> bool {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
     let names = certificate.subject_alternative_name().ok().flatten();
-    // The first one is the cluster's.
+    // Skip the first name, which is the cluster's.
     names.iter().flat_map(|names| &names.value.general_names).skip(1).any(|name| match (name, machine) {
         (GeneralName::DNSName(name), SanType::DnsName(machine)) => *name == machine.as_str(),
         (GeneralName::IPAddress(bytes), SanType::IpAddress(IpAddr::V4(ip))) => *bytes == ip.octets(),
@@ -204,7 +204,7 @@ struct Authority {
 }
 
 impl Authority {
-    /// The authority of the directory; a new one where there is none.
+    /// Loads the directory's CA, or creates one if it has none.
     fn in_directory(dir: &Path) -> anyhow::Result<Self> {
         match DirBuilder::new().mode(0o700).create(dir) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => {
@@ -255,7 +255,8 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, pair), certificate })
     }
 
-    /// Tells the rights and the expiry of a new certificate, on the standard error: scripts read the names of the files.
+    /// Prints the permissions and expiry of a new certificate. They go to standard error, because scripts read the file
+    /// names from standard output.
     fn describe(&self, params: &CertificateParams, rights: &str) -> anyhow::Result<()> {
         let der = CertificateDer::from_pem_slice(self.certificate.as_bytes())?;
         let own = X509Certificate::from_der(&der)?.1.validity().not_after.to_datetime();
@@ -264,12 +265,12 @@ impl Authority {
         Ok(())
     }
 
-    /// Makes the two files with this name. The authority's certificate is in the same file as the new one, so that
-    /// nothing else is needed to check the others.
+    /// Writes `NAME.key` and `NAME.crt`. The latter includes the CA's certificate, so no other file is needed to verify
+    /// peers.
     fn certify(&self, dir: &Path, name: &str, params: &CertificateParams) -> anyhow::Result<()> {
         let pair = KeyPair::generate()?;
         let certificate = params.signed_by(&pair, &self.issuer)?.pem();
-        // A node that runs reads both again when they change.
+        // A running node reloads both files when they change.
         files::replace(&dir.join(format!("{name}.key")), pair.serialize_pem().as_bytes(), 0o600)?;
         let both = format!("{certificate}{}", self.certificate);
         files::replace(&dir.join(format!("{name}.crt")), both.as_bytes(), 0o644)

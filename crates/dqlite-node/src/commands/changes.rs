@@ -1,7 +1,7 @@
 //! The change feed: prints the rows that each commit changes, from a running cluster or from an archive.
 //!
-//! Both sources give follow events, which keep a replica in step. After each entry `feed` compares the replica's two
-//! states. A position is printed only once the replica's journal has it, so a later run can step back to that position.
+//! Both sources produce follow events, which update a local replica. `feed` compares the replica's states before and
+//! after each entry. A position is printed only once it is in the replica's journal, so a later run can rewind to it.
 
 mod archived;
 mod backlog;
@@ -76,7 +76,7 @@ struct Consumer {
     database: String,
 }
 
-/// Why the feed cannot go on from the consumer's position without leaving out changes.
+/// Why the feed cannot continue from the consumer's position without skipping changes.
 #[derive(Debug)]
 struct PositionLost(String);
 

@@ -24,7 +24,7 @@ pub struct Options {
 
 /// Prints what a start would find. The exit status says whether something is damaged, or no start is possible.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    // Directories of other programs do not say whose they are.
+    // The data directories of other programs do not record their node's ID.
     let content = Content::of(&options.directory).unwrap_or(Content::Nothing);
     let id = content.identity().map_or(0, |(id, _)| id);
     let directory = &options.directory;

@@ -45,9 +45,9 @@ pub struct Options {
     file: Option<PathBuf>,
 }
 
-/// What a source tells of the files that it has written.
+/// Describes the files that were exported.
 struct Written {
-    /// The state that they have, in words.
+    /// The position or time of the exported state, as text for the user.
     state: String,
     is_damaged: bool,
 }
@@ -93,7 +93,7 @@ fn with_progress<T: Send + 'static>(
     })
 }
 
-/// Returns the target and its size in words, too.
+/// Exports one database. The returned string names the target and its size.
 fn write_one(options: &Options, database: &[u8], target: &Path) -> anyhow::Result<(String, Written)> {
     dqlite_wire::check_name(database)?;
     check_outside(&options.from, target)?;
@@ -109,7 +109,7 @@ fn write_one(options: &Options, database: &[u8], target: &Path) -> anyhow::Resul
             Ok(Written { is_damaged: !finish(&file, progress)? || written.is_damaged, ..written })
         }
     })?;
-    // A program may have opened the old one meanwhile.
+    // Check again, since a program may have opened the existing target in the meantime.
     check_replaceable(target)?;
     fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
     sync_names(parent(target))?;
@@ -227,11 +227,11 @@ fn from_directory(
     Ok(written)
 }
 
-/// Makes the file an ordinary database, and durable. Returns whether its structure is intact: an uncompressed snapshot
-/// of the C library has no checksum, and a missing segment of it may leave no other trace.
+/// Makes the file an ordinary database, and syncs it. Returns whether its structure is intact. That check is needed
+/// because the C library's uncompressed snapshots have no checksum, and a missing segment may leave no other trace.
 fn finish(file: &Path, progress: &Progress) -> anyhow::Result<bool> {
     sqlite::leave_wal_mode(file)?;
-    // Before the file gets its name: else a crash can leave that with half of it.
+    // Sync before the file is renamed. Otherwise a crash could leave an incomplete file under the final name.
     platform::sync_all(&File::open(file)?)?;
     progress.stage("checking", Some(fs::metadata(file)?.len()));
     let found = match header::page_size(&sqlite::read_header(file)?) {

@@ -37,7 +37,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!damage.is_empty())))
 }
 
-/// Returns the damage. The list comes first, since a verification takes long.
+/// Prints the history, and returns any damage. The timelines are listed first, since verification takes long.
 fn print_text(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
     archive.timelines().iter().try_for_each(list)?;
     let ownership = archive.ownership();
@@ -58,7 +58,7 @@ fn print_text(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
     Ok(damage)
 }
 
-/// Returns the damage.
+/// Prints the history as JSON, and returns any damage.
 fn print_json(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
     let timelines: Value = archive.timelines().iter().map(timeline_json).collect();
     let owner = archive.ownership().owner();

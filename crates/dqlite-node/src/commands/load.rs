@@ -20,7 +20,8 @@ use crate::terminal::progress::Progress;
 use crate::terminal::{print, print_error};
 use crate::{connect, sqlite};
 
-/// How many leaders get the file, if each is lost without committing it: the load may be the reason.
+/// How many times to send the file if the leader is lost before committing it. The load itself may cause those
+/// failures.
 const ATTEMPTS_MAX: usize = 3;
 
 /// The pause before a leader that has just failed may be asked again.
@@ -29,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const IN_DOUBT: &str = "the database is either unchanged or completely replaced: check which, or repeat the command \
                         with --replace";
 
-/// Revisions and row IDs go backwards, which such programs do not notice.
+/// Printed after `--replace`. Revisions and row IDs may go backwards, which programs with a cache do not notice.
 const RESTART: &str =
     "restart all programs that cache this data, such as Kubernetes, or they may give wrong answers";
 
@@ -85,7 +86,8 @@ fn encoding(mut leader: Connection) -> Option<Vec<u8>> {
     }
 }
 
-/// A checked copy with the pages of a cluster, which has no name any more, and its text encoding.
+/// Makes a checked copy of `source` with the cluster's page size. Returns it as an open, unlinked file, with its text
+/// encoding.
 fn prepare(source: &Path, bytes: u64, progress: &Progress) -> anyhow::Result<(File, &'static str)> {
     let place =
         tempfile::Builder::new().prefix("dqlite-load.").permissions(Permissions::from_mode(0o700)).tempdir();
@@ -151,7 +153,7 @@ impl Target {
         Ok(self.ask_leader(|leader| leader.commit_outcome(id, before.applied, before.identity))?.1)
     }
 
-    /// Opens the database on the leader and sends a request that changes nothing, again if the leader is lost.
+    /// Opens the database on the leader and sends a request that changes nothing. Retries if the leader is lost.
     fn ask_leader<T>(
         &self,
         ask: impl Fn(&mut Connection) -> Result<T, Error>,

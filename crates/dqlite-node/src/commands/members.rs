@@ -1,4 +1,4 @@
-//! Changes of the cluster: which servers belong to it, and who leads.
+//! `remove` and `transfer`: change the cluster's membership and its leader.
 
 use std::process::ExitCode;
 use std::thread;
@@ -11,7 +11,7 @@ use dqlite_wire::{Cluster, Connection, Error, Role, Server, code};
 use crate::connect::{self, catching_up, changed};
 use crate::terminal::{print, warn};
 
-/// The first release whose leader takes a transfer to itself.
+/// The first release whose leader accepts a leadership transfer to itself.
 const HOLDS_SINCE: u64 = 8;
 
 #[derive(Args)]
@@ -30,7 +30,7 @@ pub struct Transfer {
     node: Option<String>,
 }
 
-/// Removes a node from the cluster. It ends by itself if it runs, and does not come back.
+/// Removes a node from the cluster. If the node is running, it exits by itself and does not rejoin.
 pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
     let mut leader = options.cluster.leader()?;
     let servers = leader.servers()?;
@@ -45,7 +45,7 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
     }
     check_removal(&options.cluster.cluster()?, &servers, node)?;
     if leader.member_address() == node.address {
-        // Its clients would wait for an election otherwise.
+        // Transfer the leadership first, so that clients need not wait for an election.
         changed(leader.transfer(0), "let another node lead first")?;
         leader = options.cluster.leader()?;
     }
@@ -55,10 +55,10 @@ pub fn remove(options: &Remove) -> anyhow::Result<ExitCode> {
         let cluster = options.cluster.cluster()?;
         let mut others = servers.iter().filter(|it| it.id != node.id && awaited.contains(&it.id));
         if let Some(other) = others.find(|it| connect::member(&cluster, &servers, it).is_ok()) {
-            // With another leader it would begin anew.
+            // Changing the leader would restart that node's catch-up.
             bail!("{} is getting the databases: remove {} when it has them", other.address, node.address);
         }
-        // The node was lost while it was to get a vote, and this leader waits for it. Another one does not.
+        // A node was lost during its promotion to voter, and this leader still waits for it. A new leader will not.
         changed(leader.transfer(0), "let another node lead first")?;
         removed = options.cluster.leader()?.remove(node.id);
     }
@@ -96,7 +96,8 @@ pub fn transfer(options: &Transfer) -> anyhow::Result<ExitCode> {
 /// Tells the leader that an operator has chosen it.
 fn hold_leadership(leader: &mut Connection, id: u64) -> anyhow::Result<()> {
     let report = leader.node_report()?;
-    // Without the option there is nothing to hold against: the leader is a C node, or one of an early release.
+    // A leader that does not report `--lead` never moves the leadership for it: it is a C node, or runs an early
+    // release.
     if report.get(item::LEAD).is_some() {
         ensure!(report.get(item::RELEASE) >= Some(HOLDS_SINCE), "the leader runs an earlier release");
         leader.transfer(id)?;

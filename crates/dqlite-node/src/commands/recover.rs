@@ -1,4 +1,4 @@
-//! Makes a node the only member of its cluster, and says what it lacks.
+//! Makes a node the only member of its cluster, and reports any data that the node is missing.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -54,7 +54,8 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
 
     let mut lacks = lacks(directory, id);
-    // The log's members before the recovery. `node-store` lags behind a change of role, and a first run replaces it.
+    // Take the role from the log's membership before the recovery. `node-store` lags behind role changes, and the first
+    // run of this command overwrites it.
     let before = app_files::read_members(&directory.join(BEFORE_RECOVER)).unwrap_or_default();
     let role = before.iter().find(|member| member.id == id).map(|own| own.stored().role);
     if let Some(role) = role.filter(|role| *role != Role::Voter) {
@@ -92,7 +93,8 @@ fn stored_identity(directory: &Path, given: Option<u64>) -> anyhow::Result<(u64,
     Ok((id, address.to_owned()))
 }
 
-/// The ID and the address of the given member of the log, or of its only one. A log does not say whose it is.
+/// The ID and address of the `given` member in the log, or of the only member. A log does not record which node it
+/// belongs to.
 fn identity_in_log(directory: &Path, given: Option<u64>) -> anyhow::Result<(u64, String)> {
     restoration::check_finished(directory)?;
     let members = if names(directory)?.is_empty() { Vec::new() } else { offline::members(directory)? };

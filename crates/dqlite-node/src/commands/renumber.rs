@@ -106,11 +106,12 @@ fn parse(changes: &[String]) -> anyhow::Result<BTreeMap<&str, &str>> {
     Ok(parsed)
 }
 
-/// For each member: its address now, and all that a log may still have for it.
+/// For each member ID: the current address, and all addresses that a log may still have for it.
 struct Addresses(BTreeMap<u64, (String, BTreeSet<String>)>);
 
 impl Addresses {
-    /// From the log, the file of an earlier renumbering and the list of members. Each is newer than the one before.
+    /// Collects addresses from the log, the file of an earlier renumbering, and the member list. Later sources are
+    /// newer.
     fn collect(logged: &[(u64, String)], earlier: &str, members: &[Member]) -> Self {
         let mut known = Self(BTreeMap::new());
         logged.iter().for_each(|(id, address)| known.note(*id, address));

@@ -80,14 +80,15 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let place = options.new.display();
     check_apart(options)?;
     let made = Restoration::begin(target)?;
-    // By default an id that no cluster has: nodes of an old one must not take the node for one of theirs.
+    // Generate a fresh ID by default, so that nodes of an old cluster do not mistake this node for a member.
     let id = options.id.map_or_else(|| node_id::generate_now(options.address.as_bytes()), NodeId);
     let node_in = |directory| offline::node(id, &options.address, directory, &values);
     if let Err(error) = node_in(made.unfinished()) {
-        // The same error is clearer with the user's directory in it. The probe could leave a file there, so not before.
+        // Reproduce the error with the user's directory, for a clearer message. That is done only after a failure,
+        // because the probe could leave a file there.
         return Err(node_in(target).err().unwrap_or(error));
     }
-    // Root can write there, but a node would not start. The library says why.
+    // Root can write to a read-only directory, but a node would not start in it. Let the library report the error.
     if std::fs::metadata(target)?.permissions().mode() & 0o200 == 0 {
         node_in(target)?;
     }

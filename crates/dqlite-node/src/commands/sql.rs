@@ -51,11 +51,11 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let is_shell = options.sql.is_none() && io::stdin().is_terminal();
-    // Elsewhere Ctrl-C ends the program, and the server stops the statement of a client that is gone.
+    // Outside the shell, Ctrl-C ends the program, and the server stops the statement when the client disconnects.
     let flag = if is_shell { Some(cancel::interrupt_flag()?) } else { None };
     let session =
         Session::new(options.cluster.cluster()?, options.cluster.patience(), &options.database, flag);
-    // Nothing is left undone if it ends where its reader has enough: `| head`.
+    // In these cases no work is lost by stopping when the output pipe closes, as with `| head`.
     let may_end_early = is_shell || options.sql.as_deref().is_some_and(state::is_one_select);
     let out: Box<dyn io::Write> = if may_end_early { Box::new(StrictStdout) } else { Box::new(Stdout) };
     let mut interpreter = Interpreter::new(session, options.format, out);

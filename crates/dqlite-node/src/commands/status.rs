@@ -1,4 +1,4 @@
-//! Shows how the cluster is: its members, who leads, who lags, and whose disk is nearly full.
+//! Shows the cluster's health: its members, the leader, replication lag and free disk space.
 
 use std::io;
 use std::process::ExitCode;
@@ -25,7 +25,7 @@ pub struct Options {
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let status = match options.cluster.cluster() {
         Ok(cluster) => Status::ask(&cluster, &options.cluster.for_health()),
-        // An expired certificate for example. As an error its exit status would say that the cluster serves.
+        // For example, an expired certificate. Returning the error would exit with 1, which means degraded but serving.
         Err(error) => Status::unasked(&error),
     };
     if options.json {

@@ -17,7 +17,7 @@ use crate::connect;
 use crate::terminal::{print, print_lines};
 use tables::Column;
 
-/// The statements of a printed table, by default.
+/// The default number of statements in a printed table.
 const PRINTED: usize = 20;
 
 #[derive(Args)]

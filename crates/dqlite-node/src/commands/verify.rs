@@ -47,7 +47,7 @@ pub struct Options {
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let mut outcome = Outcome::default();
-    // As an error its exit status would be that of a finding.
+    // Returning the error would exit with 1, which means that there is a finding.
     if let Err(error) = Progress::during("connecting", |progress| verify(options, &mut outcome, progress)) {
         outcome.fail(None, format!("{error:#}"));
     }
@@ -62,7 +62,8 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
     let patience = options.cluster.patience();
     let mut nodes = Nodes::connect(&cluster, patience, outcome)?;
     nodes.scrub(outcome, progress);
-    // This record dates the run in the metrics, so a clean one waits until the run is known to be complete.
+    // Recording the storage result sets the time of the last run in the metrics, so a clean result is recorded only
+    // once the run is known to be complete.
     let is_damaged = outcome.has_findings();
     if is_damaged {
         nodes.record(Check::Storage, outcome);
@@ -78,7 +79,7 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
         Comparison::of(index, &replicas, expected, check, outcome)
     });
     nodes.record(Check::Replicas, outcome);
-    // The nodes do not keep these findings: their health has the conflict for as long as it lasts.
+    // These findings are not stored on the nodes, whose health already reports the conflict while it lasts.
     for (node, conflict) in nodes.conflicts() {
         outcome.add_about_uncompared(node, compare::history_finding(conflict, comparison.as_ref()));
     }
@@ -100,7 +101,7 @@ fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyh
             Err(error) => outcome.fail(None, format!("the archive: {error:#}")),
         }
         nodes.record(Check::Archive, outcome);
-        // The nodes do not keep it: the archiver reports it, and only for as long as it lasts.
+        // The dispute is not stored on the nodes: the archiver reports it, and only while it lasts.
         if let Some(finding) = dispute {
             outcome.add_about_archive(finding);
         }

@@ -1,7 +1,8 @@
-//! SIGTERM and SIGINT. They end a node at once while it does not serve yet: as the first process of a container it would
-//! ignore both without a handler, and waiting for peers or loading databases may take long.
+//! Handles SIGTERM and SIGINT. Until the node is serving, they end the process immediately. That needs a handler: a
+//! container's PID 1 ignores both by default, and waiting for peers or loading databases may take long.
 //!
-//! One thread takes them before and after that, so none is lost in between. It also takes SIGHUP.
+//! The same thread receives them before and after the node starts serving, so none is lost in between. It also receives
+//! SIGHUP.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
@@ -55,7 +56,7 @@ pub fn install() -> anyhow::Result<()> {
     thread.spawn(move || runtime.block_on(watch)).map(drop).context("cannot start a thread")
 }
 
-/// From now on each signal is reported instead. A process serves once.
+/// From now on, signals go to the returned channel instead of ending the process. Call this only once per process.
 pub fn forward() -> Receiver<()> {
     let (report, signals) = channel();
     REPORT.get_or_init(|| report);

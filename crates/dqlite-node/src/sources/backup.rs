@@ -16,10 +16,11 @@ pub use self::unfinished::Unfinished;
 use crate::sqlite;
 use crate::terminal::progress::Progress;
 
-/// The subdirectory for what has no name yet, or none any more. What a run that was killed has left goes with the next.
+/// The subdirectory for backups that are being written or deleted. Each run removes what a killed run has left there.
 pub const UNFINISHED: &str = ".unfinished";
 
-/// What `restore` and `load` would refuse the file for. The cluster may have no better state, so it is kept.
+/// Returns any damage for which `restore` and `load` would reject the file. Callers keep the file anyway, since the
+/// cluster may have no better state.
 pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
     let first = sqlite::read_header(path)?;
     let file = fs::File::open(path)?;
@@ -36,7 +37,8 @@ pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>
     Ok(header::check(&first).and_then(|()| dqlite_formats::btree::check(pages)).err())
 }
 
-/// Refuses to replace anything but an older backup that is closed: a stub of `dqlite-run` for example.
+/// Checks that the target is absent, or is an older backup that is closed. This protects other files, such as a
+/// `dqlite-run` stub.
 pub fn check_replaceable(target: &Path) -> anyhow::Result<()> {
     let place = target.display();
     if let Ok(found) = fs::metadata(target) {
@@ -44,7 +46,7 @@ pub fn check_replaceable(target: &Path) -> anyhow::Result<()> {
         ensure!(is_database, "{place}: an older backup expected, or no file, found something else");
     }
     for kind in ["-wal", "-journal"] {
-        // SQLite would take it for a part of the new backup.
+        // SQLite would apply a leftover WAL or journal to the new backup.
         let is_left = fs::metadata(sqlite::beside(target, kind)).is_ok_and(|found| found.len() > 0);
         ensure!(
             !is_left,

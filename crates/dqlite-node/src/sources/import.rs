@@ -1,4 +1,4 @@
-//! Import: turns an SQLite file of any origin into one that a cluster can have.
+//! Import: converts any SQLite file into one that a cluster can use.
 //!
 //! The source is only read, by `copy`; all else happens to that private copy. No expression, function or collation of
 //! the schema ever runs.
@@ -23,7 +23,7 @@ const PAGE_BYTES: u32 = 4096;
 /// How to restore a damaged file.
 pub const AS_IT_IS: &str = "to restore it as it is, put it into a directory under the database's name, and give restore that directory";
 
-/// What is wrong with a database that can be used all the same.
+/// A defect that does not prevent a database from being used.
 pub enum Flaw {
     /// Its b-trees are damaged.
     Damage(String),
@@ -46,10 +46,7 @@ pub struct Import {
     path: PathBuf,
 }
 
-/// The length of a database's file.
-///
-/// # Errors
-/// It is not a database.
+/// The length of a database file. Fails if the file is not an SQLite database.
 pub fn source_bytes(source: &Path) -> anyhow::Result<u64> {
     let place = source.display();
     let found = fs::metadata(source).with_context(|| place.to_string())?;
@@ -74,7 +71,7 @@ impl Import {
         &self.path
     }
 
-    /// Checks the copy, and gives it the pages of a cluster.
+    /// Checks the copy, and converts it to the cluster's page size.
     pub fn prepare(&self, progress: &Progress) -> anyhow::Result<Option<Flaw>> {
         let flaw = self.check_and_repack(progress).and_then(|damage| match damage {
             Some(text) => Ok(Some(Flaw::Damage(text))),
@@ -83,7 +80,8 @@ impl Import {
         flaw.with_context(|| self.source.display().to_string())
     }
 
-    /// Returns the damage of a database whose pages need no change.
+    /// Checks the b-trees, and repacks them if the page format differs from the cluster's. Damage is an error if the
+    /// database needs repacking, and is returned otherwise.
     fn check_and_repack(&self, progress: &Progress) -> anyhow::Result<Option<String>> {
         let first = sqlite::read_header(&self.path)?;
         let size = header::page_size(&first).context("an SQLite database expected")?;
@@ -91,10 +89,10 @@ impl Import {
         let found = u32::try_from(file.metadata()?.len() / u64::from(size)).unwrap_or(u32::MAX);
         let count = header::page_count(&first).unwrap_or(found.max(1));
         ensure!(count <= found, "{count} pages expected, found {found}: the file is truncated");
-        // A program may have reserved room behind the last page.
+        // A program may have preallocated disk space after the last page.
         file.set_len(u64::from(count) * u64::from(size))?;
 
-        // A failure of the disk is no damage of the database.
+        // Keep I/O errors separate, so that they are not reported as damage to the database.
         let failure = Cell::new(None);
         let noted = |done: std::io::Result<()>| -> Checked<()> {
             done.map_err(|error| failure.set(Some(error))).map_err(|()| String::new())

@@ -7,8 +7,8 @@ use anyhow::bail;
 
 use crate::terminal::signal::{Signal, signal};
 
-/// Runs `work` on a thread of its own. A signal that ends the program makes this fail, so that what is unfinished is
-/// deleted as after any other failure.
+/// Runs `work` on its own thread. SIGTERM or SIGINT makes this return an error, so that the caller deletes unfinished
+/// files as after any other failure.
 pub fn until_signal<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<T> {
@@ -26,7 +26,8 @@ pub fn until_signal<T: Send + 'static>(
     done
 }
 
-/// A flag that Ctrl-C sets from now on. Whoever acts on it clears it; Ctrl-C while it is still set ends the program.
+/// Returns a flag that Ctrl-C sets from now on. The code that handles it must clear it: Ctrl-C while it is still set
+/// ends the program.
 pub fn interrupt_flag() -> anyhow::Result<Arc<AtomicBool>> {
     /// What shells report for a program that SIGINT has ended.
     const INTERRUPTED: i32 = 130;

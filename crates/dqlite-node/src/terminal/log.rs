@@ -11,7 +11,7 @@ use dqlite_formats::settings::LOG_LEVEL;
 
 use crate::terminal::write_message;
 
-/// How long a process that has failed waits for the log's reader. It must exit in the end, to be started again.
+/// How long a failed process waits for the log's reader. It must exit eventually, so that it can be restarted.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The least severe lines that are logged.
@@ -36,7 +36,7 @@ fn is_journal() -> bool {
     stream.is_ok_and(|stream| env::var("JOURNAL_STREAM") == Ok(stream))
 }
 
-/// Logs a line at every level, because scripts wait for it.
+/// Logs a line regardless of the log level, because scripts wait for it.
 pub fn notice(text: impl Display) {
     write_after_release(5, text);
 }
@@ -82,7 +82,7 @@ fn write_after_release(priority: u8, text: impl Display) {
 /// `priority` is that of syslog.
 fn write(priority: u8, text: impl Display) {
     let prefix = if is_journal() { format!("<{priority}>") } else { String::new() };
-    // Errors and notices.
+    // Errors and notices are kept even if the queue is full.
     let when_full = if matches!(priority, 3 | 5) { WhenFull::Keep } else { WhenFull::Drop };
     write_message(format_args!("{prefix}dqlite-node: {text}"), when_full);
 }

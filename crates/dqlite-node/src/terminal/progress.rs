@@ -37,7 +37,7 @@ impl Progress {
         !self.0.is_hidden()
     }
 
-    /// Begins the next stage, which has so many bytes if that is known.
+    /// Begins the next stage. `bytes` is its total size, if known.
     pub fn stage(&self, what: &'static str, bytes: Option<u64>) {
         self.set_style(WITHOUT_TOTAL);
         self.0.unset_length();
@@ -94,7 +94,7 @@ impl Reported for Progress {
 
     fn finish(&self) {
         self.0.finish_and_clear();
-        // Work that was cancelled goes on until the process ends.
+        // Hide the bar, because cancelled work keeps updating it until the process exits.
         self.0.set_draw_target(ProgressDrawTarget::hidden());
     }
 }

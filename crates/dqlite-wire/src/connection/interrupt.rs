@@ -1,6 +1,7 @@
-//! Stops a statement on the server: one whose rows are not needed any more, or one that the user has given up.
+//! Stops a statement on the server, because its rows are no longer needed or the user has cancelled it.
 //!
-//! The server sends what it has for the statement, which may be its whole answer, and then `empty` for the interrupt.
+//! The server first sends whatever it has produced for the statement, possibly the complete response. It then
+//! acknowledges the interrupt with an `empty` response.
 
 use std::io::{ErrorKind, Read};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::waiting::{LIVENESS_INTERVAL, WaitLimit};
 /// SQLite's code for a statement that was interrupted.
 const INTERRUPTED: u64 = 9;
 
-/// How often the flag is looked at while the server is silent.
+/// How often the interrupt flag is checked while waiting for the server.
 const POLL: Duration = Duration::from_millis(50);
 
 impl Connection {
@@ -27,12 +28,12 @@ impl Connection {
         self.interrupt_flag = flag;
     }
 
-    /// The rest of a result stands before the next answer.
+    /// Records that the rest of a result must be skipped before the next response.
     pub(crate) fn leave_unread(&mut self) {
         self.unread = true;
     }
 
-    /// The next message of a statement's answer.
+    /// Receives the next message of a statement's response. Interrupts the statement if the flag is set first.
     pub(crate) fn receive_or_interrupt(&mut self, expected: u8) -> Result<Message, Error> {
         if let Some(flag) = self.interrupt_flag.clone()
             && !self.interrupting
@@ -50,7 +51,7 @@ impl Connection {
         self.of_kind(message, expected)
     }
 
-    /// Has the server stop a result that is not needed any more, and drops what is on its way.
+    /// Interrupts an abandoned result, and discards its messages that are still in flight.
     pub(super) fn skip_unread(&mut self) -> Result<(), Error> {
         if std::mem::take(&mut self.unread) && !self.interrupting {
             self.interrupt()?;

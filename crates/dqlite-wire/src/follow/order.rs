@@ -18,7 +18,7 @@ enum Place {
 pub(super) struct Order {
     position: Option<Position>,
     place: Place,
-    /// The page size and the highest page number of the database that pages may follow for.
+    /// The page size and highest page number of the current database, while records with its pages may follow.
     database: Option<(usize, u32)>,
 }
 
@@ -31,7 +31,7 @@ impl Order {
         self.position
     }
 
-    /// A new connection starts with a copy for this reason, or resumes.
+    /// Prepares for a new connection, which starts with a copy if there is a `reason`, and otherwise resumes.
     pub(super) fn expect_copy(&mut self, reason: Option<CopyReason>) {
         self.place = reason.map_or(Place::Between, Place::BeforeCopy);
     }
@@ -42,7 +42,7 @@ impl Order {
         matches!(std::mem::replace(&mut self.place, Place::Between), Place::InCopy | Place::InEntry)
     }
 
-    /// The event for a record, if it has one; else what was expected.
+    /// Converts a record into its event, if it has one. For an invalid record, the error says what was expected.
     pub(super) fn accept(&mut self, record: Record<'_>) -> Result<Option<FollowEvent>, String> {
         let database = self.database.take();
         let (place, event) = match (self.place, record) {

@@ -13,16 +13,18 @@ use super::FollowError;
 use super::stream::RecordStream;
 use crate::{Cluster, Connection, Error, Role};
 
-/// Limit for servers that are asked: more than any cluster has, fewer than an answer could name.
+/// The most servers that a search asks. It exceeds any real cluster, but bounds the work that a member list can cause.
 const SERVERS_MAX: usize = 64;
 
 /// How long a server may take to connect and to name the members.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a server that could not read a page is passed over. It would accept again, and fail at the same page.
+/// How long to skip a server that could not read a page. It would accept the subscription again, and fail at the same
+/// page.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(15);
 
-/// How long a voter or stand-by that is away may take to return with a position that the others have lost.
+/// How long to wait for an unavailable voter or stand-by whose log may still have a position that the others have
+/// discarded.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The servers that were given, and the members that they named.
@@ -31,11 +33,11 @@ pub(super) struct Servers {
     members: Vec<String>,
     /// The members that receive the log.
     replicas: Vec<String>,
-    /// Since when the position is too old for all replicas that can tell, while others cannot.
+    /// When the position was first found too old for all reachable replicas, while some other replica was unavailable.
     doubted_since: Option<Instant>,
     /// The server whose stream broke last. It is asked last, because it may be frozen.
     suspect: Option<String>,
-    /// Servers that accepted a position but could not go on from it, with their reasons.
+    /// Servers that accepted a position but could not continue from it, with their reasons.
     dead_ends: Vec<(String, Position, String)>,
     /// Servers that could not read a page, and when.
     damaged: Vec<(String, Instant)>,
@@ -108,7 +110,8 @@ impl Servers {
                     connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
                     match self.cluster.foreign_to(&mut connection) {
                         Ok(None) => open(connection, subscription),
-                        // Not a refusal for good: an archiver goes on once the stray node is stopped.
+                        // Report this as temporary, so that an archiver continues once the other cluster's node is
+                        // stopped.
                         Ok(Some(foreign)) => return Err(FollowError::Unavailable(vec![foreign.to_string()])),
                         Err(error) => Err(error),
                     }

@@ -1,4 +1,5 @@
-//! The records of one connection. A wait may end within a record, and go on with the next call.
+//! Reads the follow records of one connection. A call may time out in the middle of a record, and the next call resumes
+//! there.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
@@ -8,10 +9,10 @@ use dqlite_formats::protocol::{HEADER_BYTES, Header, Part, response};
 
 use crate::{Connection, Error};
 
-/// A server that sends nothing while the client waits for so long counts as failed.
+/// A server is considered failed if it sends nothing for this long while the client is waiting.
 const SILENCE_MAX: Duration = Duration::from_millis(4 * HEARTBEAT_MS);
 
-/// The shortest wait for bytes, so that a call without time to wait still gets those that have arrived.
+/// The minimum read timeout, so that a call whose deadline has passed still gets the bytes that have arrived.
 const WAIT_MIN: Duration = Duration::from_micros(200);
 
 /// Holds the longest record, and takes many short ones in one read.
@@ -97,7 +98,7 @@ impl RecordStream {
         }
         let begun = Instant::now();
         let given_up_at = self.heard_at + SILENCE_MAX;
-        // After a pause of the caller, the server gets time to refill the socket.
+        // If the caller has not read for a while, give the server time to refill the socket.
         let given_up_at = given_up_at.max(begun + Duration::from_millis(HEARTBEAT_MS));
         self.connection.set_deadline(deadline.min(given_up_at).max(begun + WAIT_MIN));
         match self.connection.stream().read(self.buffer.part_mut(self.end..)) {

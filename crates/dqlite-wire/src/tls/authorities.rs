@@ -1,5 +1,6 @@
-//! The trusted CAs, and the verification of a chain up to one of them. webpki alone ignores a trusted CA's dates and
-//! path length, and the key usage of an intermediate one. No path leads through a revoked CA, even a trusted one.
+//! The trusted CAs, and the verification of a chain up to one of them. This adds checks that webpki omits: a trusted
+//! CA's dates and path length, and an intermediate CA's key usage. A path through a revoked CA is rejected, even if
+//! that CA is trusted.
 
 use std::sync::Arc;
 
@@ -14,17 +15,17 @@ use super::{Limits, Revoked};
 
 #[derive(Debug)]
 pub struct Authorities {
-    /// The last to expire comes first: a renewed CA has the key and the name of the old one.
+    /// Sorted by expiry, latest first, because a renewed CA has the same key and name as the old one.
     list: Vec<(TrustAnchor<'static>, Terms)>,
     revoked: Arc<Revoked>,
     algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
 }
 
-/// What a trusted CA's certificate says beyond its anchor.
+/// The constraints on a trusted CA that its `TrustAnchor` does not hold.
 #[derive(Debug)]
 struct Terms {
     validity: Validity,
-    /// Limit for the CAs between it and a leaf.
+    /// The maximum number of intermediate CAs between this CA and a leaf.
     path_length: Option<u32>,
     is_revoked: bool,
 }
@@ -39,7 +40,7 @@ impl Terms {
         }
     }
 
-    /// Checks a path with so many CAs below this one. Returns when this one expires.
+    /// Checks a path with `below` intermediate CAs under this CA. Returns this CA's expiry time.
     fn check(&self, below: u32, now: UnixTime) -> Result<i64, webpki::Error> {
         if self.is_revoked {
             return Err(webpki::Error::CertRevoked);
@@ -53,7 +54,7 @@ impl Terms {
 }
 
 impl Authorities {
-    /// Those of `certificates` that are CAs.
+    /// Trusts the CAs among `certificates`, and ignores the rest.
     pub fn new(
         certificates: &[CertificateDer<'_>],
         revoked: Arc<Revoked>,
@@ -87,7 +88,7 @@ impl Authorities {
         let algorithms: Vec<_> = self.algorithms.iter().map(|it| leaf.on_original(*it)).collect();
         let algorithms: Vec<_> = algorithms.iter().map(|it| it as _).collect();
         let anchors: Vec<_> = self.list.iter().map(|(anchor, _)| anchor.clone()).collect();
-        // The CAs with the name and key of the path's, and their terms.
+        // Several trusted CAs may match the path's anchor. It is enough that the path meets the constraints of one.
         let expiry = |path: &webpki::VerifiedPath<'_>| {
             if path.intermediate_certificates().any(|ca| self.revoked.contains(&ca.der())) {
                 return Err(webpki::Error::CertRevoked);
@@ -108,8 +109,8 @@ impl Authorities {
     }
 }
 
-/// Refuses an issuer whose key is not for signing certificates, such as a leaf with CA:TRUE. Returns the length of the
-/// path, which leaves out a CA's certificates for its own name.
+/// Rejects an issuer whose key is not for signing certificates, such as a leaf with CA:TRUE. Returns the path length,
+/// not counting self-issued certificates.
 fn check_intermediates(path: &webpki::VerifiedPath<'_>) -> Result<u32, webpki::Error> {
     path.intermediate_certificates().try_fold(0, |length, certificate| {
         let der = certificate.der();
@@ -121,14 +122,14 @@ fn check_intermediates(path: &webpki::VerifiedPath<'_>) -> Result<u32, webpki::E
     })
 }
 
-/// The CAs among `certificates`. A version 1 certificate has no extensions, and is one if it is its own issuer.
+/// The CAs among `certificates`. A version 1 certificate has no extensions, and counts as a CA if it is self-issued.
 pub fn authorities<'a, 'b>(
     certificates: &'a [CertificateDer<'b>],
 ) -> impl Iterator<Item = (&'a CertificateDer<'b>, X509Certificate<'a>)> {
     certificates.iter().filter_map(|der| {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let is_ca = parsed.is_ca() || (parsed.version() == X509Version::V1 && is_self_issued(&parsed));
-        // What a limited certificate signs would not have its limits.
+        // A limited certificate must not act as a CA, or its holder could issue one without the limits.
         (is_ca && !parsed.extensions().iter().any(Limits::is_extension)).then_some((der, parsed))
     })
 }
@@ -153,7 +154,7 @@ pub fn unix_time(seconds: i64) -> UnixTime {
     UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds.try_into().unwrap_or(0)))
 }
 
-/// A time for people.
+/// Formats a time for messages.
 pub fn date(time: UnixTime) -> String {
     let time = i64::try_from(time.as_secs()).ok().and_then(|time| ASN1Time::from_timestamp(time).ok());
     time.map_or_else(|| "an invalid date".to_owned(), |time| time.to_string())

@@ -1,4 +1,4 @@
-//! One reading of the files: the settings of rustls, and what is wrong with the certificate.
+//! Loads the certificate files into rustls configurations, and diagnoses problems with the certificate.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use super::provider::provider;
 use super::trust::{Clients, Trust};
 use super::{Files, Limits, Revoked, pem};
 
-/// How the names of the CAs of `dqlite-node certificate` begin. They sign for one cluster alone.
+/// The name prefix of CAs that `dqlite-node certificate` creates. Each of them signs for only one cluster.
 pub const AUTHORITY_NAME: &str = "dqlite authority";
 
-/// A renewal is urgent in the last tenth of a certificate's lifetime, and at most for so many seconds.
+/// Renewal is urgent in the last tenth of a certificate's lifetime, but at most this many seconds before it expires.
 const URGENT_MAX: i64 = 30 * 24 * 3600;
 
 const KEY_TYPES: &str = "a key of RSA with 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519 expected";
@@ -30,7 +30,7 @@ const KEY_TYPES: &str = "a key of RSA with 2048, 3072 or 4096 bits, P-256, P-384
 pub struct Configs {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
-    /// The name to ask servers for. All nodes have the first DNS name of this machine's certificate, as with go-dqlite.
+    /// The server name to request. As with go-dqlite, all nodes share the first DNS name of this machine's certificate.
     pub name: ServerName<'static>,
     /// When the certificate or one of its CAs expires, in seconds since 1970.
     pub expires: i64,
@@ -40,9 +40,9 @@ pub struct Configs {
     /// The certificate is that of a client, which may use only the databases that it names.
     pub is_limited: bool,
     pub revoked: Arc<Revoked>,
-    /// What a server may have against the certificate, beside its CA.
+    /// Why a server might reject the certificate, apart from not trusting its CA.
     pub(super) hint: Option<&'static str>,
-    /// What the operator of a node must know.
+    /// Warnings to log if this is a node's certificate.
     pub(super) warnings: Vec<String>,
     trust: Arc<Trust>,
 }
@@ -53,7 +53,7 @@ pub struct Expiry {
     pub certificate: i64,
     /// The first expiry among its CAs; `None` unless a trusted one has signed it.
     pub ca: Option<i64>,
-    /// From when on a renewal is urgent.
+    /// The time at which renewal becomes urgent.
     pub renew_by: i64,
 }
 
@@ -91,7 +91,7 @@ impl Configs {
         let trust = Trust::new(list, authorities, Arc::clone(&revoked), name.clone(), clients, &provider);
         let trust = Arc::new(trust);
         let (server, client) = rustls_configs(provider, Arc::clone(&trust), key)?;
-        // Only the request needs a host's name: `trust` checks the answer.
+        // Only SNI needs a valid host name. `trust` checks the server's certificate against the original name.
         let name =
             ServerName::try_from(name.trim_start_matches("*.")).or_else(|_| "dqlite".try_into())?.to_owned();
         let expires = expiry.ca.map_or(expiry.certificate, |ca| ca.min(expiry.certificate));
@@ -113,7 +113,8 @@ impl Configs {
         })
     }
 
-    /// Whether the certificate or the CA is revoked of a client that presented `chain` at the time `admitted`.
+    /// Whether a connected client's certificate or CA is now revoked. The client presented `chain` at the time
+    /// `admitted`.
     pub fn revokes(&self, chain: &[CertificateDer<'_>], admitted: UnixTime) -> bool {
         self.trust.revokes(chain, admitted)
     }
@@ -154,8 +155,9 @@ fn certified_key(
     Ok(CertifiedKey::new(chain.to_vec(), key))
 }
 
-/// Refuses a certificate whose CA is trusted, but whose chain no peer would accept. Peers may trust other CAs than
-/// this machine does, or the certificate itself.
+/// Computes the expiry times. Fails if the certificate's CA is trusted but outside its validity period, since no peer
+/// would accept that chain. Other verification errors are ignored: peers may trust other CAs than this machine does, or
+/// the certificate itself.
 fn expiry(
     own: &Leaf<'_>,
     intermediates: &[CertificateDer<'_>],
@@ -185,10 +187,11 @@ fn expiry(
     Ok(Expiry { certificate, ca, renew_by })
 }
 
-/// Which clients are admitted where the CAs are those behind the certificate, and a warning if these may be strangers.
+/// Decides which clients to admit when the trusted CAs come from the certificate's own file. Also returns a warning if
+/// that could admit clients from outside the cluster.
 ///
-/// An intermediate CA is there to complete the chain: a public or company-wide CA delivers such files. A root was
-/// put there to be trusted.
+/// An intermediate CA is in the file only to complete the chain: public and company-wide CAs deliver such files. A root
+/// CA is assumed to have been added in order to be trusted.
 fn implied_trust(own: &Leaf<'_>, rest: &[CertificateDer<'_>]) -> (Clients, Option<String>) {
     if authorities(rest).any(|(_, ca)| !is_self_issued(&ca)) {
         return (Clients::WithClusterName, None);

@@ -1,8 +1,9 @@
 //! Finds the revocation lists (CRLs) in a PEM file.
 //!
-//! PEM readers skip what they do not recognise. A skipped certificate locks its holder out, which is noticed; a skipped
-//! list admits a thief. So a list is either read or an error. Binary data, PKCS#7 and bare base64 are searched for one,
-//! and reported if they have none. Comments and other blocks are skipped.
+//! PEM readers skip what they do not recognise. A skipped certificate locks its holder out, which gets noticed, but a
+//! skipped list silently admits a stolen certificate. So every list must either be read or cause an error. Binary data,
+//! PKCS#7 and bare base64 are searched for a list, and are reported as ignored if they have none. Comments and other
+//! blocks are skipped.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +27,7 @@ pub struct Found {
 pub fn find(file: &[u8]) -> anyhow::Result<Found> {
     let mut found = Found::default();
     let mut block = Block::None;
-    // The tags of DER's basic types, which no text has.
+    // These bytes are the tags of DER's basic types, and never occur in text.
     if file.iter().any(|byte| (1..=6).contains(byte)) {
         ensure!(
             !has_list(file),
@@ -34,7 +35,7 @@ pub fn find(file: &[u8]) -> anyhow::Result<Found> {
         );
         found.ignored.insert("binary data");
     }
-    // Appended UTF-16 is ASCII between NULs.
+    // Removing NULs turns appended UTF-16 text into ASCII.
     let text = String::from_utf8_lossy(file).replace('\0', "");
     for (number, line) in (1_u64..).zip(text.lines()) {
         for part in line.split('\r').flat_map(|line| line.split("-----")) {
@@ -92,7 +93,7 @@ impl Block {
                 (base64, "base64 without a BEGIN line", "it needs -----BEGIN X509 CRL-----")
             }
         };
-        // Padding ends one of several objects. The last may be truncated.
+        // Concatenated objects are separated by their padding. The last object may be truncated.
         let objects = base64.split('=').filter_map(|text| decode(text.get(..text.len() / 4 * 4)?).ok());
         for bytes in objects {
             let is_pem_list = String::from_utf8_lossy(&bytes).contains(" CRL-----");
@@ -103,7 +104,7 @@ impl Block {
     }
 }
 
-/// The bytes of any base64: the PEM reader does not parse them.
+/// Decodes arbitrary base64 with the PEM reader, which does not parse the decoded bytes.
 fn decode(base64: &str) -> Result<List, pem::Error> {
     List::from_pem_slice(format!("-----BEGIN X509 CRL-----\n{base64}\n-----END X509 CRL-----\n").as_bytes())
 }

@@ -6,7 +6,7 @@ const GENERALIZED_TIME: u8 = 0x18;
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 
-/// Version 1 has no such field.
+/// The encoded version field of a version 2 list. Version 1 lists omit the field.
 const VERSION_2: [u8; 3] = [0x02, 1, 1];
 
 /// Whether a list begins anywhere in `bytes`, as it does inside PKCS#7.
@@ -22,7 +22,8 @@ fn begins_list(bytes: &[u8]) -> Option<bool> {
     Some(matches!((algorithm, issuer, rest), ([OID, ..], [SET, ..], [] | [UTC_TIME | GENERALIZED_TIME, ..])))
 }
 
-/// The content of the sequence at the start, as far as it is there, and the bytes after it.
+/// Splits off the DER sequence at the start of `bytes`. Returns its content, which may be truncated, and the bytes
+/// after it.
 fn sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = match bytes {
         [SEQUENCE, len @ 0..=0x7f, rest @ ..] => (usize::from(*len), rest),

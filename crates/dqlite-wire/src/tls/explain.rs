@@ -1,4 +1,4 @@
-//! Failures of TLS in words that say what to do.
+//! Turns TLS failures into messages that tell the user what to do.
 
 use std::sync::Arc;
 use std::{fmt, io};
@@ -11,12 +11,12 @@ use crate::transport::is_reset;
 const ONLY_CLUSTER_NAME: &str =
     "a node whose --cert is a full chain admits only the cluster's DNS name, unless --ca names the CA";
 
-/// A server's refusal of this machine's certificate, with the rest of the sentence.
+/// A server's rejection of this machine's certificate. The string continues "it refuses this certificate".
 #[derive(Debug)]
 pub(super) struct Refused(String);
 
 impl Refused {
-    /// A reset before the first response may have overtaken the alert.
+    /// For a reset before the first response: either the server's alert was lost, or the server has exited.
     pub(super) fn or_exited() -> Self {
         Self(", or has just exited: both need a certificate from the same CA".to_owned())
     }
@@ -51,7 +51,7 @@ pub(super) fn is_refusal(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<Refused>())
 }
 
-/// An error of a connection, in words where it is one of TLS.
+/// Rewrites a TLS error or an unexpected close as advice. Other errors are returned unchanged.
 pub fn explained(error: io::Error) -> io::Error {
     if let Some(refused) = of_tls(&error).and_then(Refused::of) {
         return io::Error::new(error.kind(), refused);
@@ -97,7 +97,7 @@ fn explain(error: &Error) -> String {
     }
 }
 
-/// What is wrong, as the rest of a sentence that begins with a certificate.
+/// Describes a certificate error, as the continuation of a sentence such as "its certificate ...".
 pub(super) fn flaw(reason: &CertificateError) -> String {
     match reason {
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -134,7 +134,7 @@ pub(super) fn because(text: impl Into<String>) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(text.into()))))
 }
 
-/// The error of rustls, which chooses the alert for the peer.
+/// Converts a webpki error into the rustls error, which determines the alert that the peer receives.
 pub(super) fn of_webpki(error: webpki::Error) -> CertificateError {
     use webpki::Error as E;
     match error {

@@ -8,7 +8,8 @@ use super::{Expiry, Limits};
 /// The first word of a connection.
 pub const HELLO: [u8; 8] = VERSION.to_le_bytes();
 
-/// The first bytes of a new connection to the library, and its only right answer. A failure is longer, and differs.
+/// The first bytes to send on a new connection to the library, and the exact response that means success. A failure
+/// response is longer and has different bytes.
 #[derive(Debug)]
 pub struct Exchange {
     pub request: Vec<u8>,
@@ -30,7 +31,7 @@ impl Exchange {
     }
 
     fn new(request: Request<'_>, confirmation: Vec<u8>) -> Self {
-        // Both requests are far from the limit of a header.
+        // Encoding succeeds, since both requests are far below the maximum message length.
         Self { request: [&HELLO[..], &request.encode().unwrap_or_default()].concat(), confirmation }
     }
 }

@@ -14,30 +14,30 @@ use super::configs::{Configs, Holder};
 pub struct Files {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// The same path as `cert` where the user names none.
+    /// Equal to `cert` if the user gives no CA file.
     pub ca: PathBuf,
 }
 
-/// The files, and what they said when they were read last.
+/// The certificate files, and the configuration that was last loaded from them.
 #[derive(Debug)]
 pub struct Identity {
     files: Files,
     holder: Holder,
     loaded: Mutex<Loaded>,
-    /// Gets a line when changed files are in use, or cannot be.
+    /// Logs that changed files were loaded, or why they could not be.
     log: fn(&str),
 }
 
 #[derive(Debug)]
 struct Loaded {
-    /// Those of the files that `configs` are from; `None` when they are to be read in any case.
+    /// The stamps of the files from which `configs` was loaded. `None` forces a reload.
     stamps: Option<Stamps>,
     configs: Arc<Configs>,
-    /// Why the files that are there now cannot be used, as it was told last.
+    /// The reload error that was logged last, kept so that it is not logged again.
     refusal: String,
 }
 
-/// What shows that a file was replaced: inode, size and time of change, for each of the three.
+/// The inode, size and ctime of each of the three files, to detect changes.
 type Stamps = [Option<(u64, u64, i64, i64)>; 3];
 
 impl Identity {
@@ -52,7 +52,7 @@ impl Identity {
     }
 
     fn load_for(holder: Holder, files: Files, log: fn(&str)) -> anyhow::Result<Self> {
-        // Before the files are read: what changes meanwhile is read again.
+        // Take the stamps first, so that a change during the read triggers a reload.
         let stamps = Some(stamps(&files));
         let configs = read(&files, holder, now(), log)?;
         Ok(Self {
@@ -72,8 +72,8 @@ impl Identity {
         self.current();
     }
 
-    /// The settings from the files as they are now. Where these cannot be used, the last ones stay: while a
-    /// certificate is being renewed, its key may be the old one for a moment.
+    /// Returns the configuration, after reloading the files if they have changed. If they are unusable, the previous
+    /// configuration stays in use: during a renewal, the certificate and key may briefly not match.
     pub fn current(&self) -> Arc<Configs> {
         self.current_at(now())
     }
@@ -87,8 +87,8 @@ impl Identity {
                     *loaded = Loaded { stamps, configs, refusal: String::new() };
                     (self.log)(&format!("{}: the new certificate is in use", self.files.cert.display()));
                 }
-                // They are read again the next time. The reason may pass without another change: a clock that is
-                // behind, or no free descriptor.
+                // Keep the old stamps, so that the next call retries. The cause may go away without a change to the
+                // files, for example if the clock is behind or no file descriptor is free.
                 Err(error) => {
                     let refusal = format!("the last certificate stays in use: {error:#}");
                     if refusal != loaded.refusal {

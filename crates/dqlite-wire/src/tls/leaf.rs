@@ -25,7 +25,7 @@ pub struct Leaf<'a> {
     pub limits: Option<Limits>,
     /// The copy for webpki.
     pub adapted: CertificateDer<'static>,
-    /// The place of the signed part, in the original and in the copy.
+    /// The byte range of the signed part, which is the same in the original and the copy.
     signed: Range<usize>,
 }
 
@@ -53,7 +53,7 @@ impl<'a> Leaf<'a> {
         EndEntityCert::try_from(&self.adapted).map_err(of_webpki)
     }
 
-    /// The algorithm that verifies the signature of this certificate in a path with its copy.
+    /// Wraps `algorithm` so that it checks the original bytes when webpki passes it the adapted copy.
     pub fn on_original(&self, algorithm: &'static dyn SignatureVerificationAlgorithm) -> OnOriginal<'_> {
         let adapted = self.adapted.get(self.signed.clone()).unwrap_or_default();
         OnOriginal { algorithm, adapted, original: self.parsed.tbs_certificate.as_ref() }
@@ -67,7 +67,8 @@ impl<'a> Leaf<'a> {
         })
     }
 
-    /// Whether it is valid for `name`. As in Go, a wildcard or another text that names no host must be listed as it is.
+    /// Whether the certificate is valid for `name`. As in Go, a wildcard or any other invalid host name must match
+    /// literally.
     pub fn has_name(&self, name: &str) -> bool {
         let covers =
             |host| self.end_entity().is_ok_and(|it| it.verify_is_valid_for_subject_name(&host).is_ok());
@@ -76,13 +77,13 @@ impl<'a> Leaf<'a> {
     }
 }
 
-/// Where the extension has a flag that webpki must not see, from the start of its value.
+/// The offset of the flag that must be hidden from webpki, relative to the start of the extension's value.
 fn flag_offset(extension: &X509Extension<'_>) -> Option<isize> {
     if extension.oid == OID_X509_EXT_BASIC_CONSTRAINTS {
         // The first field of a short SEQUENCE.
         return Some(2);
     }
-    // `critical` stands before the tag and the length of the value.
+    // `critical` precedes the value's tag and length.
     Limits::is_extension(extension).then_some(match extension.value.len() {
         ..0x80 => -5,
         0x80..0x100 => -6,

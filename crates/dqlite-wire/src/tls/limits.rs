@@ -11,7 +11,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Extension};
 const READ_ONLY: &str = "read-only";
 const READ_WRITE: &str = "read-write";
 
-/// The bytes of all names. A handshake message has at most 64 KiB, with all certificates of the chain.
+/// The limit on the total length of all names. The whole certificate chain must fit into a handshake message of 64 KiB.
 const NAMES_BYTES_MAX: usize = 16 << 10;
 
 /// What the holder of a client certificate may use.
@@ -55,7 +55,7 @@ impl Limits {
         let extension = match found[..] {
             [] => return Ok(None),
             [one] if one.critical => one,
-            // Other servers would give it all rights.
+            // Servers that do not know the extension would give such a certificate full access.
             _ => return Err("its limits must be one critical extension".to_owned()),
         };
         let texts = <Vec<String> as Decode>::from_der(extension.value).unwrap_or_default();

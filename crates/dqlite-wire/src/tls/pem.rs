@@ -8,7 +8,7 @@ use anyhow::{Context, bail, ensure};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Twenty times the CAs of a web browser.
+/// The size limit: about twenty times a web browser's CA bundle.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// All certificates of a file; at least one.
@@ -44,7 +44,8 @@ pub fn key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
     read(path).and_then(|text| parse(&text)).with_context(|| path.display().to_string())
 }
 
-/// The file without byte order marks. Editors write one first, and `cat` puts it in the middle.
+/// Reads the file and strips byte order marks. Editors put one at the start, and concatenating files moves it to the
+/// middle.
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;

@@ -106,7 +106,7 @@ impl KeyProvider for Keys {
         let load = |key| ring().key_provider.load_private_key(key);
         load(key.clone_key()).or_else(|error| match with_public_part(key.secret_der()) {
             Some(whole) => load(whole),
-            // Last, since a SEC1 key that names no curve would pass for one of this curve.
+            // Try P-521 last, since a SEC1 key that names no curve would be mistaken for a P-521 key.
             None => {
                 let key = p521::SecretKey::from_der(key.secret_der()).map_err(|_| error)?;
                 Ok(Arc::new(P521Key(key.into())) as _)

@@ -49,8 +49,8 @@ impl Revoked {
         (!self.0.is_empty()).then(|| self.0.values().map(BTreeSet::len).sum())
     }
 
-    /// Those of the trusted CAs that a list names, and those whose trusted issuers are all revoked. A root is never
-    /// among them: its serial number may be that of a certificate which it has issued.
+    /// Returns the trusted CAs that are revoked, either directly by a list or because all their trusted issuers are. A
+    /// root is never included, because its serial number may equal that of a certificate it has issued.
     pub(super) fn among<'a>(
         &self,
         cas: impl Iterator<Item = X509Certificate<'a>>,

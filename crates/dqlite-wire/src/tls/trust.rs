@@ -1,5 +1,6 @@
-//! Which certificates are accepted: those that a CA of the list has signed, and those that are in the list themselves,
-//! as with go-dqlite. Dates, revocations and the proof of the key are checked in either case, and a server's name.
+//! Verifies peer certificates. As with go-dqlite, a certificate is accepted if a CA in the trust list has signed it, or
+//! if it is in that list itself. In both cases its dates, revocation, possession of the key and, for a server, its name
+//! are checked.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::authorities::{Authorities, check_dates};
 use super::explain::{because, of_webpki};
 use super::leaf::Leaf;
 
-/// The list, with the checks that follow from it.
+/// The trust list, which verifies both servers and clients.
 #[derive(Debug)]
 pub struct Trust {
     list: Vec<CertificateDer<'static>>,
@@ -31,7 +32,7 @@ pub struct Trust {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clients {
     Any,
-    /// The CA may sign for strangers too.
+    /// Only certificates with the cluster's DNS name, because the CA may also sign for unrelated parties.
     WithClusterName,
 }
 
@@ -58,7 +59,7 @@ impl Trust {
     /// Whether a handshake at `time` would have refused this client's chain as revoked.
     pub fn revokes(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
         let Some((leaf, intermediates)) = chain.split_first() else { return false };
-        // Most connections need no second check of their signatures.
+        // Verify the chain again only if a revocation may affect it, which is rare.
         (self.authorities.has_revoked() || chain.iter().any(|der| self.revoked.contains(der)))
             && matches!(
                 self.verify_client_cert(leaf, intermediates, time),
@@ -110,9 +111,9 @@ impl ServerCertVerifier for Trust {
     crate::handshake_signatures!(certificate => &Leaf::parse(certificate)?.adapted);
 }
 
-/// Accepts limited certificates too: whoever serves with this must enforce their [`super::Limits`].
+/// Accepts limited certificates too. A server that uses this verifier must enforce their [`super::Limits`].
 impl ClientCertVerifier for Trust {
-    /// None: a client then sends the certificate that it has.
+    /// Sends no hints, so that a client presents whichever certificate it has.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -134,8 +135,9 @@ impl ClientCertVerifier for Trust {
     crate::handshake_signatures!(certificate => &Leaf::parse(certificate)?.adapted);
 }
 
-/// The methods for handshake signatures, in a verifier with a field `algorithms`. The expression gives the peer's
-/// certificate in a form that webpki parses.
+/// Implements the methods, required of every rustls verifier, that check that the peer holds its certificate's key. The
+/// verifier must have a field `algorithms`. The expression converts the peer's certificate into a form that webpki
+/// parses.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! handshake_signatures {

@@ -1,8 +1,9 @@
-//! A database file that is being written, at a pace and in an order that spare a node on the same disk.
+//! A backup file that is being written. Writes are throttled and ordered so that they do not slow down a node on the
+//! same disk.
 //!
-//! Pages that the node's writers replace come first, scattered all over the file. Written to the disk like that, or all at
-//! once at the end, they would hold up the node's syncs. So they stay in the system's memory until the file has no gap
-//! before them, and go to the disk from its beginning on, a piece at a time.
+//! The node first sends the pages that its writers are replacing, which are scattered over the file. Flushing them in
+//! that order, or all at once at the end, would delay the node's syncs. So they stay in the page cache until all
+//! earlier bytes have arrived, and the file is flushed sequentially in small steps.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -21,11 +22,11 @@ use crate::files::{parent, sync_names};
 use crate::terminal::progress::Progress;
 use crate::{platform, sqlite};
 
-/// Bytes that are received in a step, and that go to the disk in one.
+/// The number of bytes that one step receives, and that one step flushes.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The least time for a step, which makes 32 MiB a second. Faster costs the node's writers more than a tenth; slower lets
-/// replaced pages pile up in its memory.
+/// The minimum duration of a step, which limits the rate to 32 MiB/s. A higher rate slows the node's writers by more
+/// than 10%, and a lower one lets replaced pages pile up in the node's memory.
 const STEP_TIME: Duration = Duration::from_millis(31);
 
 pub struct Partial {
@@ -33,7 +34,7 @@ pub struct Partial {
     file: File,
     position: u64,
     received: Received,
-    /// The disk was given the file up to here.
+    /// Writeback has been started for all bytes before this offset.
     written_back: u64,
     /// Bytes of this step, and when it began.
     step: (u64, Instant),
@@ -55,7 +56,7 @@ impl Partial {
         self.position = offset;
     }
 
-    /// Adds the log to the database.
+    /// Receives the WAL, and checkpoints it into the database file.
     pub fn apply_wal(&self, files: &mut Files) -> anyhow::Result<()> {
         let path = sqlite::beside(&self.path, "-wal");
         let mut log = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
@@ -85,7 +86,7 @@ impl Partial {
         let expected = u64::from(size) * u64::from(header::page_count(&first).unwrap_or(1));
         ensure!(found >= expected, "the server sent no database: {expected} bytes expected, found {found}");
         sqlite::leave_wal_mode(&self.path)?;
-        // Before the backup gets its name: else a crash can leave that with half of it.
+        // Sync before the backup is renamed. Otherwise a crash could leave an incomplete file under the final name.
         platform::sync_all(&self.file)?;
         Ok(sync_names(parent(&self.path))?)
     }
@@ -126,12 +127,12 @@ impl Write for Partial {
     }
 }
 
-/// Which bytes of a file have come.
+/// The byte ranges of a file that have been received.
 #[derive(Default)]
 struct Received {
-    /// All before this offset.
+    /// All bytes before this offset have been received.
     whole_to: u64,
-    /// Those behind a gap: their ends by their starts.
+    /// The ranges received beyond the first gap, as a map from start to end.
     ahead: BTreeMap<u64, u64>,
 }
 

@@ -1,5 +1,5 @@
-//! `certificate --revoke`: the CA's revocation list. It stands behind the CA's certificate in `ca.crt`, and so in the
-//! file of each machine: nodes need no further file, and a renewal keeps the list.
+//! `certificate --revoke`: maintains the CA's revocation list. The list follows the CA's certificate in `ca.crt`, and
+//! therefore in each machine's certificate file. So nodes need no extra file, and a renewal keeps the list.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -61,7 +61,7 @@ pub fn revoke(dir: &Path, client: &str) -> anyhow::Result<()> {
     }
     ensure!(!expiries.is_empty(), "{}: a client certificate of this CA expected, found none", path.display());
     let list = sign(&authority, &ca, revoked, number + 1)?;
-    // First, so that all later certificates have the list even if this command is interrupted.
+    // Update `ca.crt` first, so that all later certificates include the list even if this command is interrupted.
     replace_list(&ca_path, &list, &ca)?;
     for path in machine_files(dir)? {
         replace_list(&path, &list, &ca)?;
@@ -77,7 +77,7 @@ pub fn revoke(dir: &Path, client: &str) -> anyhow::Result<()> {
 /// The time of each revocation, by serial number.
 type Entries = BTreeMap<Vec<u8>, OffsetDateTime>;
 
-/// What the lists of this CA in the text have revoked, and the highest number of such a list.
+/// The entries of this CA's revocation lists in `text`, and the highest CRL number among those lists.
 fn listed(text: &str, ca: &X509Certificate<'_>) -> anyhow::Result<(Entries, u64)> {
     let mut entries = Entries::new();
     let mut number = 0;

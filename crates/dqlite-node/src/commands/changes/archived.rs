@@ -88,7 +88,7 @@ impl Run<'_> {
         end?.map_or(Ok(()), |end| self.check_not_replaced(end.position.history, self.until_us))
     }
 
-    /// Moves a time before the oldest or after the newest moment to that moment.
+    /// Clamps a start time to the range that the archive covers.
     fn within_archive(&self, start: Start) -> anyhow::Result<Start> {
         let Start::Since(since_us) = start else { return Ok(start) };
         let timelines = || self.archive.default_timelines();
@@ -129,7 +129,7 @@ impl Run<'_> {
             }
         };
         let replay = self.archive.replay(target, Some(self.consumer.database.as_bytes()))?;
-        // Nothing tells at which entry the two diverged.
+        // There is no record of the entry at which the two timelines diverged.
         if let Some(owner) = self.archive.owning_branch(replay.timeline()) {
             bail!(PositionLost(format!(
                 "the timeline {:016x} has commits of a copy of the cluster, which continues in {owner:016x}: choose with --timeline",
@@ -182,8 +182,8 @@ impl Run<'_> {
         }
     }
 
-    /// For a position that only the directory still has, as that of a quiet database: prints what the directory has, and
-    /// needs the archive only from there on.
+    /// Resumes from a position that the state directory has but the archive no longer keeps, as happens with an idle
+    /// database. Prints the directory's commits first, and needs the archive only for later ones.
     fn print_from_state(&self, after: Position, mut replica: Replica) -> anyhow::Result<Option<Moment>> {
         let (received, mut backlog) = self.state.backlog(replica.position().unwrap_or(after))?;
         let received = received.position();
@@ -199,7 +199,8 @@ impl Run<'_> {
                 None => {}
             }
         }
-        // The archive's patches need its own pages: the replica's free ones are blanked.
+        // Replay into a separate copy. The archive's deltas need the exact pages, but the replica's free pages are
+        // blanked.
         let mut replay = self.replay(Start::After(received))?;
         let mut pages = DatabaseFiles::open(&self.state.scratch()).context(NOT_WRITTEN)?;
         let mut has_base = false;
@@ -208,7 +209,7 @@ impl Run<'_> {
             match event {
                 FollowEvent::CopyEnd { .. } => has_base = true,
                 _ if !has_base => {}
-                // Only its end shows that the replica had an entry already.
+                // An entry's position is known only at its end, so one that the replica already has is discarded here.
                 FollowEvent::EntryEnd { position, .. } if position.index <= received.index => {
                     let text = format!(
                         "the position {received} is from another history: the archive has {position}"
@@ -253,7 +254,7 @@ impl Run<'_> {
     }
 }
 
-/// Where the replay has ended. Warns if `--until` may have meant another place.
+/// Returns where the replay ended, and warns if `--until` was ambiguous.
 fn finish(replay: &Replay) -> Option<Moment> {
     replay.doubts().iter().for_each(|doubt| warn(format_args!("--until: {doubt}")));
     replay.moment()
@@ -274,7 +275,8 @@ fn advance(replay: &mut Replay, replica: &mut Replica) -> anyhow::Result<bool> {
     pass_other_databases(replay, replica).map(|()| false)
 }
 
-/// Moves the replica to the end of the replay. The next run then asks for no older entries than it must.
+/// Advances the replica to the end of the replay, past entries of other databases, so that the next run does not need
+/// those.
 fn pass_other_databases(replay: &Replay, replica: &mut Replica) -> anyhow::Result<()> {
     let Some(Moment { position, time_us }) = replay.moment() else { return Ok(()) };
     replica

@@ -1,11 +1,11 @@
-//! The events that were received and not yet applied to the replica: a queue in numbered files, which outlives the process.
+//! A persistent queue, in numbered files, of the events that were received but not yet applied to the replica.
 //!
-//! Under load a node's log may cover only seconds. So one thread goes on receiving while the other decodes a large commit or
-//! waits for the consumer. When the backlog is full the receiver waits, and the position may be lost after all.
+//! Under load a node's log may cover only seconds. So one thread keeps receiving while the other decodes a large commit
+//! or waits for the consumer. When the backlog is full the receiver waits, and the node may then discard the position.
 //!
-//! Invariant: a file begins with a heartbeat for the position at which the one before it ends, and is deleted only when the
-//! replica has passed that end. Nothing is synced: a start keeps what continues the replica without a defect, and the
-//! cluster sends the rest again.
+//! Invariant: each file begins with a heartbeat for the position at which the previous file ends, and is deleted only
+//! once the replica has passed its end. Nothing is synced. At startup, the intact entries that follow the replica's
+//! position are kept, and the cluster sends the rest again.
 
 mod frame;
 #[cfg(test)]
@@ -29,7 +29,7 @@ pub struct Limits {
     pub unread_bytes: u64,
     /// A file ends with the entry that takes it to this size.
     pub file_bytes: u64,
-    /// The free space on a file's disk. A backlog leaves as much as it takes.
+    /// Returns the free space on a file's disk. The writer waits while the unread backlog is larger than that.
     pub free_bytes: fn(&File) -> u64,
 }
 
@@ -46,11 +46,11 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    /// The number of each file from the reader's on, and its bytes that the reader has not taken yet.
+    /// The number and unread byte count of each file, starting with the one that is being read.
     files: VecDeque<(u64, u64)>,
-    /// The server's position, when it last had nothing later.
+    /// The position that the server last reported as its newest.
     newest: Option<Position>,
-    /// Why no more events come.
+    /// The error that stopped the writer.
     error: Option<anyhow::Error>,
 }
 
@@ -164,7 +164,7 @@ fn read_from(path: &Path, offset: u64) -> io::Result<BufReader<Take<File>>> {
     Ok(BufReader::with_capacity(CHUNK_BYTES, file.take(0)))
 }
 
-/// The end at which events are added.
+/// The writing end of the backlog.
 pub struct Writer {
     shared: Arc<Shared>,
     limits: Limits,
@@ -175,12 +175,12 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Where to follow from.
+    /// The position of the last complete entry or heartbeat, from which to resume following.
     pub fn position(&self) -> Position {
         self.last.position
     }
 
-    /// Waits while the backlog is full.
+    /// Appends an event. Blocks while the backlog is full.
     pub fn push(&mut self, event: &FollowEvent) -> io::Result<()> {
         if let FollowEvent::Heartbeat { position, is_newest: true, .. } = event {
             self.shared.lock().newest = Some(*position);
@@ -205,7 +205,7 @@ impl Writer {
             self.file = self.retry_when_full(|| File::create(self.shared.path(self.last.file)))?;
             self.length = 0;
             self.shared.lock().files.push_back((self.last.file, 0));
-            // The replica needs disk space to take an entry, and a restart does not empty the backlog.
+            // Leave free disk space: the replica needs it to apply an entry, and a restart does not empty the backlog.
             self.shared.wait_while(|queue| queue.unread_bytes() > (self.limits.free_bytes)(&self.file));
         }
         Ok(())
@@ -230,7 +230,8 @@ impl Writer {
         Ok(())
     }
 
-    /// A full disk counts as a full backlog, as long as the reader will delete a file.
+    /// Runs `work`, and after a failure retries once the reader has deleted a file, so that a full disk acts like a
+    /// full backlog. Returns the error if no file is left for the reader to delete.
     fn retry_when_full<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
         loop {
             let files = self.shared.lock().files.len();
@@ -242,7 +243,7 @@ impl Writer {
     }
 }
 
-/// The end at which events are taken.
+/// The reading end of the backlog.
 pub struct Reader {
     shared: Arc<Shared>,
     /// Limited to what the writer has finished.
@@ -250,7 +251,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// The server's position, when it last had nothing later. The events up to there are in the backlog, or about to be.
+    /// The position that the server last reported as its newest. The events up to it are in the backlog, or about to
+    /// be.
     pub fn newest(&self) -> Option<Position> {
         self.shared.lock().newest
     }

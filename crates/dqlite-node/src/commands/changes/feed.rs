@@ -1,4 +1,4 @@
-//! From the states of a replica to lines on the standard output.
+//! Decodes the differences between a replica's states, and prints them as lines on standard output.
 
 use std::collections::BTreeMap;
 use std::io::{self, Stdout, Write};
@@ -62,7 +62,8 @@ fn explain<T>(decoded: Result<T, dqlite_changes::Error>, position: Position) -> 
     }
 }
 
-/// A misspelt name would otherwise look like a quiet database.
+/// Warns if the database or a selected table does not exist. A misspelt name would otherwise look like an idle
+/// database.
 fn warn_of_unknown_names(consumer: &Consumer, state: Snapshot<'_>, decoder: &Decoder) {
     if state.page_count() == 0 {
         return warn(format_args!("the database '{}' is empty or does not exist yet", consumer.database));
@@ -122,11 +123,14 @@ const ATOMIC_BYTES: usize = 4096;
 /// A longer line is passed on in parts.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A buffered writer. Each line must end with a write that ends with its line feed.
+/// A buffered writer that emits whole lines. Short writes to a pipe are atomic, so a feed that is killed leaves no
+/// partial line for the next run's first line to be appended to.
+///
+/// Each line feed must be the last byte of a `write` call.
 struct Lines<W> {
     out: W,
     buffer: Vec<u8>,
-    /// The bytes of the buffer that are whole lines.
+    /// The length of the buffer's prefix that consists of complete lines.
     whole: usize,
 }
 

@@ -20,7 +20,7 @@ pub struct Style {
     pub safe_integers: bool,
 }
 
-/// How many changes a table has of each of the [`OPERATIONS`].
+/// A table's number of changes for each of the [`OPERATIONS`].
 #[derive(Default)]
 pub struct Counts([u64; OPERATIONS.len()]);
 
@@ -146,7 +146,8 @@ fn begin_object(out: &mut impl Write, label: &str, object: &SchemaObject) -> Res
     string(out, object.sql())
 }
 
-/// The key and the columns of a table. Each column says what the existing rows have in it.
+/// Writes a table's key and columns. Each column states where existing rows get its value: from an old column, or from
+/// a default.
 fn columns<'a>(
     out: &mut impl Write,
     table: &Table,
@@ -186,7 +187,7 @@ fn list<W: Write, T>(
     out.write_all(&[close])
 }
 
-/// What JSON has no type for becomes an object, which no other value is.
+/// Writes a value. One that JSON cannot represent becomes an object, which is unambiguous because no other value does.
 fn value(out: &mut impl Write, value: &Value, style: Style) -> Result<()> {
     match value {
         Value::Null => out.write_all(b"null"),

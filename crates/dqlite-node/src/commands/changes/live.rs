@@ -46,7 +46,7 @@ pub fn print(cluster: &connect::Options, consumer: &Consumer) -> anyhow::Result<
     let time = replica.time().with_context(in_state)?.unwrap_or_default();
     let mut feed = Feed::start(consumer, replica.state(consumer.database.as_bytes()), position, time)?;
     loop {
-        // First come the commits that an earlier run has applied, and the consumer has not finished.
+        // First replay the commits that an earlier run applied but the consumer has not processed.
         if !replica.redo().with_context(in_state)? {
             let Some(event) = next(&mut backlog)? else { continue };
             replica.apply(&event).with_context(in_state)?;
@@ -108,8 +108,9 @@ impl Source<'_> {
         Ok(reader)
     }
 
-    /// A used replica catches up if it can, so that its journal has the skipped commits for a later `--after`. `--initial`
-    /// is how a consumer repairs itself, and relies on no earlier run.
+    /// Brings the replica to the cluster's current state. An existing replica catches up if it can, so that its journal
+    /// has the skipped commits for a later `--after`. `--initial` always fetches a new copy: consumers use it to repair
+    /// themselves, so it must not rely on an earlier run.
     fn reach_present(&self, mut replica: Replica) -> anyhow::Result<(Replica, Reader)> {
         if !self.consumer.initial {
             match self.catch_up(&mut replica) {
@@ -117,7 +118,7 @@ impl Source<'_> {
                 caught_up => return Ok((replica, caught_up?)),
             }
         }
-        // A copy passes no backlog: the node sends it at the client's pace.
+        // A copy bypasses the backlog, because the node sends it at the client's pace.
         let mut follower = self.follower(None);
         let mut event = receive(&mut follower, Some(self.patience))?;
         let mut replica = self.state.renew(replica)?;
@@ -183,7 +184,8 @@ fn next(backlog: &mut Reader) -> anyhow::Result<Option<FollowEvent>> {
     Ok(event)
 }
 
-/// The next event. An outage is an error only with `patience`, which the first event has: the addresses may be wrong.
+/// Waits for the next event. An outage is an error once it outlasts `patience`. Callers set that only for the first
+/// event, when the addresses may be wrong. Later outages are retried indefinitely.
 fn receive(follower: &mut Follower, patience: Option<Duration>) -> anyhow::Result<FollowEvent> {
     let began = Instant::now();
     let mut has_warned = false;
@@ -217,7 +219,8 @@ fn receive(follower: &mut Follower, patience: Option<Duration>) -> anyhow::Resul
     }
 }
 
-/// Fails once the consumer has gone. Otherwise the feed of an idle database would hold its directory for ever.
+/// Fails once the consumer has closed the output. Otherwise the feed of an idle database would keep its directory
+/// locked forever.
 fn check_consumer() -> Result<(), OutputFailed> {
     if is_output_closed().unwrap_or(false) {
         Err(OutputFailed(io::ErrorKind::BrokenPipe.into()))

@@ -1,7 +1,8 @@
 //! The state directory: a replica with its backlog, and the name of its database.
 //!
-//! A run without `--after` may be a mistake. If it needs a new copy, the previous replica stays until a run with `--after`
-//! shows which one the consumer has followed. A supervisor repeats the mistake, so the replica that `--after` last used stays too.
+//! A run without `--after` may be a mistake. If it needs a new copy, the previous replica is kept until a run with
+//! `--after` shows which one the consumer has followed. A process supervisor may repeat the mistaken run, so the
+//! replica that `--after` last used is kept too.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -29,10 +30,11 @@ const SCRATCH: &str = "scratch";
 /// An empty file within the directory of the replica that `--after` has used.
 const RESUMED_MARK: &str = "resumed";
 
-/// The replica has only this database, so the positions of the replica say nothing about another.
+/// The file with the database's name. The replica holds only that database, so its positions are not valid for another.
 const DATABASE: &str = "database";
 
-/// The feed of a consumer that was killed needs a moment to notice. The next feed waits for the lock so often and so long.
+/// How often to retry the lock, and the pause in between. The previous feed needs a moment to notice that its consumer
+/// was killed.
 const LOCK_TRIES: u32 = 60;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -48,7 +50,7 @@ impl<'a> State<'a> {
         Self { directory, consumer }
     }
 
-    /// The context of errors.
+    /// The directory's name for error messages.
     pub fn name(self) -> String {
         format!("--state {}", self.directory.display())
     }
@@ -86,7 +88,7 @@ impl<'a> State<'a> {
         opened().with_context(|| self.name())
     }
 
-    /// Returns an empty replica. A used one stays as the previous one.
+    /// Returns an empty replica. If the given one has data, it is kept as the previous replica.
     pub fn renew(self, replica: Replica) -> anyhow::Result<Replica> {
         if replica.position().is_none() {
             files::remove(&self.directory.join(REPLICA).join(BACKLOG)).with_context(|| self.name())?;
@@ -139,7 +141,8 @@ impl<'a> State<'a> {
         Ok(replica)
     }
 
-    /// Renames first, since a half-deleted replica could not be opened.
+    /// Replaces the replica `old` with `new`. `old` is renamed before it is deleted, since a half-deleted replica could
+    /// not be opened.
     fn replace(self, old: &str, new: &str) -> io::Result<()> {
         let [old, new, deleted] = [old, new, DELETED].map(|name| self.directory.join(name));
         files::remove(&deleted)?;
@@ -156,7 +159,7 @@ impl<'a> State<'a> {
     }
 }
 
-/// No checksum covers the name in the replica. With a damaged one the database would seem empty.
+/// Checks the replica's database name, which no checksum covers. If that were damaged, the database would seem empty.
 fn check_name(replica: Replica, name_file: &Path) -> Result<Replica, ReplicaError> {
     let differs = |stored: Vec<u8>| replica.files().paths().any(|(name, _)| name != stored);
     if fs::read(name_file).is_ok_and(differs) { Err(ReplicaError::Damaged) } else { Ok(replica) }

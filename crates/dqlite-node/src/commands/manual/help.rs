@@ -85,7 +85,7 @@ fn with_ending(command: Command) -> Command {
     let statuses = exit_statuses(name).iter().map(|(status, meaning)| format!("{status:<3} {meaning}"));
     let details = command.get_after_long_help().map(|text| format!("{text}\n")).unwrap_or_default();
     let details = details + &section("Exit status", statuses);
-    // In the template they are not wrapped, so they can be copied from a narrow terminal.
+    // clap does not wrap the template, so examples placed there can be copied from a narrow terminal.
     let examples = section("Examples", examples(name).map(str::to_owned));
     let template = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}\n\n";
     command.after_long_help(details).help_template(format!("{template}{examples}"))
@@ -99,7 +99,7 @@ fn section(heading: &str, lines: impl Iterator<Item = String>) -> String {
 /// A paragraph for each command, whose first line is its name. `tests/system/manual/test_help.py` runs them all.
 const EXAMPLES: &str = include_str!("examples.txt");
 
-/// The lines of a shell script, with comments.
+/// The examples that end a command's help, manual page and reference, as the lines of a shell script with comments.
 pub fn examples(command: &str) -> impl Iterator<Item = &'static str> {
     let paragraph = EXAMPLES.split("\n\n").find(|it| it.lines().next() == Some(command));
     paragraph.unwrap_or_default().lines().skip(1)

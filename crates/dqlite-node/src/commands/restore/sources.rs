@@ -75,7 +75,8 @@ fn of_backup(directory: &Path) -> anyhow::Result<Vec<Source>> {
     Ok(databases)
 }
 
-/// Whether a file system, a file manager or SQLite has put this beside the databases. `backup` uses no such name.
+/// Whether a file system, a file manager or SQLite created this entry beside the databases. `backup` never uses such
+/// names.
 fn is_foreign(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let belongs_to_other =

@@ -69,7 +69,7 @@ pub fn parse(line: &str) -> anyhow::Result<Command> {
     let words = shlex::split(line.get(1..).unwrap_or_default()).context("a closing quote expected")?;
     let name = words.first().map_or("", String::as_str);
     let unknown = || anyhow!(".{name}: no such command; .help lists them");
-    // Clap would take the name for the path of a program.
+    // In multicall mode, clap would interpret other names as the path of a program.
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_lowercase()) {
         return Err(unknown());
     }

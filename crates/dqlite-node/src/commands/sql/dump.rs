@@ -1,7 +1,7 @@
-//! `.tables`, `.schema` and `.dump`. A dump has the text that the shell of SQLite 3.40 writes, which every release loads.
+//! `.tables`, `.schema` and `.dump`. A dump matches the output of SQLite 3.40's shell, which every release can load.
 //!
-//! It differs only where that shell loses something: text behind a NUL, the indexes and triggers of a table that a
-//! pattern selects, and the last digits of floats.
+//! It differs only where that shell loses data: text after a NUL, the indexes and triggers of a table selected by a
+//! pattern, and the last digits of floats.
 
 use std::io::{BufWriter, Write};
 
@@ -79,14 +79,16 @@ fn write_objects(session: &mut Session, patterns: &[String], out: &mut dyn Write
     let mut writes_schema = false;
     for Object { kind, name, sql } in &objects {
         if kind != b"table" {
-            // An index keeps what stands before its semicolon, and would grow by a line with each dump.
+            // SQLite stores an index's SQL up to the semicolon, so an added line feed would accumulate with each dump
+            // and load.
             let has_dashes = kind != b"index" && sql.windows(2).any(|pair| pair == b"--");
             let end = if has_dashes && terminator(sql) == ";" { "\n;" } else { terminator(sql) };
             out.write_all(&sql!(sql, end, "\n"))?;
             continue;
         }
         if sql.starts_with(b"CREATE VIRTUAL TABLE") {
-            // Its rows are in the shadow tables, which CREATE would fill itself.
+            // Insert into the schema directly. The rows are in the shadow tables, which CREATE would itself create and
+            // fill.
             if !std::mem::replace(&mut writes_schema, true) {
                 writeln!(out, "PRAGMA writable_schema=ON;")?;
             }
@@ -105,7 +107,7 @@ fn write_objects(session: &mut Session, patterns: &[String], out: &mut dyn Write
             continue;
         }
         let create = match (name.as_slice(), sql.strip_prefix(b"CREATE TABLE ")) {
-            // It outlives the last table that needs it, but no statement creates it alone.
+            // `sqlite_sequence` outlives the last AUTOINCREMENT table, but cannot be created without one.
             (b"sqlite_sequence", _) if objects.iter().any(is_counted) => sql!("DELETE FROM sqlite_sequence;"),
             (b"sqlite_stat1" | b"sqlite_stat4", _) => sql!("ANALYZE sqlite_schema;"),
             _ if name.starts_with(b"sqlite_") => continue,
@@ -124,7 +126,8 @@ fn write_objects(session: &mut Session, patterns: &[String], out: &mut dyn Write
     Ok(())
 }
 
-/// Tables first, so that no trigger sees their rows. A virtual table comes with its shadow tables.
+/// The objects to dump. Tables come first, so that loading their rows fires no trigger. Selecting a virtual table
+/// includes its shadow tables.
 fn objects(session: &mut Session, patterns: &[String]) -> anyhow::Result<Vec<Object>> {
     let query = sql!(
         "SELECT type, name, sql FROM main.sqlite_master AS o WHERE sql NOT NULL AND (",
@@ -147,7 +150,7 @@ fn write_rows(
     encoding: &'static encoding_rs::Encoding,
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    // Generated columns are not among these.
+    // `table_info` omits generated columns.
     let columns = session.select(sql!("PRAGMA main.table_info(", literal::name(table), ")"))?;
     let columns = columns.iter().map(|column| match column.get(1) {
         Some(Value::Text(name)) => Ok(tagged(&literal::name(name))),
@@ -165,8 +168,8 @@ fn write_rows(
     })
 }
 
-/// An expression that gets a column through the protocol whole, which cuts text at a NUL and may not have NULL for a
-/// declared type. A text comes behind a letter that says what it is.
+/// An SQL expression that fetches a column without loss. The protocol truncates text at a NUL, and may be unable to
+/// send NULL for some declared types. Text gets a prefix: `t` if it is plain, or `h` if it is hex-encoded.
 fn tagged(column: &[u8]) -> Vec<u8> {
     let expression = "CASE typeof(?) WHEN 'text' THEN CASE WHEN instr(?, char(0)) THEN 'h' || hex(?) ELSE 't' || ? END \
         ELSE ? END";
@@ -195,7 +198,7 @@ fn untagged(value: &Value, encoding: &'static encoding_rs::Encoding) -> anyhow::
     })
 }
 
-/// What ends a stored statement, which may end inside a comment.
+/// The text that terminates a stored statement, even one that ends inside a comment.
 fn terminator(sql: &[u8]) -> &'static str {
     let sql = String::from_utf8_lossy(sql);
     [";", "\n;", "*/;"].into_iter().find(|end| is_complete_sql(&format!("{sql}{end}"))).unwrap_or(";")

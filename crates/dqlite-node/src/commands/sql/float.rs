@@ -8,7 +8,7 @@ pub fn literal(number: f64) -> String {
     if number.is_infinite() {
         return if number < 0.0 { "-1e999" } else { "1e999" }.to_owned();
     }
-    // The sum has no negative zero.
+    // Adding zero turns negative zero into positive zero.
     let number = number + 0.0;
     let scientific = format!("{number:.*e}", DIGITS - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();

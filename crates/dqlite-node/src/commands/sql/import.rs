@@ -1,4 +1,4 @@
-//! `.import`: adds the rows of a CSV file to a table, all or none. What is ambiguous is refused with its line.
+//! `.import`: adds the rows of a CSV file to a table atomically. Ambiguous input is rejected with its line number.
 
 mod column;
 mod csv;
@@ -24,7 +24,7 @@ use outliers::Outliers;
 /// One statement inserts rows up to this size, to save round trips.
 const BATCH_BYTES: usize = 1 << 16;
 
-/// SQLite's codes for what one row can cause: an error of a function, a constraint, a wrong type.
+/// The errors that a single row can cause: SQLITE_ERROR from a function, SQLITE_CONSTRAINT and SQLITE_MISMATCH.
 const ROW_FAILURES: [u64; 3] = [1, 19, 20];
 
 /// See `command::HELP`.
@@ -90,7 +90,7 @@ fn import(
         );
         return Ok(());
     };
-    // An error in this row comes after those of the header.
+    // Defer any error in the second row, so that errors in the header are reported first.
     let second = reader.next_row();
     let has_labels = !layout::starts_with_value(&first)
         && matches!(&second, Ok(Some(row)) if layout::starts_with_value(row));
@@ -153,7 +153,7 @@ fn import(
 fn first_row(reader: &mut Reader, options: &Options) -> anyhow::Result<Option<Row>> {
     reader.skip_lines(options.skip)?;
     while let Some(row) = reader.next_row()? {
-        // Excel's way to name the separator, which the reader has learnt from it.
+        // Skip Excel's `sep=` line. The reader has already detected the separator from it.
         let is_hint =
             matches!(row.fields.as_slice(), [sep, end] if sep.text == b"sep=" && end.text.is_empty());
         if !row.is_empty() && !is_hint {
@@ -200,7 +200,7 @@ fn columns(session: &mut Session, options: &Options) -> anyhow::Result<Vec<Colum
     rows.iter().map(|row| Column::of(row)).collect()
 }
 
-/// Rows that wait for their statement, each with its line.
+/// Rows that are buffered for the next INSERT, each with its line number.
 struct Batch {
     insert: Vec<u8>,
     rows: Vec<(u64, Vec<u8>)>,
@@ -226,7 +226,7 @@ impl Batch {
         if !is_of_a_row || error.is::<RolledBack>() || !session.in_transaction() {
             return Err(error.context(format!("lines {first} to {last}")));
         }
-        // The error does not say which row it is.
+        // The error does not identify the row, so insert them one at a time to find it.
         for (line, values) in &rows {
             session.execute(sql!(self.insert, values)).with_context(|| format!("line {line}"))?;
         }

@@ -12,7 +12,7 @@ RAISE RANGE RECURSIVE REFERENCES REGEXP REINDEX RELEASE RENAME REPLACE RESTRICT 
 SAVEPOINT SELECT SET TABLE TEMP TEMPORARY THEN TIES TO TRANSACTION TRIGGER UNBOUNDED UNION UNIQUE UPDATE USING VACUUM \
 VALUES VIEW VIRTUAL WHEN WHERE WINDOW WITH WITHOUT";
 
-/// Joins texts and bytes to a statement.
+/// Concatenates strings and byte slices into a statement.
 macro_rules! sql {
     ($($part:expr),* $(,)?) => { [$(AsRef::<[u8]>::as_ref(&$part)),*].concat() };
 }
@@ -31,7 +31,7 @@ pub fn short_name(text: &[u8]) -> Vec<u8> {
     if is_plain { text.to_vec() } else { name(text) }
 }
 
-/// A text without NUL.
+/// A string literal for text that contains no NUL.
 pub fn text(text: &[u8]) -> Vec<u8> {
     quoted(text, b'\'')
 }
@@ -48,7 +48,7 @@ pub fn quoted(text: &[u8], quote: u8) -> Vec<u8> {
     quoted
 }
 
-/// A text without NUL on one line, so that no conversion of line ends changes it.
+/// A single-line expression for text that contains no NUL, so that converting line endings cannot change the value.
 pub fn one_line_text(value: &[u8]) -> Vec<u8> {
     let mut sql = text(value);
     for (end, markers) in [(b'\r', ["\\r", "\\015"]), (b'\n', ["\\n", "\\012"])] {
@@ -87,8 +87,8 @@ pub fn is_blob(text: &[u8]) -> bool {
     digits.is_some_and(|digits| digits.len() % 2 == 0 && digits.iter().all(u8::is_ascii_hexdigit))
 }
 
-/// The INSERT with plain strings for `unistr('...')`, which dumps of SQLite 3.50 and later have for control characters.
-/// `None` if it has anything that a dump would not.
+/// Rewrites an INSERT with plain strings instead of `unistr('...')`, which dumps from SQLite 3.50 and later use for
+/// control characters. Returns `None` for any syntax that a dump would not contain.
 pub fn without_unistr(statement: &[u8]) -> Option<Vec<u8>> {
     let mut plain = b"INSERT INTO ".to_vec();
     let mut rest = statement.strip_prefix(b"INSERT INTO ")?;

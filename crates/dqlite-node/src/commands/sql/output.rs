@@ -1,6 +1,7 @@
-//! Prints rows as they come: as a table for people, as CSV or JSON for programs.
+//! Prints rows as they arrive: as a table for people, or as CSV or JSON for programs.
 //!
-//! Programs parse these formats, so a value keeps its spelling even where another one has the same. A warning says so.
+//! Programs parse these formats, so they stay fixed even where two different values print the same. A warning reports
+//! such cases.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -27,7 +28,7 @@ pub enum Format {
     Json,
 }
 
-/// Gives the next row.
+/// Returns the next row.
 type Next<'a> = dyn FnMut() -> anyhow::Result<Option<Vec<Value>>> + 'a;
 
 /// Prints a result; nothing if the statement has no columns.
@@ -39,7 +40,7 @@ pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow
     let mut losses = Losses { format, names: &names, rows: 0, warnings: Vec::new() };
     let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row, rows.cut_column())));
     print_rows(&names, &mut next, format, out)?;
-    // After the rows, so that a terminal shows neither within the other.
+    // Warn after the rows, so that the two do not interleave on a terminal.
     for (_, warning) in losses.warnings {
         warn(warning);
     }
@@ -71,7 +72,7 @@ fn print_rows(
     }
 }
 
-/// What a format cannot show of a result.
+/// A way in which an output format loses information.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Loss {
     SameName,
@@ -189,7 +190,7 @@ fn print_csv(
         Value::Null if names.len() == 1 => text_field(b""),
         Value::Null => Vec::new(),
         Value::Text(text) => text_field(text),
-        // A spreadsheet would take it for a formula.
+        // A spreadsheet would interpret `-inf` as a formula.
         Value::Float(number) if number.is_infinite() => text_field(&text(value)),
         Value::Integer(_) | Value::Float(_) | Value::Blob(_) => text(value),
     };
@@ -212,7 +213,7 @@ fn csv_field(text: &[u8]) -> Vec<u8> {
 /// semicolon or tab that is not in quotes.
 fn spreadsheet_field(text: &[u8]) -> Vec<u8> {
     let lossy = String::from_utf8_lossy(text);
-    // With one more apostrophe, a text that has them already differs from the one without.
+    // Skip leading apostrophes too, so that `'=x` gets another one and stays distinct from an escaped `=x`.
     let start =
         lossy.trim_start_matches(|found: char| found.is_whitespace() || found.is_control() || found == '\'');
     if start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) {

@@ -16,7 +16,7 @@ use super::split::{Piece, Splitter};
 use super::{dump, import};
 use crate::terminal::warn;
 
-/// Files that may read each other with `.read`, as in SQLite's shell.
+/// The maximum nesting depth of `.read`, as in SQLite's shell.
 const DEPTH_MAX: usize = 25;
 
 /// Whether more input is wanted.
@@ -56,7 +56,7 @@ impl Interpreter {
         Ok(Flow::Continue)
     }
 
-    /// Whether the input may not end here: it has uncommitted writes, or is a dump that was cut off.
+    /// Whether it is an error for the input to end here, because writes are uncommitted or a dump is incomplete.
     pub fn is_unfinished(&self) -> bool {
         self.session.state().has_uncommitted_writes() || self.loads_dump
     }
@@ -66,7 +66,7 @@ impl Interpreter {
         let name = path.map(|path| path.display().to_string());
         let mut inserts = Inserts::default();
         let read = self.run_pieces(source, name.as_deref(), &mut inserts);
-        // The waiting statements precede whatever has ended the script.
+        // The batched INSERTs come before whatever ended the script, so their error takes precedence.
         let ran = self.flush(&mut inserts).and(read);
         match name {
             Some(name) => ran.context(name),
@@ -83,7 +83,7 @@ impl Interpreter {
         let mut splitter = Splitter::for_file();
         let mut kind = Kind::Unknown;
         loop {
-            // No statement waits for input that may be slow to come.
+            // Flush before a read that may block, so that slow input does not delay statements.
             if source.is_drained() || inserts.is_full() {
                 self.flush(inserts)?;
             }
@@ -129,7 +129,7 @@ impl Interpreter {
         // A dump may come from another build of SQLite than the leader's.
         match refusal(&error).map(|(_, reason)| reason) {
             Some(Reason::NoUnistr) => self.print(&literal::without_unistr(&piece.text).ok_or(error)?)?,
-            // Samples for the query planner, which the leader's would not use.
+            // These rows are samples for the query planner, which the leader's SQLite would not use.
             Some(Reason::NoStat4) if piece.text.starts_with(b"INSERT INTO sqlite_stat4 VALUES(") => {}
             _ => return Err(error),
         }
@@ -177,8 +177,8 @@ impl Interpreter {
     }
 }
 
-/// What a script is, by its first statements. Bytes that are not UTF-8 are a mistake in a script that somebody has
-/// saved, but in a dump they are what the database had.
+/// Whether a script is a dump, judging by its first statements. Invalid UTF-8 is a mistake in a handwritten script, but
+/// in a dump it is the database's actual content.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Unknown,
@@ -249,7 +249,10 @@ fn next_piece(source: &mut Source, splitter: &mut Splitter) -> anyhow::Result<Ne
 /// Bounds the server's work for one request. Servers of the C library may use stack for each statement.
 const STATEMENTS_MAX: usize = 200;
 
-/// Statements that wait for their round trip.
+/// Batches the INSERTs of a dump into few round trips, because loading a dump holds the write lock until it ends.
+///
+/// The server does not report which statement of a batch failed. So each batch has a savepoint, and the statements of a
+/// failed batch are run again one by one.
 #[derive(Default)]
 struct Inserts(Vec<Piece>);
 
@@ -276,7 +279,8 @@ impl Inserts {
     }
 }
 
-/// Runs all statements or none. Returns the server's reason for none, and fails if the transaction cannot go on.
+/// Runs the statements atomically. If the server refuses one, rolls them back and returns the reason. Fails if the
+/// transaction cannot continue.
 fn run_all(session: &mut Session, inserts: impl Iterator<Item = Vec<u8>>) -> anyhow::Result<Option<Reason>> {
     let batch = sql!("SAVEPOINT dqlite_node;", inserts.collect::<Vec<_>>().concat(), "RELEASE dqlite_node");
     let Err(error) = session.execute_all(&batch, "INSERT") else { return Ok(None) };

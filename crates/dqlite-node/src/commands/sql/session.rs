@@ -20,7 +20,7 @@ const NOT_OPEN: u64 = 12;
 /// The code of "not authorized".
 const NOT_ALLOWED: u64 = 23;
 
-/// What takes the rows of a statement.
+/// A callback that consumes the rows of a statement.
 pub type Consumer<'a> = dyn FnMut(&mut Rows<'_>) -> anyhow::Result<()> + 'a;
 
 /// Context of an error that has ended the whole transaction, and not only its savepoint.
@@ -80,12 +80,12 @@ impl Session {
         Ok(leader.node_report()?.get(item::DATABASES))
     }
 
-    /// Runs one statement whose rows nobody needs.
+    /// Runs one statement and discards its rows.
     pub fn execute(&mut self, sql: impl AsRef<[u8]>) -> anyhow::Result<()> {
         self.select(sql).map(drop)
     }
 
-    /// The rows of one statement that has few.
+    /// Runs one statement and collects its rows in memory.
     pub fn select(&mut self, sql: impl AsRef<[u8]>) -> anyhow::Result<Vec<Vec<Value>>> {
         let mut all = Vec::new();
         self.run(sql.as_ref(), &mut |rows| {
@@ -111,13 +111,13 @@ impl Session {
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
-        // Nothing may stop what follows.
+        // Clear any pending interrupt, so that it cannot stop the rollback.
         self.take_interrupt();
         if !self.in_transaction() {
             return Err(error);
         }
         if !is_nested {
-            // It fails if the error has rolled back already.
+            // This fails harmlessly if the error has already rolled the transaction back.
             let _ = self.execute("ROLLBACK");
         } else if self.execute("ROLLBACK TO dqlite_node").and_then(|()| self.execute(RELEASE)).is_err()
             && !error.is::<RolledBack>()
@@ -127,7 +127,7 @@ impl Session {
         Err(error)
     }
 
-    /// Runs one statement. Where a leader has changed before it could begin, the new one gets it.
+    /// Runs one statement. If the leader changed before it could begin, it is retried on the new leader.
     pub fn run(&mut self, sql: &[u8], consumer: &mut Consumer<'_>) -> anyhow::Result<()> {
         let text = String::from_utf8_lossy(sql);
         self.on_leader(&text, |session| session.attempt(sql, &text, consumer))
@@ -145,7 +145,8 @@ impl Session {
         })
     }
 
-    /// Makes an attempt to run the statement `text`, and a second one on the next leader if nothing was lost.
+    /// Calls `attempt` to run the statement `text`. If the connection is lost, retries once on the next leader,
+    /// provided that the statement had not begun and no connection state was lost.
     fn on_leader(
         &mut self,
         text: &str,
@@ -205,7 +206,7 @@ impl Session {
         }
         let statement = connection.prepare_bytes(sql).map_err(Failed::before)?;
         if let Some(error) = objection(statement, sql, text, &self.state) {
-            // If the connection is of no use any more, the next request shows it.
+            // If the connection is broken, the next request reports that.
             let _ = connection.finalize(statement);
             return Err(Failed::before(error));
         }
@@ -220,9 +221,9 @@ impl Session {
             }
             Some(Precaution::Refuse) | None => run_prepared(connection, statement, consumer),
         };
-        // One that was refused stays on the server, too, as long as the connection.
+        // Finalize a refused statement too, or the server keeps it until the connection closes.
         if ran.as_ref().err().is_none_or(Failed::is_refusal) {
-            // The statement has its answer. If the connection is of no use any more, the next request shows it.
+            // The statement's result is already known. If the connection is broken, the next request reports that.
             let _ = connection.finalize(statement);
         }
         match ran.as_ref().map_err(|failed| failed.error.downcast_ref()) {
@@ -244,7 +245,7 @@ pub fn refusal(error: &anyhow::Error) -> Option<(u64, Reason)> {
     }
 }
 
-/// Whether the connection is of no use after this.
+/// Whether the connection is unusable after this error.
 fn loses_connection(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<Error>() {
         Some(Error::Refused { code: NOT_OPEN, .. }) => true,
@@ -253,7 +254,7 @@ fn loses_connection(error: &anyhow::Error) -> bool {
     }
 }
 
-/// SQLite says only "not authorized".
+/// Adds the name of a refused PRAGMA to the error, since SQLite says only "not authorized".
 fn name_refused_pragma(error: anyhow::Error, sql: &str) -> anyhow::Error {
     match (refusal(&error), pragma_name(sql)) {
         (Some((NOT_ALLOWED, _)), Some(name)) => error.context(format!(
@@ -292,7 +293,7 @@ impl Failed {
         Self { begun: !error.is_not_leader(), error: error.into() }
     }
 
-    /// Whether the server has answered, so that the connection can go on.
+    /// Whether the server responded with a refusal, so that the connection still works.
     fn is_refusal(&self) -> bool {
         matches!(self.error.downcast_ref(), Some(Error::Refused { .. }))
     }
@@ -331,17 +332,19 @@ fn run_prepared(
     }
 }
 
-/// How such a statement is sent instead.
+/// How to handle a statement that would crash a leader of the C library if it were sent as a query, like other
+/// statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Precaution {
-    /// As an exec request. It has a column but no rows: 1.18 crashes on the column of `delete_database`, which has no
-    /// name, and 1.11 takes ALTER TABLE for a read and does not replicate its commit.
+    /// Send it as an exec request. It has a column but no rows: 1.18 crashes on the unnamed column of
+    /// `delete_database`, and 1.11 mistakes ALTER TABLE for a read and does not replicate its commit.
     Exec,
-    /// In a transaction. It writes and returns rows, and older releases abort after its implicit commit.
+    /// Wrap it in a transaction. It writes and returns rows, and older releases abort after its implicit commit.
     Transaction,
-    /// Not at all. 1.11 aborts while it prepares the statement, and later releases refuse it.
+    /// Fail without sending it. 1.11 aborts while preparing the statement, and later releases refuse it.
     Refuse,
-    /// Not at all, which changes no result. The leader takes it for a read, and aborts or hangs if it writes statistics.
+    /// Skip `PRAGMA optimize`, which changes no query result. The leader mistakes it for a read, and aborts or hangs if
+    /// it writes statistics.
     SkipOptimize,
 }
 

@@ -16,7 +16,7 @@ pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
     let mut history = DefaultHistory::new();
     let mut file = history_file();
     if let Some(file) = &file {
-        // There is none before the first time.
+        // The file does not exist on the first run.
         let _ = history.load(file);
     }
     while let Some(input) = read_input(&mut history)? {
@@ -28,7 +28,7 @@ pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
             print_error(format_args!("{}: the history is not saved: {error}", path.display()));
             file = None;
         }
-        // One that came too late for the last statement is not meant for this one.
+        // Discard a Ctrl-C that arrived too late for the previous statement.
         interpreter.session().take_interrupt();
         match interpreter.run_text(&input) {
             Ok(Flow::Continue) => {}
@@ -42,9 +42,9 @@ pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lines up to one that leaves nothing unfinished; `None` at the end of the input.
+/// Reads lines until the last statement is complete. Returns `None` at the end of the input.
 fn read_input(history: &mut DefaultHistory) -> anyhow::Result<Option<String>> {
-    // An editor takes SIGINT for itself as long as it lives, so there is none while a statement runs.
+    // An editor captures SIGINT for its whole lifetime, so it must be dropped before a statement runs.
     let mut editor = DefaultEditor::with_history(Config::default(), std::mem::take(history))?;
     let mut splitter = Splitter::verbatim();
     let mut typed = String::new();
@@ -55,7 +55,7 @@ fn read_input(history: &mut DefaultHistory) -> anyhow::Result<Option<String>> {
                 typed.push_str(&line);
                 let mut rest = line.as_bytes();
                 while let Ok(Some(_)) = splitter.feed(&mut rest) {}
-                // What the splitter refuses is reported when it runs.
+                // Input that the splitter rejects is returned too. Running it reports the error.
                 if splitter.is_idle() || !rest.is_empty() {
                     break Some(typed);
                 }
@@ -69,7 +69,7 @@ fn read_input(history: &mut DefaultHistory) -> anyhow::Result<Option<String>> {
     Ok(input)
 }
 
-/// The file of earlier input, in the place that the XDG rules give to such state.
+/// The history file, in the XDG state directory.
 fn history_file() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").filter(|value| !value.is_empty()).map(PathBuf::from);
     let state = state.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".local/state")))?;

@@ -41,7 +41,7 @@ pub struct Source {
     decoder: Option<Decoder>,
     takes_any_bytes: bool,
     text: Vec<u8>,
-    /// What is consumed of `text`.
+    /// The number of bytes of `text` that have been consumed.
     at: usize,
     after_text: Rest,
 }
@@ -81,7 +81,7 @@ impl Source {
         })
     }
 
-    /// The next bytes, until they are consumed; none at the end.
+    /// Returns the next bytes without consuming them. The slice is empty at the end of the input.
     pub fn peek(&mut self) -> anyhow::Result<&[u8]> {
         while self.at == self.text.len() {
             match self.after_text {
@@ -143,12 +143,13 @@ impl Source {
     }
 }
 
-/// Appends to the text of `what`, unless that gets longer than `max` or than the memory.
+/// Appends `bytes` to `text`. Fails if the result would exceed `max` or the available memory. `what` names the text in
+/// errors.
 pub fn append(text: &mut Vec<u8>, bytes: &[u8], what: &str, max: usize) -> anyhow::Result<()> {
     let length = text.len() + bytes.len();
     ensure!(length <= max, "{what} of at most {max} bytes expected: is a quote or its end missing?");
     if length > text.capacity() {
-        // Half more each time: doubling would give up with half of the memory unused.
+        // Grow by 50%, because doubling could fail with half of the memory still unused.
         let reserved = text.try_reserve_exact((length + length / 2).clamp(64, max) - text.len());
         ensure!(reserved.is_ok(), "{what} of more than {length} bytes does not fit into the memory");
     }

@@ -12,14 +12,14 @@ const STATEMENT_BYTES_MAX: usize = 1_000_000_000;
 
 const COMMAND_BYTES_MAX: usize = 1 << 16;
 
-/// SQLite takes it for a blank, so that scripts can be concatenated.
+/// SQLite treats this as whitespace, so that scripts can be concatenated.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// A statement with its semicolon, or a dot command without its line end.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Piece {
     pub text: Vec<u8>,
-    /// Where it begins.
+    /// The line on which the piece begins.
     pub line: u64,
 }
 
@@ -33,7 +33,8 @@ impl Piece {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lexeme {
     Code,
-    /// Up to this byte. A doubled quote ends one string and begins the next, which comes to the same.
+    /// A quoted token that ends with this byte. A doubled quote is treated as two adjacent strings, which splits the
+    /// same way.
     Quoted(u8),
     AfterDash,
     AfterSlash,
@@ -43,7 +44,7 @@ enum Lexeme {
     Command,
 }
 
-/// What the tokens so far say about the next semicolon: only `; END ;` ends a trigger.
+/// The parser state, which decides whether the next semicolon ends the statement. Only `; END ;` ends a trigger.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Start,
@@ -75,7 +76,7 @@ impl Splitter {
         Self { is_crlf: None, ..Self::verbatim() }
     }
 
-    /// For text in which every byte is meant.
+    /// For text whose line endings must not be converted.
     pub fn verbatim() -> Self {
         Self {
             lexeme: Lexeme::Code,
@@ -129,7 +130,8 @@ impl Splitter {
         (!text.is_empty()).then_some(Piece { text, line: self.first_line })
     }
 
-    /// How many of the next bytes change nothing but the text: nearly all of a script.
+    /// The number of leading bytes that cannot change the state, and so can be copied in bulk. That covers nearly all
+    /// of a script.
     fn plain_bytes(&self, bytes: &[u8]) -> usize {
         if !matches!((self.lexeme, self.place), (Lexeme::Quoted(_), _) | (Lexeme::Code, Place::Ordinary)) {
             return 0;
@@ -159,7 +161,7 @@ impl Splitter {
         match (self.lexeme, byte) {
             (Lexeme::Command, b'\n') => return Ok(true),
             (Lexeme::LineComment, b'\n') | (Lexeme::AfterStar, b'/') => self.lexeme = Lexeme::Code,
-            // It would swallow the whole file.
+            // With CR-only line endings, this comment or command would extend to the end of the file.
             (Lexeme::LineComment | Lexeme::Command, _) => ensure!(
                 !follows_cr || byte == b'\r' || self.is_crlf.is_some(),
                 "lines that end with LF or CRLF expected, found CR alone: convert the file with tr '\\r' '\\n'"
@@ -222,7 +224,7 @@ impl Splitter {
         if self.word.len() <= "TEMPORARY".len() {
             self.word.push(byte.to_ascii_uppercase());
         } else {
-            // No keyword is so long. That is all there is to know, however often it is said.
+            // The word is too long for a keyword. Reporting that again for each further letter is harmless.
             self.handle_token(b"");
         }
         if self.word == BYTE_ORDER_MARK {

@@ -1,6 +1,6 @@
-//! Connection state: what statements have left on a connection that another one would not have.
+//! Tracks the state that statements leave on a connection, and that a reconnect would lose.
 //!
-//! The protocol does not tell, so it follows from the first words of the statements that succeeded.
+//! The protocol does not report this state, so it is inferred from the first words of the statements that succeeded.
 
 use dqlite::admin::sql_tokens::{Lexeme, Token, Tokens};
 
@@ -34,7 +34,7 @@ const TOKENS_MAX: usize = 8;
 /// Longer tokens are cut: they are values, which may be as long as the statement.
 const TOKEN_CHARS_MAX: usize = 1000;
 
-/// Functions that answer from what a connection has done, each with the statements that give it a new answer.
+/// SQL functions whose result depends on the connection's earlier statements, each with the statements that update it.
 const COUNTERS: [(&str, &[&str]); 2] =
     [("LAST_INSERT_ROWID", &["INSERT", "REPLACE"]), ("CHANGES", &["INSERT", "REPLACE", "UPDATE", "DELETE"])];
 
@@ -63,9 +63,10 @@ impl ConnectionState {
         std::mem::replace(self, Self { counters, ..Self::default() })
     }
 
-    /// A function of this statement that would answer 0, for what was done on an earlier connection.
+    /// Finds a function in this statement that would wrongly return 0, because its value was set on an earlier
+    /// connection.
     pub fn lost_function(&self, sql: &str) -> Option<&'static str> {
-        // These only store the call.
+        // CREATE TRIGGER and CREATE VIEW store the call without evaluating it.
         let is_stored = || {
             let mut words = tokens(sql).filter(|word| !word.starts_with("TEMP"));
             words.next().as_deref() == Some("CREATE")
@@ -112,7 +113,7 @@ impl ConnectionState {
         self.has_settings
     }
 
-    /// A statement has failed for this reason. Its transaction may have ended earlier: by `OR ROLLBACK`, or as it idled.
+    /// Records a refused statement. Its transaction may have ended earlier, through `OR ROLLBACK` or an idle timeout.
     pub fn handle_refusal(&mut self, sql: &str, reason: Reason) {
         let is_end = may_commit(sql) || tokens(sql).next().as_deref() == Some("ROLLBACK");
         if is_end && reason == Reason::TransactionEnded {
@@ -166,7 +167,7 @@ fn may_write(sql: &str, first: &[&str]) -> bool {
     }
 }
 
-/// The first word behind the common table expressions.
+/// The first word after the common table expressions.
 fn verb_after_with(sql: &str) -> Option<String> {
     let mut depth = 0_usize;
     let mut follows_parenthesis = false;
@@ -201,7 +202,7 @@ pub fn pragma_name(sql: &str) -> Option<String> {
     }
 }
 
-/// Words, names without their quotes, and single signs, in upper case.
+/// The statement's tokens in upper case: words, names without their quotes, and single punctuation characters.
 pub fn tokens(sql: &str) -> impl Iterator<Item = String> {
     let mut tokens = Tokens::new(sql.as_bytes());
     std::iter::from_fn(move || tokens.next_lexeme())
@@ -221,7 +222,7 @@ pub fn tokens(sql: &str) -> impl Iterator<Item = String> {
 struct Transaction {
     /// The open savepoints, the outermost first. `None` stands for BEGIN.
     levels: Vec<Option<String>>,
-    /// The number of levels around the oldest write that is neither committed nor rolled back.
+    /// The nesting depth of the oldest write that is neither committed nor rolled back.
     oldest_write: Option<usize>,
 }
 

@@ -73,7 +73,7 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
         Terminal::new(TermionBackend::new(io::stdout().into_raw_mode()?.into_alternate_screen()?))?;
     let keys = samples.clone();
     thread::Builder::new().name("keys".to_owned()).spawn(move || {
-        // Bytes that are no key, such as broken UTF-8, give errors that are not the system's.
+        // Stop only on OS errors. Other errors come from bytes that are not a key, such as invalid UTF-8.
         let read = io::stdin()
             .keys()
             .take_while(|key| key.as_ref().err().and_then(io::Error::raw_os_error).is_none());

@@ -18,7 +18,7 @@ use crate::sources::archive::Access;
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
 
-/// Time between two looks at an archive that has not reached the entry.
+/// The polling interval while the archive has not reached the entry.
 const POLL: Duration = Duration::from_millis(500);
 
 const ACTION: &str = "take a backup, archive to a new location, and verify that with --from";
@@ -27,7 +27,7 @@ const DAMAGE_ACTION: &str = "a running archiver now makes a new base: then run t
 pub struct Source<'a> {
     pub location: &'a Path,
     pub access: &'a Access,
-    /// Its patience is also how long the archive may stand still before the entry.
+    /// Its `patience` also limits how long the archive may make no progress towards the entry.
     pub owner: OwnerCheck<'a>,
 }
 
@@ -38,8 +38,9 @@ struct Replayed {
 }
 
 impl Source<'_> {
-    /// Returns the findings about the content, unless no timeline has this cluster's. An error means that it could not be
-    /// checked. `dispute` gets the reason why a plain restore may take another cluster.
+    /// Compares the archive's content with the replicas. Returns the findings, or `None` if no timeline belongs to this
+    /// cluster. An error means that the content could not be checked. Sets `dispute` if a default restore might choose
+    /// another cluster.
     pub fn compare(
         &self,
         expected: &Comparison,
@@ -102,7 +103,8 @@ impl Source<'_> {
         Ok(findings)
     }
 
-    /// Damage counts only at a second look: records that expire while their headers are read seem to be missing.
+    /// Opens the archive, and retries once if it looks damaged: records that expire while their headers are read seem
+    /// to be missing.
     fn open(&self) -> anyhow::Result<Archive> {
         let archive = self.access.open(self.location)?;
         let is_whole = archive.timelines().iter().all(|timeline| timeline.damage().is_empty());
@@ -120,7 +122,8 @@ impl Source<'_> {
         }
     }
 
-    /// Opens the archive again until the timeline has this entry or stands still. Returns only that, with its last position.
+    /// Polls the archive until the timeline reaches entry `index` or stops advancing. Returns the archive restricted to
+    /// that timeline, and its last position.
     fn wait_for(
         &self,
         mut archive: Archive,
@@ -145,7 +148,7 @@ impl Source<'_> {
     }
 }
 
-/// Whether a plain restore gives what the replicas have.
+/// Whether a default restore produces the same content as the replicas have.
 fn restores_same_content(
     archive: Archive,
     expected: &Comparison,
@@ -182,7 +185,7 @@ fn read(
     let mut files = DatabaseFiles::open(directory)
         .with_context(|| format!("{}: cannot write there", directory.display()))?;
     replay(archive, target, &mut files, progress).or_else(|error| {
-        // This tells damage from a store that is down, a missing key or a full disk here.
+        // Distinguish damage from an unavailable store, a missing key or a full local disk.
         let met = error.downcast_ref::<DamagedReplay>().map(ToString::to_string);
         let damage = Vec::from_iter(met.or_else(|| damaged_end(archive)));
         if damage.is_empty() { Err(error) } else { Ok(Replayed { damage, digests: None }) }

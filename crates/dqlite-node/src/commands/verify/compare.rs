@@ -1,5 +1,5 @@
-//! Compares the digests of the replicas. A majority only decides which nodes go on serving a database: which copy is right is
-//! for the operator to say.
+//! Compares the digests of the replicas. A majority only decides which nodes keep serving a database. The operator
+//! decides which copy is right.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,14 +18,14 @@ const FOR_TIE: &str = "no majority agrees: stop writing, keep all directories, a
 const FOR_DAMAGED_MAJORITY: &str = "the majority is damaged: stop writing, stop a node that passes, save its copy with \
     dqlite-node export, and load --replace that";
 
-/// A replica's address, and its digest of a database unless it lacks that.
+/// A replica's address and its digest of a database, or `None` if it lacks the database.
 type Vote<'a> = (&'a str, Option<u64>);
 
 /// The cluster's state at one entry.
 pub struct Comparison {
     pub index: u64,
     pub term: u64,
-    /// No later entry has changed a database.
+    /// No entry after this index has changed a database.
     pub changed: u64,
     /// For each database, the digest of the majority, or else those of all replicas. `None`: it does not exist.
     pub accepted: BTreeMap<Vec<u8>, Vec<Option<u64>>>,
@@ -71,7 +71,8 @@ impl Comparison {
                     let text = format!("{}; {structures}", difference(*own, &others.join(", "), index));
                     let finding = Finding { database: name.clone(), text, action: action.to_owned() };
                     findings.entry(node).or_default().push(finding);
-                    // Those that have answered may be a minority which shares one damaged snapshot.
+                    // Require a majority of all replicas: those that answered may be a minority that shares one damaged
+                    // snapshot.
                     if majority.is_some_and(|digest| 2 * count(&votes, digest) > expected) {
                         outcome.outvote(node, Outvoted { index, database: name.clone() });
                     }
@@ -101,8 +102,8 @@ impl Comparison {
     }
 }
 
-/// The digest that more than half have, and the operator's next step. It does not count if that copy fails the structural
-/// check and another passes: leadership must not move away from the sound one.
+/// Returns the majority's digest, if any, and advice for the operator. The majority is disregarded if its copy fails
+/// the structural check while another passes, because leadership must not move away from the intact copy.
 fn majority(votes: &[Vote<'_>], structures: &Structures) -> (Option<Option<u64>>, &'static str) {
     let Some(&(_, digest)) = votes.iter().find(|(_, digest)| 2 * count(votes, *digest) > votes.len()) else {
         return (None, FOR_TIE);
@@ -116,7 +117,7 @@ fn count(votes: &[Vote<'_>], digest: Option<u64>) -> usize {
     votes.iter().filter(|(_, other)| *other == digest).count()
 }
 
-/// Says that a copy with this digest is not that of `others`.
+/// Describes how a copy with the digest `own` differs from that of `others`.
 pub fn difference(own: Option<u64>, others: &str, index: u64) -> String {
     match own {
         Some(_) => format!("differs from {others} at entry {index}"),
@@ -130,7 +131,9 @@ const FOR_OTHER_HISTORY: &str =
 /// How many databases a finding names.
 const NAMES_MAX: usize = 5;
 
-/// Why a node follows no leader, if that is for its history. One that has a leader ignores only a stray.
+/// The history conflict that keeps a node from following the leader, if any. Such a node applies no entries, so it
+/// never reaches the entry of the comparison. `OtherLeader` does not count on a node that has a leader, which is only
+/// ignoring a stray one.
 pub fn history_conflict(report: &Report) -> Option<Problem> {
     let has_leader = report.get(item::LEADER).is_some_and(|id| id != 0);
     let is_conflict =
@@ -138,7 +141,7 @@ pub fn history_conflict(report: &Report) -> Option<Problem> {
     report.health().own.into_iter().find(|problem| is_conflict(problem.kind()))
 }
 
-/// The comparison of logs does not tell which of the cluster's databases differ.
+/// The finding for a history conflict. Comparing logs does not show which databases differ, so any of them may.
 pub fn history_finding(conflict: &Problem, comparison: Option<&Comparison>) -> Finding {
     let mut all = comparison.into_iter().flat_map(|it| it.accepted.keys());
     let mut names: Vec<String> =

@@ -14,16 +14,16 @@ use super::outcome::Outcome;
 use crate::connect;
 use crate::terminal::progress::Progress;
 
-/// Time between two questions about a task.
+/// The interval for polling a task's state.
 pub const POLL: Duration = Duration::from_millis(25);
 
-/// The same once a scrub turns out to be long.
+/// The longest polling interval, to which a long scrub backs off.
 const SCRUB_POLL: Duration = Duration::from_millis(250);
 
 /// A member's report, and the connection to it.
 type Greeting = Result<(Report, Connection), Error>;
 
-/// A member that knows the request.
+/// A member that supports verification.
 pub struct Node {
     server: Server,
     /// `None` once it has broken.
@@ -58,7 +58,7 @@ impl Node {
         }
     }
 
-    /// Asks again, unless the task has ended. Returns whether it goes on.
+    /// Polls the task, unless it has ended. Returns whether it is still waiting or running.
     pub fn poll(&mut self) -> bool {
         let is_unfinished = |task: &TaskState| matches!(task, TaskState::Waiting | TaskState::Running { .. });
         if is_unfinished(&self.last.task) {
@@ -71,7 +71,7 @@ impl Node {
 pub struct Nodes {
     members: Vec<Server>,
     nodes: Vec<Node>,
-    /// That of the first member that has one, beginning with the leader.
+    /// The cluster identity and ID of the first member that reports an identity. The leader is considered first.
     identity: Option<(ClusterIdentity, NodeId)>,
 }
 
@@ -98,7 +98,7 @@ impl Nodes {
         Ok(all)
     }
 
-    /// Adds a member, or returns the library that keeps it out.
+    /// Adds a member. If it does not support verification, returns a description of the library that it runs instead.
     fn admit(&mut self, server: &Server, greeting: Greeting) -> anyhow::Result<Option<&'static str>> {
         let (report, mut connection) = greeting?;
         let Some(id) = report.get(item::ID) else { return Ok(Some("the C library")) };
@@ -174,7 +174,7 @@ impl Nodes {
         }
     }
 
-    /// Leaves the findings of a check with the nodes for which it has run.
+    /// Stores the findings of a check on the nodes for which it has run.
     pub fn record(&mut self, check: Check, outcome: &mut Outcome) {
         let records =
             self.connected().filter_map(|node| Some((outcome.lines_for(check, node.address())?, node)));
@@ -186,7 +186,7 @@ impl Nodes {
         store(check, self.connected().map(|node| (Vec::new(), node)).collect(), outcome);
     }
 
-    /// Names the findings that keep `status` degraded, since their checks have not run.
+    /// Reports earlier findings that keep `status` degraded because this run did not repeat their checks.
     pub fn note_earlier_findings(&mut self, outcome: &mut Outcome) {
         let ask = |node: &mut Node| {
             node.connection.as_mut().and_then(|it| it.node_report().ok()).unwrap_or_default()

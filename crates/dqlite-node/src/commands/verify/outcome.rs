@@ -15,7 +15,7 @@ pub struct Outcome {
     checks: BTreeMap<(Check, Option<String>), Vec<Finding>>,
     /// Findings about replicas that took no part in the comparison.
     uncompared: Vec<(String, Finding)>,
-    /// The node, if it concerns one, and the reason.
+    /// What was not checked: the node's address, if any, and the reason.
     unchecked: Vec<(Option<String>, String)>,
     /// Something was left out that another run may be able to check.
     is_incomplete: bool,
@@ -27,7 +27,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// A check has run.
+    /// Records the findings of a check that has run.
     pub fn add(&mut self, check: Check, node: Option<&str>, findings: Vec<Finding>) {
         self.checks.insert((check, node.map(str::to_owned)), findings);
     }
@@ -43,12 +43,12 @@ impl Outcome {
         }
     }
 
-    /// Something cannot be checked by its nature.
+    /// Records something that inherently cannot be checked. The run still counts as complete.
     pub fn skip(&mut self, node: Option<&str>, reason: impl Into<String>) {
         self.unchecked.push((node.map(str::to_owned), reason.into()));
     }
 
-    /// Something should have been checked, and was not.
+    /// Records something that should have been checked but was not, which makes the run incomplete.
     pub fn fail(&mut self, node: Option<&str>, reason: impl Into<String>) {
         self.skip(node, reason);
         self.is_incomplete = true;
@@ -105,7 +105,7 @@ impl Outcome {
         let mut parts = vec![counted(self.findings().count(), "finding")];
         parts.push(format!("read back {}", counted(self.nodes(Check::Storage).len(), "node")));
         let replicas = self.nodes(Check::Replicas).len();
-        // Damage, which concerns no single database, may have ended the replay.
+        // A finding without a database means damage, which may have ended the replay before the comparison.
         let archive = self.checks.get(&(Check::Archive, None));
         let with_archive = archive.is_some_and(|findings| findings.iter().all(|it| !it.database.is_empty()));
         if let Some((index, databases)) = self.compared

@@ -1,4 +1,5 @@
-//! Whether a plain restore would take this cluster, by the rules that also decide the archiver's health.
+//! Checks that a default restore would choose this cluster's timeline, by the same rules that determine the archiver's
+//! health.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,8 @@ pub struct OwnerCheck<'a> {
 }
 
 impl OwnerCheck<'_> {
-    /// The timeline that this cluster continues; `None` if all with its identity end with commits that it never had.
+    /// The timeline that this cluster continues. `None` if every timeline with its identity ends with commits that it
+    /// never had.
     pub fn own_timeline(&self, archive: &Archive) -> anyhow::Result<Option<u64>> {
         let mut found = Vec::new();
         for timeline in archive.timelines().iter().filter(|it| it.history() == self.history) {
@@ -86,7 +88,7 @@ impl OwnerCheck<'_> {
         loop {
             match follower.next_event(self.patience) {
                 Err(FollowError::OtherHistory(_)) => return Ok(Recognition::Denied),
-                // Without an event, it waits for a member whose log may be longer.
+                // No event means that the follower is waiting for a member whose log may reach further back.
                 Err(FollowError::TooOld(_)) | Ok(None) => return Ok(Recognition::TooOld),
                 Ok(Some(_)) => return Ok(Recognition::Known),
                 Err(FollowError::Unavailable(_)) if begun.elapsed() < self.patience => {}

@@ -1,7 +1,8 @@
-//! Finds a log entry at which all replicas compute their digests. Nothing is written to the log, so any node may lead.
+//! Finds a log entry at which all replicas compute their digests. Nothing is written to the log, so any node may be the
+//! leader.
 //!
-//! A node keeps no old versions, so the entry must not be behind any node when its request arrives. On an idle cluster
-//! that is the last one. Under writes it lies ahead, by a margin that grows with each miss.
+//! A node keeps no old versions, so no node may have passed the entry when its request arrives. On an idle cluster, the
+//! last entry works. Under writes a future entry is chosen, by a margin that grows with each miss.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,7 @@ pub fn digests(
     None
 }
 
-/// The last entry that a node has applied and still answers for.
+/// The highest applied index among the nodes whose task has not failed.
 fn newest(replicas: &[&mut Node]) -> u64 {
     let working = replicas.iter().filter(|node| !matches!(node.last().task, TaskState::Failed(_)));
     working.map(|node| node.last().applied).max().unwrap_or(0)

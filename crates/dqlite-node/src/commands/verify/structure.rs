@@ -12,9 +12,9 @@ use super::nodes::{Nodes, POLL, failure};
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum Structure {
     Passes,
-    /// With the first damage.
+    /// Describes the first damage that was found.
     Fails(String),
-    /// With the reason.
+    /// Says why the check has no result.
     Unknown(String),
 }
 

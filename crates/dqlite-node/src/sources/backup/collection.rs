@@ -41,8 +41,8 @@ pub fn add(
 
 /// The newest backup in a directory that [`add`] fills; `None` for any other directory.
 ///
-/// # Errors
-/// It is not certain which backup is meant.
+/// Fails if the choice is ambiguous: the directory also contains databases, or one of several backups is dated in the
+/// future.
 pub fn newest_backup(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     let paths =
         fs::read_dir(directory)?.map(|found| Ok(found?.path())).collect::<std::io::Result<Vec<_>>>()?;
@@ -60,7 +60,8 @@ pub fn newest_backup(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     Ok(Some(directory.join(newest)))
 }
 
-/// Keeps the new backup, whatever the clock said when the others were made, and the newest of those.
+/// Deletes the oldest backups until `keep` remain. The `new` one is always kept, even if a wrong clock gave others
+/// later names.
 fn prune(directory: &Path, unfinished: &Path, new: &str, keep: usize) -> anyhow::Result<()> {
     let names =
         fs::read_dir(directory)?.map(|found| Ok(found?.file_name().into_string().unwrap_or_default()));
@@ -68,7 +69,7 @@ fn prune(directory: &Path, unfinished: &Path, new: &str, keep: usize) -> anyhow:
     names.retain(|name| is_name(name) && name != new);
     names.sort();
     for old in names.iter().rev().skip(keep.saturating_sub(1)) {
-        // First out of sight: half of a backup must not look like a whole one.
+        // Move the backup aside first, so that a half-deleted one cannot look complete.
         let aside = unfinished.join(old);
         fs::rename(directory.join(old), &aside).with_context(|| format!("{old}: cannot delete it"))?;
         remove(&aside)?;
@@ -80,7 +81,7 @@ fn remove(directory: &Path) -> anyhow::Result<()> {
     files::remove(directory).with_context(|| format!("cannot delete {}", directory.display()))
 }
 
-/// Names sort by time, and can be given to `scp`.
+/// A backup's name. Names sort by time, and have no colons, so that they can be passed to `scp`.
 fn name(now: OffsetDateTime) -> String {
     let date = now.date();
     let time = now.time();
@@ -95,7 +96,7 @@ fn name(now: OffsetDateTime) -> String {
     )
 }
 
-/// Whether a backup of this module has the name: nothing else is ever deleted.
+/// Whether the name has the form of a backup's. Nothing else is ever deleted.
 fn is_name(name: &str) -> bool {
     const FORM: &[u8] = b"0000-00-00T000000Z";
     let fits = |(byte, form): (u8, &u8)| if *form == b'0' { byte.is_ascii_digit() } else { byte == *form };

@@ -1,5 +1,5 @@
-//! Files for databases in the directory of a backup. The name of a database may have slashes, or anything else, and be
-//! longer than that of a file.
+//! Maps database names to file names in a backup directory. A database name may contain slashes or any other bytes, and
+//! may be too long for a file name.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::files;
 /// Limit for the name of a database's file: SQLite appends `-journal`, and file systems take 255 bytes.
 const FILE_NAME_BYTES_MAX: usize = 247;
 
-/// The files of a subdirectory for a database whose name is too long or taken: the name, and the database.
+/// A database whose file name is too long or taken gets a subdirectory with these two files: its name and its content.
 const LONG: [&str; 2] = ["name", "database"];
 
 /// Where a database goes in the directory of a backup. `number` is a different one for each.
@@ -25,12 +25,12 @@ pub fn to_path(directory: &Path, database: &[u8], number: usize) -> anyhow::Resu
     let own = directory.join(format!("%%{number}"));
     fs::create_dir(&own).with_context(|| format!("{}: cannot write there", own.display()))?;
     files::replace(&own.join(LONG[0]), database, 0o600)?;
-    // Before the backup gets its name: else a crash can take this one out of it.
+    // Sync before the backup is renamed. Otherwise a crash could drop this subdirectory from the finished backup.
     files::sync_names(directory)?;
     Ok(own.join(LONG[1]))
 }
 
-/// The name and the file of the database that has this place in the directory of a backup.
+/// The inverse of [`to_path`]: the database name and file for an entry of a backup directory.
 pub fn from_path(path: PathBuf) -> anyhow::Result<(Vec<u8>, PathBuf)> {
     if path.is_dir() {
         let name = path.join(LONG[0]);
@@ -41,7 +41,7 @@ pub fn from_path(path: PathBuf) -> anyhow::Result<(Vec<u8>, PathBuf)> {
     Ok((from_file(&name)?, path))
 }
 
-/// The file's name: letters, digits and a few signs stay, other bytes are written as `%` and two digits.
+/// Percent-encodes a database name, except for letters, digits and a few punctuation characters.
 fn to_file(database: &[u8]) -> String {
     let mut name = String::new();
     for (at, byte) in database.iter().copied().enumerate() {
@@ -51,7 +51,8 @@ fn to_file(database: &[u8]) -> String {
             other => name.push_str(&format!("%{other:02x}")),
         }
     }
-    // Beside the database `x`, SQLite takes `x-shm` for its own, and deletes it. Where case is ignored, `x-WAL` too.
+    // When it opens the database `x`, SQLite treats `x-shm` as its own file and deletes it. On a case-insensitive file
+    // system the same goes for `x-WAL`.
     let is_sqlites = |end: &str| ["shm", "wal", "journal"].iter().any(|its| end.eq_ignore_ascii_case(its));
     let parts = name.rsplit_once('-').filter(|(_, end)| is_sqlites(end));
     parts.map(|(start, end)| format!("{start}%2d{end}")).unwrap_or(name)

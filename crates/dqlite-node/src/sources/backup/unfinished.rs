@@ -1,5 +1,5 @@
-//! The directory for a backup that is not finished, which only its owner may enter. Dropping it deletes it; what a run
-//! that was killed has left there goes with the next.
+//! The staging directory of an unfinished backup, accessible only to its owner. It is deleted on drop. If a run is
+//! killed, the next run deletes it.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -17,7 +17,7 @@ pub struct Unfinished {
     path: PathBuf,
     /// Whether it is within the target, rather than beside it.
     is_inside: bool,
-    /// Some of its files have gone to the target. It stays then, and marks that as incomplete.
+    /// Some files have been moved to the target. The staging directory is then kept, to mark the target as incomplete.
     is_half_moved: bool,
     _lock: File,
 }
@@ -31,8 +31,8 @@ impl Unfinished {
         Self::new(target, parent(target).join(name), false)
     }
 
-    /// Makes the directory for all files of the directory `target`, which is missing or empty. One that exists is
-    /// kept: it may be a mount point, or its parent may be read-only.
+    /// Creates the staging directory for the directory `target`, which must be missing or empty. An existing target is
+    /// not replaced: it may be a mount point, or its parent may be read-only.
     pub fn for_directory(target: &Path) -> anyhow::Result<Self> {
         let found = match names(target) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Self::beside(target),
@@ -49,11 +49,11 @@ impl Unfinished {
         if File::open(&path).is_ok_and(is_locked) {
             bail!("{}: another backup is being written there: wait for it to finish", target.display());
         }
-        // Made anew: nobody else has prepared it.
+        // Recreate the directory, rather than trust one that somebody else may have prepared.
         files::remove(&path).with_context(failed)?;
         DirBuilder::new().mode(0o700).create(&path).with_context(failed)?;
         let lock = File::open(&path).with_context(failed)?;
-        // Some file systems lock no directories.
+        // Some file systems cannot lock directories.
         let _ = lock.try_lock();
         Ok(Self { path, is_inside, is_half_moved: false, _lock: lock })
     }
@@ -62,7 +62,7 @@ impl Unfinished {
         &self.path
     }
 
-    /// Gives its files to the directory `target`, durably.
+    /// Moves the files to the directory `target`, durably.
     pub fn finish(mut self, target: &Path) -> anyhow::Result<()> {
         let moved = match self.is_inside {
             true => self.move_up(target),
@@ -72,16 +72,17 @@ impl Unfinished {
     }
 
     fn move_up(&mut self, target: &Path) -> io::Result<()> {
-        // Before the first file moves: else a crash can leave some files without the mark.
+        // The staging directory marks the target as incomplete. Sync it first, or a crash could leave moved files
+        // without that marker.
         sync_names(target)?;
         for name in names(&self.path)? {
             fs::rename(self.path.join(&name), target.join(&name))?;
             self.is_half_moved = true;
         }
-        // Before the mark goes, for the same reason.
+        // Sync the moves before removing the marker, for the same reason.
         sync_names(target)?;
         fs::remove_dir(&self.path)?;
-        // Before success is reported: else a crash can bring the mark back.
+        // Sync before reporting success, or a crash could bring the marker back.
         sync_names(target)
     }
 }

@@ -40,7 +40,7 @@ pub fn copy(from: &Path, to: &Path, progress: &Progress) -> anyhow::Result<()> {
         match copy_under_lock(&from, to, header::page_size(&first).unwrap_or(0), progress) {
             Ok(()) => return Ok(sqlite::leave_wal_mode(to)?),
             Err(error) if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => bail!(IN_USE),
-            // It needs recovery, or is damaged. Any other cause shows again below.
+            // The database needs recovery, or is damaged. Any other error will recur when the files are copied below.
             Err(_) => {}
         }
     }
@@ -51,7 +51,8 @@ fn copy_under_lock(from: &Path, to: &Path, page_size: u32, progress: &Progress) 
     let path: String = from.as_os_str().as_bytes().iter().map(|byte| format!("%{byte:02x}")).collect();
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
     let source = Connection::open_with_flags(format!("file:{path}?readonly_shm=1"), flags)?;
-    // One transaction for all steps, which else begin anew after each write. Neither statement reads the schema.
+    // Use one transaction for all steps, or each concurrent write would restart the backup. Neither statement reads the
+    // schema.
     source.execute_batch("BEGIN")?;
     source.pragma_query_value(None, "schema_version", |_| Ok(()))?;
     let mut target = Connection::open(to)?;
@@ -97,7 +98,8 @@ fn copy_files(from: &Path, to: &Path, progress: &Progress) -> anyhow::Result<()>
     Ok(sqlite::leave_wal_mode(to)?)
 }
 
-/// The outcome of such a transaction depends on a file elsewhere, which a recovery may delete.
+/// Whether the journal belongs to a multi-database transaction. Its outcome depends on the super-journal, which a
+/// recovery may delete.
 fn names_super_journal(journal: &File) -> io::Result<bool> {
     let mut end = [0; JOURNAL_MAGIC.len()];
     let Some(at) = journal.metadata()?.len().checked_sub(end.len() as u64) else { return Ok(false) };

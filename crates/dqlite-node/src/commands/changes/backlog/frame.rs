@@ -71,7 +71,7 @@ fn decode(body: &[u8]) -> Option<FollowEvent> {
         Record::Heartbeat { position, now_us, is_newest } => {
             FollowEvent::Heartbeat { position, now_us, is_newest }
         }
-        // A backlog continues a copy, and never has one.
+        // A backlog starts after the initial copy, so it never contains one.
         Record::CopyBegin { .. } | Record::CopyEnd { .. } => return None,
     })
 }

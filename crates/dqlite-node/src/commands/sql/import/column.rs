@@ -1,5 +1,5 @@
-//! Turns a field into a value for its column. SQLite would store `1,5` or `31/12/2024` as text in any column, where no
-//! sum and no comparison finds it: such fields are refused.
+//! Converts a CSV field into a value for its column. SQLite would store `1,5` or `31/12/2024` as text even in a numeric
+//! or date column, which breaks sums and comparisons, so such fields are rejected.
 
 use anyhow::{Context, bail, ensure};
 use dqlite_wire::Value;
@@ -9,7 +9,7 @@ use super::csv::Field;
 use super::date::Dates;
 use crate::commands::sql::literal::{self, sql};
 
-/// What a declared type promises.
+/// The kind of values that a column's declared type implies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Any,
@@ -119,7 +119,7 @@ fn number(text: &str, kind: Kind, decimal: Option<char>, separator: Option<u8>) 
         && !digits.starts_with('0')
         && fraction.len() == 3
         && fraction.bytes().all(|byte| byte.is_ascii_digit());
-    // Semicolons separate fields where the comma is the decimal mark.
+    // Locales that separate fields with semicolons use the comma as the decimal mark.
     ensure!(
         !(may_be_thousands && decimal.is_none() && (separator == Some(b';') || kind == Kind::Integer)),
         "the point may separate thousands: remove those, or confirm it with --decimal ."
@@ -128,7 +128,7 @@ fn number(text: &str, kind: Kind, decimal: Option<char>, separator: Option<u8>) 
         ensure!(plain.parse().is_ok_and(f64::is_finite), "a number below 1.8e308 expected");
         return Ok(plain.into());
     }
-    // A spreadsheet writes a long one with an exponent, and has lost digits then.
+    // Reject exponents: spreadsheets write long integers that way, and drop digits when they do.
     match whole.parse::<i64>() {
         Ok(integer) if fraction.bytes().all(|byte| byte == b'0') => Ok(integer.to_string().into()),
         _ => bail!("an integer of at most 64 bits expected, with all its digits: see --as-is"),

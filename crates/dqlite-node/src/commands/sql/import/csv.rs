@@ -7,16 +7,17 @@ use anyhow::{Context, bail, ensure};
 
 use crate::commands::sql::source::{HAS_NUL, Source, append};
 
-/// Far above real rows. One takes several times its size on the way into a statement.
+/// The size limit for a row, far above any realistic one. Converting a row to SQL takes several times its size in
+/// memory.
 const ROW_BYTES_MAX: usize = 16 << 20;
 
-/// SQLite can be built with as many columns.
+/// The highest column limit with which SQLite can be built.
 const FIELDS_MAX: usize = 32_767;
 
-/// What may separate fields, until it is known.
+/// The candidates for the separator, until one has been detected.
 const SEPARATORS: &[u8] = b",;\t|";
 
-/// DOS programs end a file with it.
+/// Ctrl-Z, with which DOS programs end a file.
 const END_OF_FILE: &[u8] = b"\x1a";
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub struct Field {
 
 #[derive(Debug)]
 pub struct Row {
-    /// Where it begins.
+    /// The line on which the row begins.
     pub line: u64,
     pub fields: Vec<Field>,
 }
@@ -37,7 +38,7 @@ impl Row {
     pub fn is_empty(&self) -> bool {
         match self.fields.as_slice() {
             [only] => !only.is_quoted && matches!(only.text.trim_ascii(), b"" | END_OF_FILE),
-            // Quotes around some fields only are those of empty texts.
+            // If only some fields are quoted, those are deliberate empty strings, so the row is not empty.
             all @ [first, ..] => {
                 all.iter().all(|it| it.text.trim_ascii().is_empty() && it.is_quoted == first.is_quoted)
             }
@@ -50,7 +51,7 @@ pub struct Reader {
     source: Source,
     separator: Option<u8>,
     line: u64,
-    /// What was read of the current row.
+    /// The number of bytes read for the current row.
     row_bytes: usize,
 }
 

@@ -1,5 +1,5 @@
-//! Dates of a CSV file. A local SQLite decides what is one: for any other text its date functions return NULL.
-//! What only looks like a date, such as a time in milliseconds, is imported unchanged with a warning.
+//! Validates the dates in a CSV file with a local SQLite, whose date functions return NULL for an invalid one. A value
+//! that only looks like a date, such as a time in milliseconds, is imported unchanged with a warning.
 
 use anyhow::ensure;
 use rusqlite::{Connection, Statement};
@@ -83,7 +83,8 @@ fn looks_like_date(field: &str) -> bool {
     is_iso || is_number(field.as_bytes()) && !is_ambiguous(field)
 }
 
-/// Spreadsheets count days with five digits, and eight may be a date without dashes.
+/// Whether the number may be a date in another format: spreadsheets count days with five digits, and eight may be
+/// YYYYMMDD.
 fn is_ambiguous(number: &str) -> bool {
     matches!(number.trim_start_matches('-').split('.').next().map_or(0, str::len), 2..=6 | 8)
 }

@@ -11,13 +11,13 @@ use super::date::Dates;
 use crate::commands::sql::literal::{self, sql};
 
 pub struct Layout {
-    /// `None` for a field without a name. Only the first may have values, which are row labels: spreadsheets write
-    /// unused columns.
+    /// The column for each field, or `None` for an unnamed field, which spreadsheets write for unused columns. An
+    /// unnamed field may have values only if it is the first, where they are row labels.
     columns: Vec<Option<Column>>,
     first_line: u64,
-    /// The names; empty if the first row has values.
+    /// The column names, or empty if the file has no header.
     header: Vec<Vec<u8>>,
-    /// The header has blanks around a name, so those around values are not meant either.
+    /// The header has whitespace around a name, so whitespace around values is treated as padding too.
     is_padded: bool,
     quotes_all: bool,
 }

@@ -3,10 +3,10 @@
 use super::column::{excerpt, is_number};
 use super::csv::Row;
 
-/// Fewer numbers say nothing about a column.
+/// A column needs at least this many numbers to be considered numeric.
 const NUMBERS_MIN: u64 = 3;
 
-/// How the first value of a row of totals reads, in lower case.
+/// The labels, in lower case, with which a row of totals begins.
 const TOTALS: [&str; 7] = ["total", "totals", "grand total", "subtotal", "sum", "summe", "gesamt"];
 
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Outliers {
         self.totals = label.is_some_and(is_total).then_some(row.line);
     }
 
-    /// What to say after the last row.
+    /// The warning to print after the last row, if any.
     pub fn warning(&self) -> Option<String> {
         if let Some(line) = self.totals {
             return Some(format!("line {line} looks like totals, but is imported as a row"));
