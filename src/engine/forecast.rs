@@ -194,10 +194,12 @@ impl Forecasts {
         }
         let contended = self.contended.entry(first.exact()).or_default();
         if now >= contended.until {
-            (contended.retries, contended.last) = (0, None);
+            contended.retries = 0;
+            contended.last = None;
         }
         contended.retries = contended.retries.saturating_add(1);
-        (contended.is_hot, contended.until) = (true, now.after(EVIDENCE_LASTS));
+        contended.is_hot = true;
+        contended.until = now.after(EVIDENCE_LASTS);
         self.refused.insert(conn, first);
     }
 }

@@ -197,7 +197,8 @@ impl DiskSpace {
         if self.is_short
             && self.last.data_bytes.saturating_sub(data.bytes) >= self.holdings(data).gain_min().max(1)
         {
-            (self.last.data_bytes, self.growth.allowance) = (data.bytes, 0);
+            self.last.data_bytes = data.bytes;
+            self.growth.allowance = 0;
             self.want_round(Cause::Growth);
         }
     }
@@ -220,7 +221,8 @@ impl DiskSpace {
     /// A snapshot of this node's databases begins.
     pub fn handle_snapshot_started(&mut self, form: SnapshotForm, data: DataSize) {
         let holdings = self.holdings(data);
-        (self.growth.allowance, self.last.pages) = (holdings.allowance(form), None);
+        self.growth.allowance = holdings.allowance(form);
+        self.last.pages = None;
         self.writing = Some(Writing {
             form,
             covers: self.growth.uncovered,
@@ -255,7 +257,8 @@ impl DiskSpace {
 
     /// That snapshot has replaced the log.
     pub fn handle_restored(&mut self) {
-        (self.growth.uncovered, self.failed) = (0, None);
+        self.growth.uncovered = 0;
+        self.failed = None;
         self.writing.iter_mut().for_each(|writing| writing.covers = 0);
         self.want_round(Cause::Growth);
     }
@@ -263,8 +266,9 @@ impl DiskSpace {
     /// The log writer has done what it was asked, and measured.
     pub fn handle_files(&mut self, files: FileUsage, situation: Situation) {
         let Some(mut round) = self.round else { return };
-        (self.last.files, self.growth.unmeasured, self.last.data_bytes) =
-            (Some(files), 0, situation.data.bytes);
+        self.last.files = Some(files);
+        self.growth.unmeasured = 0;
+        self.last.data_bytes = situation.data.bytes;
         let wanted = self.holdings(situation.data).wanted().saturating_add(self.incoming);
         let is_enough = files.free >= wanted;
         round.is_blind |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;

@@ -125,7 +125,8 @@ impl Quarantine {
                 if self.damaged.get(&name) != Some(&PageDamage::Memory) {
                     self.damaged.insert(name, damage);
                 }
-                (self.repair_at, self.pause) = (Some(now), Duration::ZERO);
+                self.repair_at = Some(now);
+                self.pause = Duration::ZERO;
             }
             DamageEvent::Compared(Some(outvoted)) => {
                 log::error!("{} is quarantined: it differs from the majority", subject(&outvoted.database));
@@ -209,7 +210,8 @@ impl Quarantine {
         let Some(succession) = &mut self.succession else { return };
         succession.advance(consensus, config.election_timeout, now);
         if self.poll_timeout().is_some_and(|at| at <= now) {
-            (self.repair_at, self.is_repairing) = (None, true);
+            self.repair_at = None;
+            self.is_repairing = true;
             let peers = consensus
                 .configuration()
                 .servers

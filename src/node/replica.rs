@@ -208,7 +208,8 @@ impl DataReplica {
 
     /// The databases were replaced by those of a snapshot at this entry: earlier entries do not count.
     pub fn handle_restored(&mut self, applied: (Index, Term)) {
-        (self.applier, self.applied) = (Applier::default(), applied);
+        self.applier = Applier::default();
+        self.applied = applied;
         self.writes.handle_applied(applied.0, false);
         self.verification.handle_restored(applied.0);
     }

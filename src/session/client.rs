@@ -266,7 +266,8 @@ impl Client {
                 let RequestKind::Open { follower_reads } = kind else {
                     panic!("opened is not a reply to {kind:?}")
                 };
-                (self.database, self.follower_reads) = (Some(Statements::default()), follower_reads);
+                self.database = Some(Statements::default());
+                self.follower_reads = follower_reads;
                 Response::Db { id: 0 }.encode()
             }
             Reply::Prepared { params, tail } => self.encode_prepared(kind, params, tail),

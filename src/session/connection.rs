@@ -128,7 +128,8 @@ impl Session {
     /// The node closed the connection's database, for example after it lost leadership. The prepared
     /// statements are gone. The current request still needs its reply.
     pub fn handle_database_closed(&mut self) {
-        (self.client.database, self.client.follower_reads) = (None, false);
+        self.client.database = None;
+        self.client.follower_reads = false;
     }
 
     /// The node has too many connections: OPEN fails with this text from now on.

@@ -183,7 +183,9 @@ impl Client {
             }
             (false, 7..11) => {
                 self.immediate = !self.only_reads && prng.below(2) == 0;
-                (self.pinned, self.snapshot, self.sample) = (None, None, None);
+                self.pinned = None;
+                self.snapshot = None;
+                self.sample = None;
                 self.exec(node, if self.immediate { "BEGIN IMMEDIATE" } else { "BEGIN" }, Asked::Begin);
             }
             (false, 11) => {

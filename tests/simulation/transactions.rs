@@ -27,7 +27,8 @@ impl Clients {
     /// Clients 1 to 4 have opened a database in which `n` is 0.
     fn new(reads: Reads) -> Self {
         let change = |config: &mut CoreConfig| {
-            (config.consensus.reads, config.timeouts.wait) = (reads, limits::BUSY_TIMEOUT)
+            config.consensus.reads = reads;
+            config.timeouts.wait = limits::BUSY_TIMEOUT;
         };
         let node =
             Node::start_as(NodeId(1), Time(0), &SimulatedDisk::new(1), &mut Prng::new(1), change).unwrap();
@@ -314,7 +315,8 @@ fn interleave(seed: u64) -> Result<(u64, u64), String> {
             }
             (_, answer) => return Err(format!("seed {seed}, step {step}, client {who}: {answer}")),
         };
-        (*sent, *answer) = (next, clients.run(who, &sql));
+        *sent = next;
+        *answer = clients.run(who, &sql);
     }
     let stats = clients.node.core.stats();
     Ok((stats.refreshed, stats.reservations))

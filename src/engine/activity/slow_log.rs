@@ -34,7 +34,8 @@ impl RateLimit {
     /// The end of a line about this statement, if one may be logged.
     fn admit(&mut self, text: Option<&StatementText>, now: Time) -> Option<String> {
         if now >= self.until {
-            (self.until, self.lines) = (now.after(INTERVAL), 0);
+            self.until = now.after(INTERVAL);
+            self.lines = 0;
         }
         if self.lines >= LINES_MAX {
             self.omitted += 1;

@@ -83,7 +83,8 @@ impl ConnectionTrace {
         log: &mut SlowLog,
         now: Time,
     ) {
-        (self.text, self.changed_at) = (text, now);
+        self.text = text;
+        self.changed_at = now;
         self.request =
             Some(Request { call, since: now, paused_ns: 0, totals: Totals::default(), is_logged: false });
         log.handle_start(now);
@@ -124,8 +125,10 @@ impl ConnectionTrace {
         }
         let work = &outcome.work;
         if let Some(Request { totals, .. }) = &mut self.request {
-            (totals.rows, totals.full_scan_steps) = (work.rows, work.full_scan_steps);
-            (totals.sorts, totals.auto_index_rows) = (work.sorts, work.auto_index_rows);
+            totals.rows = work.rows;
+            totals.full_scan_steps = work.full_scan_steps;
+            totals.sorts = work.sorts;
+            totals.auto_index_rows = work.auto_index_rows;
         }
         if outcome.released_lock
             || outcome.published.is_some()
@@ -133,7 +136,8 @@ impl ConnectionTrace {
         {
             self.note_lock();
             self.release_lock(work.pages_written, monitor, now);
-            (self.transaction_since, self.changed_at) = (None, now);
+            self.transaction_since = None;
+            self.changed_at = now;
         }
         if outcome.holds_lock {
             self.note_lock();
@@ -151,7 +155,9 @@ impl ConnectionTrace {
         let Some(Request { call, since, paused_ns, mut totals, .. }) = self.request.take() else { return };
         self.changed_at = now;
         let took = ns(since, now).saturating_sub(paused_ns);
-        (totals.calls, totals.total_ns, totals.max_ns) = (1, took, took);
+        totals.calls = 1;
+        totals.total_ns = took;
+        totals.max_ns = took;
         totals.errors = failure.is_some().into();
         totals.conflicts = failure.is_some_and(|it| it & 0xff == code::BUSY).into();
         if let Some(text) = self.text.as_ref().filter(|_| call != CallKind::Prepare || failure.is_some()) {
@@ -192,7 +198,8 @@ impl ConnectionTrace {
             is_logged: false,
         });
         if is_statement && !hold.has_statement {
-            (hold.text, hold.has_statement) = (self.text.clone(), true);
+            hold.text = self.text.clone();
+            hold.has_statement = true;
         }
         hold
     }

@@ -44,7 +44,8 @@ impl Load {
     fn write(&mut self, conn: u64, first: Fingerprint, rows: u64) -> bool {
         let reserved = self.begin(conn, first);
         self.forecasts.handle_read(ConnectionId(conn), Observation { statement: first.exact(), rows });
-        (self.head, self.ms) = (self.head + 1, self.ms + 10);
+        self.head += 1;
+        self.ms += 10;
         self.forecasts.handle_end(ConnectionId(conn), Ending::Changed(self.head), self.now());
         reserved
     }

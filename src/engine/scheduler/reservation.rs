@@ -28,7 +28,8 @@ impl Reservation {
 
     pub(super) fn run(&mut self, now: Time) {
         if self.since.is_none() {
-            (self.since, self.idle_since) = (Some(now), self.idle_since.and(Some(now)));
+            self.since = Some(now);
+            self.idle_since = self.idle_since.and(Some(now));
         }
     }
 

@@ -169,7 +169,8 @@ impl Drain {
                 let early = programs_busy_until(*until, false, clients, node);
                 let busy = early.or_else(|| programs_busy_until(*until, true, clients, node));
                 if let Some(busy) = busy.filter(|_| node.replica.is_ready()) {
-                    (*admits_readers, *check) = (early.is_some(), busy);
+                    *admits_readers = early.is_some();
+                    *check = busy;
                     return None;
                 }
                 let requests = std::mem::take(requests);

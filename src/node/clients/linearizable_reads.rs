@@ -125,7 +125,8 @@ impl Confirmation {
 
     /// The client's SQLite connection is closed.
     pub fn handle_closed(&mut self) {
-        (self.reply, self.pinned) = (Wait::Nothing, false);
+        self.reply = Wait::Nothing;
+        self.pinned = false;
     }
 
     /// The request has got its reply, or a failure instead.

@@ -121,7 +121,8 @@ impl Program {
         if let Reply::Pages { set, .. } = reply
             && let Some(state) = database.and_then(|db| node.databases.get(db))
         {
-            (set.entry, set.applied) = (state.database.entry_of(set.version), node.replica.applied_index().0);
+            set.entry = state.database.entry_of(set.version);
+            set.applied = node.replica.applied_index().0;
             set.leader = leadership(node);
         } else if self.asks_of_other_log && *reply == Reply::Failure(COMMIT_LOST) {
             let text =

@@ -57,7 +57,8 @@ impl LeaderMonitor {
     pub fn log_changes(&mut self, node: NodeStatus<'_>, outbox: &mut Outbox) {
         if node.replica.unavailable().is_some() {
             // The failure has been logged, and the leader no longer concerns this node.
-            (self.missing_since, self.next) = (None, None);
+            self.missing_since = None;
+            self.next = None;
             return;
         }
         let view = View {
@@ -144,7 +145,8 @@ impl LeaderMonitor {
         now: Time,
     ) -> Option<Result<String, String>> {
         if let Some(leader) = view.leader {
-            (self.missing_since, self.next) = (None, None);
+            self.missing_since = None;
+            self.next = None;
             // A new node hears its leader before it gets the members.
             if self.last_logged == Some((view.term, leader)) || view.configuration.servers.is_empty() {
                 return None;
@@ -155,7 +157,8 @@ impl LeaderMonitor {
         let takes_part = view.configuration.get(view.id).is_some_and(|own| own.role != Role::Spare);
         if !takes_part {
             // A spare gets no messages, and waits to be added or promoted.
-            (self.missing_since, self.next) = (None, None);
+            self.missing_since = None;
+            self.next = None;
             return None;
         }
         let since = *self.missing_since.get_or_insert(now);

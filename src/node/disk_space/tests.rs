@@ -178,7 +178,8 @@ fn a_deletion_on_a_full_disk_is_followed_by_a_snapshot_before_any_other_write() 
     node.space.handle_snapshot_ended(false);
     node.is_resting = true;
     assert_eq!(node.run(), None);
-    (node.data.bytes, node.pages) = (4096, PageUsage::default());
+    node.data.bytes = 4096;
+    node.pages = PageUsage::default();
     node.space.handle_size(node.data);
     assert!(node.space.holds_writers());
     assert_eq!(node.run(), Some(Pages));
@@ -196,7 +197,9 @@ fn a_snapshot_that_seems_to_fit_and_fails_is_not_repeated_before_its_pause_has_e
 #[test]
 fn without_new_entries_a_page_table_replaces_the_snapshot_once_and_then_readers_end() {
     let mut node = Fixed::new(100, 4, true);
-    (node.files.snapshot, node.files.straddling, node.has_news) = (100 * MIB, 8 * MIB, false);
+    node.files.snapshot = 100 * MIB;
+    node.files.straddling = 8 * MIB;
+    node.has_news = false;
     assert_eq!((node.refuse(), node.space.take_ends_readers()), (Some(Table), false));
     node.space.handle_snapshot_ended(true);
     node.files.snapshot = 0;

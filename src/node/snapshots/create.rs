@@ -293,6 +293,8 @@ impl Snapshotter {
     }
 
     pub fn handle_stop(&mut self) {
-        (self.stops, self.in_flight, self.waiting) = (true, None, None);
+        self.stops = true;
+        self.in_flight = None;
+        self.waiting = None;
     }
 }

@@ -167,7 +167,10 @@ impl SnapshotSchedule {
         self.running = false;
         match done {
             Some((index, term)) => {
-                (self.last, self.covered, self.term_min, self.failures) = (index, index, term, 0);
+                self.last = index;
+                self.covered = index;
+                self.term_min = term;
+                self.failures = 0;
             }
             None => {
                 self.last = self.newest;
@@ -189,8 +192,12 @@ impl SnapshotSchedule {
 
     /// A leader's snapshot at `index` has replaced log and databases. Earlier failures were about those.
     pub fn handle_restored(&mut self, index: Index, term: Term) {
-        (self.failures, self.rests_until) = (0, Time::default());
-        (self.last, self.newest, self.covered, self.term_min) = (index, index, index, term);
+        self.failures = 0;
+        self.rests_until = Time::default();
+        self.last = index;
+        self.newest = index;
+        self.covered = index;
+        self.term_min = term;
         self.bytes_since = 0;
     }
 }

@@ -101,7 +101,9 @@ impl Cluster {
         self.leaders_lost += usize::from(self.leads(place));
         let survival = [Survival::Nothing, Survival::Everything, Survival::Torn][self.below(3)];
         let victim = &mut self.places[place];
-        (victim.node, victim.paused, victim.killed_at) = (None, false, self.now);
+        victim.node = None;
+        victim.paused = false;
+        victim.killed_at = self.now;
         victim.disk.crash(survival);
         self.hang_up(|from, to| place == from || place == to);
         self.move_clients(|at| at == place)

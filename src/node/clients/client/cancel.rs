@@ -67,7 +67,8 @@ impl ActiveClient<'_, '_> {
                 if self.client.waits_since().is_some() {
                     self.leave_queue();
                 }
-                (it.phase, it.outcome.stopped) = (Phase::RollingBack, true);
+                it.phase = Phase::RollingBack;
+                it.outcome.stopped = true;
                 self.client.statements.cancellation = Some(it);
                 return self.fail_and_roll_back(cancelled());
             }
@@ -98,11 +99,13 @@ impl ActiveClient<'_, '_> {
         let Some(it) = &mut self.client.statements.cancellation else { return };
         it.outcome.reached_commit |= ran.changed_from.is_some();
         if it.phase == Phase::RollingBack {
-            (it.phase, it.outcome.rolled_back) = (Phase::Done, ran.lost_transaction);
+            it.phase = Phase::Done;
+            it.outcome.rolled_back = ran.lost_transaction;
         } else if let Some(Reply::Failure(failure)) = &mut ran.reply
             && failure.code == failure::INTERRUPTED.code
         {
-            (*failure, it.outcome.stopped) = (cancelled(), true);
+            *failure = cancelled();
+            it.outcome.stopped = true;
         }
     }
 }

@@ -33,7 +33,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
 
     pub fn handle_bytes(&mut self, bytes: &[u8]) {
         self.client.session.handle_bytes(bytes);
-        (self.client.silent_since, self.goes_on) = (Some(self.node.now), true);
+        self.client.silent_since = Some(self.node.now);
+        self.goes_on = true;
     }
 
     pub fn handle_eof(&mut self) {
@@ -157,7 +158,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         let Some(database) = self.node.databases.get(db).map(|state| Arc::clone(&state.database)) else {
             return;
         };
-        (self.client.database, self.client.sql) = (Some(db), SqlState::Opening);
+        self.client.database = Some(db);
+        self.client.sql = SqlState::Opening;
         let detail = self.client.options.detail;
         let access = self.client.session.access();
         self.node.outbox.push(Effect::OpenSql { conn: self.conn, database, detail, access });
@@ -228,7 +230,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
 
     pub fn handle_closed(&mut self) {
         self.client.trace.handle_closed(&mut self.counters.activity, self.node.now);
-        (self.client.sql, self.client.database) = (SqlState::None, None);
+        self.client.sql = SqlState::None;
+        self.client.database = None;
     }
 
     /// An OPEN that has waited for the end of the last connection goes on, unless a new leader does not serve yet.

@@ -182,7 +182,8 @@ impl ActiveClient<'_, '_> {
     /// Runs a request of this node on the connection.
     pub fn clean_up(&mut self, request: SqlRequest) {
         self.trace_wait();
-        (self.client.sql, self.client.statements.running) = (SqlState::CleaningUp, None);
+        self.client.sql = SqlState::CleaningUp;
+        self.client.statements.running = None;
         self.node.outbox.push(Effect::RunSql { conn: self.conn, request });
     }
 }

@@ -275,7 +275,8 @@ impl ActiveClient<'_, '_> {
         }
         match std::mem::replace(&mut self.client.sql, SqlState::Idle) {
             SqlState::HoldsReply(rows @ Reply::RowsPart(_)) => {
-                (self.client.sql, self.goes_on) = (SqlState::SendsRows, true);
+                self.client.sql = SqlState::SendsRows;
+                self.goes_on = true;
                 self.send(rows);
             }
             SqlState::HoldsReply(mut reply) => {

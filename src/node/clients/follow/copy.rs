@@ -116,7 +116,8 @@ impl InitialCopy {
             node.databases.get(db).map(|state| (state.database.name(), state.database.pin(View::Committed)));
         let Some((name, version)) = found.filter(|(_, version)| self.taken < version.n_pages()) else {
             self.waiting.pop_front();
-            (self.taken, self.free) = (0, None);
+            self.taken = 0;
+            self.free = None;
             return;
         };
         let page_size = version.page_size();

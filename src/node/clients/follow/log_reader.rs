@@ -157,7 +157,8 @@ impl LogReader {
             Ok(entries) => {
                 let start = if let LogRead::Part { bytes, .. } = read { bytes.start } else { 0 };
                 let bytes = |entry| EntryBytes { start, ..EntryBytes::whole(entry) };
-                (self.held, self.failed) = (entries.into_iter().map(bytes).collect(), None);
+                self.held = entries.into_iter().map(bytes).collect();
+                self.failed = None;
             }
             Err(unread) => self.failed = Some((unread, self.failed.take().map_or(1, |(_, count)| count + 1))),
         }

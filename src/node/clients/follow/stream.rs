@@ -167,7 +167,8 @@ impl Stream {
             self.write_heartbeat(&mut out, wall_us, node);
         }
         if !out.is_empty() {
-            (self.sent_at, self.is_sending) = (node.now, true);
+            self.sent_at = node.now;
+            self.is_sending = true;
         }
         Ok(out)
     }

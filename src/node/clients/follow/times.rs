@@ -34,7 +34,8 @@ impl Span {
         if fits {
             let earliest_us = self.time.earliest_us.min(next.time.earliest_us);
             self.time.earliest_us = if length_us > PRECISE_US { 0 } else { earliest_us };
-            (self.last, self.time.latest_us) = (next.last, self.time.latest_us.max(next.time.latest_us));
+            self.last = next.last;
+            self.time.latest_us = self.time.latest_us.max(next.time.latest_us);
         }
         fits
     }
