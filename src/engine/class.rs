@@ -86,7 +86,7 @@ impl StatementClass {
             is_query: is(QUERIES) && statements == 1 && !is_cut,
             is_long: is(CHANGES_TABLES) || is(&["ANALYZE"]) || statements > STATEMENTS_MAX || is_cut,
             fingerprint: Fingerprint { shape, exact: hash(text) },
-            wait: is(&["PRAGMA"]).then(|| WaitPragma::parse(text)).flatten().map(|(pragma, _)| pragma),
+            wait: if is(&["PRAGMA"]) { WaitPragma::parse(text).map(|(pragma, _)| pragma) } else { None },
         }
     }
 }

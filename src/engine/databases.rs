@@ -277,7 +277,9 @@ impl Databases {
     /// Stops granting the database's write lock while writers must wait, and resumes afterwards.
     pub fn pause_or_resume(&mut self, db: DatabaseId) {
         let is_held = self.holds_writers;
-        self.get_mut(db).into_iter().for_each(|state| state.pause_or_resume(is_held));
+        if let Some(state) = self.get_mut(db) {
+            state.pause_or_resume(is_held);
+        }
     }
 
     /// Writers of paused queues go on, unless they still must wait.
@@ -288,7 +290,9 @@ impl Databases {
     /// Sets whether writers and spills wait.
     pub fn hold_writers(&mut self, holds: bool) {
         if std::mem::replace(&mut self.holds_writers, holds) != holds {
-            self.store.iter().for_each(|store| store.pause_spills(holds));
+            if let Some(store) = &self.store {
+                store.pause_spills(holds);
+            }
             self.list.values_mut().for_each(|state| state.pause_or_resume(holds));
             self.touched.0 = self.list.keys().copied().collect();
         }

@@ -170,7 +170,8 @@ impl Forecasts {
     pub fn handle_end(&mut self, conn: ConnectionId, ending: Ending, now: Time) {
         let Some(open) = self.open.remove(&conn) else { return };
         self.refused.remove(&conn);
-        match (ending, self.contended.get_mut(&open.first.exact()).filter(|_| open.reserves)) {
+        let contended = if open.reserves { self.contended.get_mut(&open.first.exact()) } else { None };
+        match (ending, contended) {
             (Ending::Refused, _) => self.note_refusal(conn, open.first, now),
             (Ending::Changed(seq), Some(contended)) => contended.handle_change(seq, open, now),
             (Ending::Unchanged, Some(contended)) => {
@@ -190,7 +191,9 @@ impl Forecasts {
     fn note_refusal(&mut self, conn: ConnectionId, first: Fingerprint, now: Time) {
         if self.contended.len() >= CONTENDED_STATEMENTS_MAX && !self.contended.contains_key(&first.exact()) {
             let oldest = self.contended.iter().min_by_key(|(_, it)| it.until).map(|(key, _)| *key);
-            oldest.and_then(|key| self.contended.remove(&key));
+            if let Some(key) = oldest {
+                self.contended.remove(&key);
+            }
         }
         let contended = self.contended.entry(first.exact()).or_default();
         if now >= contended.until {

@@ -159,12 +159,16 @@ impl WriteQueue {
 
     /// The time of the reservation of `conn`, if it has one, counts from now on.
     pub fn run_reservation(&mut self, conn: ConnectionId, now: Time) {
-        self.reservation_of(conn).into_iter().for_each(|reservation| reservation.run(now));
+        if let Some(reservation) = self.reservation_of(conn) {
+            reservation.run(now);
+        }
     }
 
     /// The reply of `conn` waits for the cluster: the time of its reservation does not count meanwhile.
     pub fn stop_reservation(&mut self, conn: ConnectionId, now: Time) {
-        self.reservation_of(conn).into_iter().for_each(|reservation| reservation.stop(now));
+        if let Some(reservation) = self.reservation_of(conn) {
+            reservation.stop(now);
+        }
     }
 
     /// Ends the reservation of `conn`, if it has one.
@@ -339,8 +343,10 @@ impl WriteQueue {
 
     /// When the first waiter gives up, if only the pause keeps it waiting.
     fn pause_timeout(&self) -> Option<Time> {
-        let deadline =
-            self.writers.first_deadline().filter(|_| self.paused && self.holder == Holder::Nobody)?;
+        if !self.paused || self.holder != Holder::Nobody {
+            return None;
+        }
+        let deadline = self.writers.first_deadline()?;
         let since = deadline.before(self.timeouts.wait).max(self.moved_at);
         Some(since.after(self.timeouts.wait.max(limits::WRITER_PAUSE_MAX)))
     }
@@ -349,7 +355,7 @@ impl WriteQueue {
     fn reservation_timeout(&self) -> Option<Time> {
         let Holder::Reserved(_, reservation) = self.holder else { return None };
         let halfway = |deadline: Time| deadline.before(self.timeouts.wait / 2);
-        let end = reservation.end().filter(|_| self.waiting() > 0);
+        let end = if self.waiting() > 0 { reservation.end() } else { None };
         Time::earliest([end, self.writers.first_deadline().map(halfway), self.writers.hurried_timeout()])
     }
 

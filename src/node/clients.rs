@@ -198,7 +198,7 @@ impl Clients {
         result: Result<(), Failure>,
         node: &mut Context<'_>,
     ) {
-        let unopened = self.database_of(conn).filter(|_| result.is_err());
+        let unopened = if result.is_err() { self.database_of(conn) } else { None };
         self.with(conn, node, |client| client.handle_opened(result));
         self.forget_if_empty(unopened, node.databases);
     }
@@ -211,12 +211,16 @@ impl Clients {
         node: &mut Context<'_>,
     ) {
         node.databases.note_ran(db);
-        let holder = matches!(progress, Progress::NeedsLock { .. })
-            .then(|| node.databases.get(db)?.database.lock_holder())
-            .flatten()
-            .map(|holder| ConnectionId(holder.0))
-            .filter(|holder| *holder != conn)
-            .map(|holder| (holder, self.is(holder, Client::runs_nothing)));
+        let holder = if matches!(progress, Progress::NeedsLock { .. })
+            && let Some(state) = node.databases.get(db)
+            && let Some(writer) = state.database.lock_holder()
+            && writer.0 != conn.0
+        {
+            let holder = ConnectionId(writer.0);
+            Some((holder, self.is(holder, Client::runs_nothing)))
+        } else {
+            None
+        };
         self.with(conn, node, |client| client.handle_ran(db, progress, holder));
     }
 
@@ -240,9 +244,10 @@ impl Clients {
             QueueEffect::Reserved(conn) => {
                 let is_taken = self.with(conn, node, |client| client.take_reservation(db)) == Some(true);
                 if let Some(state) = node.databases.get_mut(db) {
-                    match is_taken {
-                        true => state.queue.run_reservation(conn, node.now),
-                        false => state.queue.end_reservation(conn),
+                    if is_taken {
+                        state.queue.run_reservation(conn, node.now);
+                    } else {
+                        state.queue.end_reservation(conn);
                     }
                     state.sync_grant();
                     self.start_granted(conn, db, node);

@@ -259,7 +259,9 @@ impl DiskSpace {
     pub fn handle_restored(&mut self) {
         self.growth.uncovered = 0;
         self.failed = None;
-        self.writing.iter_mut().for_each(|writing| writing.covers = 0);
+        if let Some(writing) = &mut self.writing {
+            writing.covers = 0;
+        }
         self.want_round(Cause::Growth);
     }
 
@@ -335,7 +337,9 @@ impl DiskSpace {
             self.growth.allowance = holdings.share();
         }
         self.round = None;
-        self.last.pages.take_if(|_| snapshot.is_none());
+        if snapshot.is_none() {
+            self.last.pages = None;
+        }
         if let Some(form) = snapshot {
             // Another round would let the log reserve space again. One follows the snapshot.
             self.next_round = None;

@@ -118,7 +118,8 @@ impl Backpressure {
             *admitted = 0;
             return false;
         }
-        let (Some(first), Some(last)) = (append.entries.first(), append.entries.last()) else { return false };
+        let Some(first) = append.entries.first() else { return false };
+        let last = append.entries.last().unwrap_or(first);
         let has = |index, term| consensus.term_at(index) == Some(term);
         let fits = append.prev_index >= consensus.commit_index() && has(append.prev_index, append.prev_term);
         if !fits || append.term < consensus.term() || consensus.is_installing() {

@@ -108,7 +108,7 @@ impl Quarantine {
     }
 
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.repair_at.filter(|_| !self.is_repairing)
+        if self.is_repairing { None } else { self.repair_at }
     }
 
     /// Call [`Self::enforce`] and [`Self::advance`] afterwards.
@@ -178,7 +178,9 @@ impl Quarantine {
 
     /// Brings databases and consensus in line with the last event.
     pub fn enforce(&mut self, databases: &Databases, consensus: &mut Consensus, now: Time) {
-        self.repair_at.take_if(|_| self.damaged.is_empty());
+        if self.damaged.is_empty() {
+            self.repair_at = None;
+        }
         if !self.is_active() {
             consensus.set_declines_leadership(false);
             if self.succession.take().is_none() {

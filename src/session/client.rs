@@ -198,7 +198,9 @@ impl Client {
         let malformed = |text: String| Failure::new(REQUEST_TYPE.code, text);
         let mut request = Subscription::decode(body).map_err(|error| malformed(error.to_string()))?;
         self.rights.select(&mut request.databases)?;
-        self.refusal.clone().map_or(Ok(()), Err)?;
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.clone());
+        }
         Next::other(SessionEvent::Follow(Box::new(request)))
     }
 
@@ -219,7 +221,9 @@ impl Client {
         if self.database.is_some() {
             return Err(ALREADY_OPEN);
         }
-        self.refusal.clone().map_or(Ok(()), Err)?;
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.clone());
+        }
         Ok(Next::Ask(
             RequestKind::Open { follower_reads },
             SessionEvent::Open { name: name.to_vec(), follower_reads, detail },
@@ -245,7 +249,10 @@ impl Client {
 
     /// The statements of database `db`; only number 0 exists.
     fn statements(&mut self, db: impl Into<u64>) -> Result<&mut Statements, Failure> {
-        self.database.as_mut().filter(|_| db.into() == 0).ok_or(NO_DATABASE)
+        if db.into() != 0 {
+            return Err(NO_DATABASE);
+        }
+        self.database.as_mut().ok_or(NO_DATABASE)
     }
 
     fn live(&mut self, db: u32, stmt: u32) -> Result<&mut Statements, Failure> {

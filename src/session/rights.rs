@@ -80,7 +80,9 @@ impl Rights {
 
     /// Checks the databases that it wants to follow. An empty list, which stands for all, becomes that of its own.
     pub(super) fn select(&self, names: &mut Vec<Vec<u8>>) -> Result<(), Failure> {
-        if let Some(limits) = self.0.as_ref().filter(|_| names.is_empty()) {
+        if let Some(limits) = &self.0
+            && names.is_empty()
+        {
             names.extend(limits.databases.iter().filter(|name| !name.is_empty()).cloned());
             return if names.is_empty() { Err(failure::database_not_allowed(b"")) } else { Ok(()) };
         }

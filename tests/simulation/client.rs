@@ -130,9 +130,11 @@ impl Client {
 
     /// A sample is read before the first write, which may refresh the transaction, and again after it.
     fn may_read_sample(&self) -> bool {
-        let written = self.transaction.as_ref().filter(|_| !self.only_reads && !self.immediate);
-        written
-            .is_some_and(|rows| if self.sample.is_some() { !rows.is_empty() } else { self.pinned.is_none() })
+        if self.only_reads || self.immediate {
+            return false;
+        }
+        let Some(written) = &self.transaction else { return false };
+        if self.sample.is_some() { !written.is_empty() } else { self.pinned.is_none() }
     }
 
     fn read_sample(&mut self, node: &mut Node) {

@@ -68,7 +68,7 @@ impl Place {
     }
 
     fn awake(&mut self) -> Option<&mut Node> {
-        self.node.as_mut().filter(|_| !self.paused)
+        if self.paused { None } else { self.node.as_mut() }
     }
 }
 

@@ -96,7 +96,10 @@ impl StatementTable {
 
     /// A text that is shown as it is.
     pub fn label(&self, database: &[u8], sql: &str) -> Option<Arc<StatementText>> {
-        let key = self.is_on.then(|| hash((database, sql)))?;
+        if !self.is_on {
+            return None;
+        }
+        let key = hash((database, sql));
         Some(match self.rows.get(&key) {
             Some(row) => Arc::clone(&row.text),
             None => Arc::new(StatementText { key, database: database.into(), sql: sql.into() }),

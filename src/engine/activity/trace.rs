@@ -160,7 +160,9 @@ impl ConnectionTrace {
         totals.max_ns = took;
         totals.errors = failure.is_some().into();
         totals.conflicts = failure.is_some_and(|it| it & 0xff == code::BUSY).into();
-        if let Some(text) = self.text.as_ref().filter(|_| call != CallKind::Prepare || failure.is_some()) {
+        if let Some(text) = &self.text
+            && (call != CallKind::Prepare || failure.is_some())
+        {
             monitor.table.record(text, &totals, now);
         }
         let took = Duration::from_nanos(took);
@@ -224,7 +226,10 @@ impl ConnectionTrace {
     /// Logs, once, a statement or a hold of the lock that has become slow and may never end.
     pub fn check(&mut self, is_running: bool, holds_lock: bool, log: &mut SlowLog, now: Time) {
         let id = self.id;
-        if let Some(request) = self.request.as_mut().filter(|it| is_running && !it.is_logged) {
+        if is_running
+            && let Some(request) = &mut self.request
+            && !request.is_logged
+        {
             let idle = request.paused_ns + request.totals.lock_wait_ns;
             let age = Duration::from_nanos(ns(request.since, now).saturating_sub(idle));
             request.is_logged = log.is_slow(age);
@@ -239,7 +244,11 @@ impl ConnectionTrace {
                 log.check_later(age, now);
             }
         }
-        if let Some(hold) = holds_lock.then(|| self.note_lock()).filter(|hold| !hold.is_logged) {
+        if !holds_lock {
+            return;
+        }
+        let hold = self.note_lock();
+        if !hold.is_logged {
             let age = now.since(hold.since);
             hold.is_logged = log.is_slow(age);
             if hold.is_logged {

@@ -48,7 +48,8 @@ impl Writers {
 
     /// Adds a writer at the end, or a hurried one at the place that it gave up a moment ago.
     pub fn push(&mut self, writer: Writer, now: Time) {
-        match writer.gives_up.and_then(|_| self.absent.remove(&writer.conn)) {
+        let earlier = if writer.gives_up.is_some() { self.absent.remove(&writer.conn) } else { None };
+        match earlier {
             Some((Writer { deadline, .. }, Absence::GaveUp(until))) if now <= until => {
                 self.put_back(Writer { deadline, ..writer });
             }
@@ -81,7 +82,9 @@ impl Writers {
 
     /// Ends the grant of `conn`, if it has one.
     pub fn take_granted(&mut self, conn: ConnectionId) -> Option<Writer> {
-        self.absent.get(&conn).filter(|(_, absence)| *absence == Absence::Granted)?;
+        if !matches!(self.absent.get(&conn), Some((_, Absence::Granted))) {
+            return None;
+        }
         self.absent.remove(&conn).map(|(writer, _)| writer)
     }
 

@@ -168,7 +168,9 @@ impl Drain {
             Self::Waiting { requests, admits_readers, check, until } => {
                 let early = programs_busy_until(*until, false, clients, node);
                 let busy = early.or_else(|| programs_busy_until(*until, true, clients, node));
-                if let Some(busy) = busy.filter(|_| node.replica.is_ready()) {
+                if let Some(busy) = busy
+                    && node.replica.is_ready()
+                {
                     *admits_readers = early.is_some();
                     *check = busy;
                     return None;

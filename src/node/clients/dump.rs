@@ -129,7 +129,9 @@ impl Image {
         let pages = self.next_pages(count);
         let name = self.pin.database.name();
         for run in pages.chunk_by(|(one, _), (next, _)| one.0 + 1 == next.0) {
-            if let (Some(_), Some((first, page))) = (&self.replaced, run.first()) {
+            if self.replaced.is_some()
+                && let Some((first, page)) = run.first()
+            {
                 let offset = u64::from(first.0 - 1) * page.len() as u64;
                 parts.push(extension::encode_part(name, offset, run.len() * page.len()).into());
             }
@@ -198,7 +200,9 @@ impl Dump {
     fn take(&mut self, parts: &mut Vec<Arc<[u8]>>) -> Vec<DatabaseId> {
         let mut whole = Vec::new();
         let mut left = PAGES_AT_ONCE;
-        while let Some(image) = self.images.front_mut().filter(|_| left > 0) {
+        while left > 0
+            && let Some(image) = self.images.front_mut()
+        {
             left -= image.take(left, parts);
             if image.done < image.version.n_pages() {
                 break;

@@ -170,7 +170,11 @@ impl Clients {
 
 /// Returns whether `who` is a reader in this process, and has lost version `seq` now.
 fn revoke_local_pin(who: WriterId, db: DatabaseId, seq: u64, node: &mut Context<'_>) -> bool {
-    let state = node.databases.get(db).filter(|_| who >= WriterId::FIRST_LOCAL);
-    let garbage = state.and_then(|state| state.database.kept_pin(who)?.revoke(seq));
-    garbage.map(|garbage| node.databases.note_garbage(garbage)).is_some()
+    if who < WriterId::FIRST_LOCAL {
+        return false;
+    }
+    let Some(state) = node.databases.get(db) else { return false };
+    let Some(garbage) = state.database.kept_pin(who).and_then(|pin| pin.revoke(seq)) else { return false };
+    node.databases.note_garbage(garbage);
+    true
 }

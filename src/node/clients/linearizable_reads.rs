@@ -47,8 +47,8 @@ impl ReadQueue {
 
     /// The next read that is confirmed, if all up to this one are.
     pub fn poll_confirmed(&mut self, up_to: ReadIndexId) -> Option<(ReadIndexId, ConnectionId)> {
-        self.requested.front().filter(|(ticket, _)| *ticket <= up_to)?;
-        self.requested.pop_front()
+        let &(ticket, _) = self.requested.front()?;
+        if ticket <= up_to { self.requested.pop_front() } else { None }
     }
 
     /// The leadership has ended: no read index will be confirmed.
@@ -202,7 +202,7 @@ impl Confirmation {
 
     /// Whether the reply must still wait for a read index, although its version is committed.
     pub fn blocks_reply(&mut self, holds_reply: bool) -> bool {
-        if let (Wait::Requested(ticket), true) = (self.reply, holds_reply) {
+        if holds_reply && let Wait::Requested(ticket) = self.reply {
             self.reply = Wait::BlocksReply(ticket);
         }
         matches!(self.reply, Wait::BlocksReply(_))

@@ -253,9 +253,10 @@ impl Clients {
 /// The leader, if this node is a voter; other nodes reply that there is none, except to old clients.
 fn leader_reply(legacy: bool, node: &Context<'_>) -> Reply {
     let own = node.consensus.configuration().get(node.config.id());
-    match node.consensus.leader_place().filter(|_| legacy || own.is_some_and(|own| own.role == Role::Voter)) {
-        Some((id, address)) => Reply::Server { id, address: address.into() },
-        None => Reply::Server { id: NodeId(0), address: Vec::new() },
+    let is_voter = own.is_some_and(|own| own.role == Role::Voter);
+    match node.consensus.leader_place() {
+        Some((id, address)) if legacy || is_voter => Reply::Server { id, address: address.into() },
+        _ => Reply::Server { id: NodeId(0), address: Vec::new() },
     }
 }
 

@@ -139,7 +139,10 @@ impl ClusterAdmission {
 
     /// A new identity, if this node leads a cluster without one. A follower that had one would have sent it by now.
     pub fn make(&self, node: NodeStatus<'_>) -> Option<ClusterIdentity> {
-        let origin = self.makes.filter(|_| self.identity.is_none())?;
+        if self.identity.is_some() {
+            return None;
+        }
+        let origin = self.makes?;
         let has_history = || match origin {
             // A start alone founds no cluster: the directory may be emptied, or an old copy that the C library wrote.
             Origin::Bootstrapped if !node.consensus.has_former_cluster() => {
@@ -153,7 +156,10 @@ impl ClusterAdmission {
 
     /// A leader's identity with the nodes that were added after a recovery, so that they may exchange their earlier one.
     pub fn include_members(&self, node: NodeStatus<'_>) -> Option<ClusterIdentity> {
-        let own = self.identity().filter(|_| node.replica.is_leading())?;
+        if !node.replica.is_leading() {
+            return None;
+        }
+        let own = self.identity()?;
         let members = node.consensus.configuration().servers.iter().map(|server| server.id);
         own.including(members.filter(|id| *id != node.config.id()))
     }
@@ -216,7 +222,8 @@ impl ClusterAdmission {
                 ))
             }
             PeerAdmission::Always | PeerAdmission::IfMember => {
-                Ok(theirs.filter(|_| self.relation(theirs, id, node) == Relation::Successor).cloned())
+                let is_successor = self.relation(theirs, id, node) == Relation::Successor;
+                Ok(if is_successor { theirs.cloned() } else { None })
             }
         }
     }

@@ -30,8 +30,11 @@ pub(in crate::node) fn suspects(
     config: &CoreConfig,
     now: Time,
 ) -> Vec<(DatabaseId, ConnectionId)> {
+    if config.timeouts.idle.is_none() {
+        return Vec::new();
+    }
     let idle = databases.idle_holders().filter(|(.., since)| now.since(*since) >= GRACE);
-    idle.filter(|_| config.timeouts.idle.is_some()).map(|(db, conn, _)| (db, conn)).collect()
+    idle.map(|(db, conn, _)| (db, conn)).collect()
 }
 
 /// The latest time at which a frozen member's machine can have stopped. `None` if there is no such member, or if

@@ -185,8 +185,12 @@ impl LeaderMonitor {
         };
         for voter in view.configuration.voters() {
             let _ = write!(line, "; node {} at {}: ", voter.id, voter.address);
-            let Some(contact) = self.contacts.get(&voter.id).filter(|_| voter.id != view.id) else {
-                line.push_str(if voter.id == view.id { "this one" } else { "never heard from" });
+            if voter.id == view.id {
+                line.push_str("this one");
+                continue;
+            }
+            let Some(contact) = self.contacts.get(&voter.id) else {
+                line.push_str("never heard from");
                 continue;
             };
             let _ = match contact.last_received {

@@ -174,13 +174,18 @@ impl Membership {
 
     /// The client that has waited longest, if its change may begin now.
     pub fn poll_next(&mut self, consensus: &Consensus) -> Option<ConnectionId> {
-        self.queued.front().filter(|_| !consensus.is_changing())?;
+        if self.queued.is_empty() || consensus.is_changing() {
+            return None;
+        }
         self.queued.pop_front().map(|(conn, _)| conn)
     }
 
     /// The next client that has waited too long.
     pub fn poll_late(&mut self, now: Time) -> Option<ConnectionId> {
-        self.queued.front().filter(|(_, until)| *until <= now)?;
+        let &(_, until) = self.queued.front()?;
+        if now < until {
+            return None;
+        }
         self.queued.pop_front().map(|(conn, _)| conn)
     }
 

@@ -111,7 +111,7 @@ impl Peers {
     ) -> bool {
         let Opening { id, address, identity, receiver, has_offer } = opening;
         let own = node.config.id();
-        let receiver = receiver.filter(|_| !node.consensus.has_bug(SeededBug::UncheckedReceiver));
+        let receiver = if node.consensus.has_bug(SeededBug::UncheckedReceiver) { None } else { receiver };
         // Admission comes first: its reasons for a refusal say more.
         let admitted =
             self.admit(id, address, identity.as_deref(), node, outbox).and_then(|address| match receiver {
@@ -205,10 +205,12 @@ impl Peers {
             };
             let same = crowd_of(&|other| other == id);
             let strangers = crowd_of(&|other| node.consensus.configuration().get(other).is_none());
-            let crowd = match () {
-                () if same.len() > PEER_INBOUND_PER_ID_MAX => same,
-                () if strangers.len() > STRANGER_INBOUND_MAX => strangers,
-                () => return,
+            let crowd = if same.len() > PEER_INBOUND_PER_ID_MAX {
+                same
+            } else if strangers.len() > STRANGER_INBOUND_MAX {
+                strangers
+            } else {
+                return;
             };
             let silent = crowd.into_iter().filter(|(_, conn)| Some(*conn) != spared).min();
             let Some((_, conn)) = silent else { return };
@@ -271,7 +273,9 @@ impl Peers {
                     if superseded && is_refused_like_success(message, node.consensus.term()) {
                         continue;
                     }
-                    self.counts_of(id, node).into_iter().for_each(|counts| counts.messages += 1);
+                    if let Some(counts) = self.counts_of(id, node) {
+                        counts.messages += 1;
+                    }
                 }
                 _ => {}
             }

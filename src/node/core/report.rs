@@ -77,10 +77,11 @@ impl Core {
             is_damaged: self.unavailable().is_some() || self.replica.quarantine().hides(|_| true),
             applied: self.replica.applied_index(),
             term: self.consensus.term(),
-            lease: self
-                .consensus
-                .read_lease()
-                .filter(|_| self.replica.is_ready() || !self.consensus.is_leader()),
+            lease: if self.replica.is_ready() || !self.consensus.is_leader() {
+                self.consensus.read_lease()
+            } else {
+                None
+            },
             up_to_date_at: self.consensus.up_to_date_at(),
         }
     }

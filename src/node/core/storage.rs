@@ -281,7 +281,7 @@ impl Core {
 
     /// Requests entries from the disk, once there is memory for their pages.
     pub(super) fn read_entries(&mut self, first: Index, last: Index, now: Time) {
-        let store = self.databases.page_store().filter(|_| first > self.replica.applied_index());
+        let store = if first > self.replica.applied_index() { self.databases.page_store() } else { None };
         if self.backpressure.read_entries((first, last), store, self.snapshots.space(), &mut self.outbox) {
             let text = "database or disk is full: the page file has no space for the rest of the log";
             let failure = Failure::new(failure::FULL.code, text);

@@ -121,7 +121,7 @@ impl Snapshotter {
     }
 
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.watch.poll_timeout().filter(|_| !self.stops)
+        if self.stops { None } else { self.watch.poll_timeout() }
     }
 
     pub fn handle_timeout(&mut self, now: Time) {
@@ -150,7 +150,9 @@ impl Snapshotter {
         let end = meta.index.next().0;
         let before = consensus.first_index();
         let retained = Index(end.saturating_sub(self.retained(meta.index, consensus, data)));
-        consensus.compact(meta, followed.filter(|_| self.space.is_ample(data)).fold(retained, Index::min));
+        let first_kept =
+            if self.space.is_ample(data) { followed.fold(retained, Index::min) } else { retained };
+        consensus.compact(meta, first_kept);
         if consensus.first_index() > before {
             self.shortened = Some(end.saturating_sub(consensus.first_index().0));
             self.space.measure();
@@ -163,7 +165,11 @@ impl Snapshotter {
             match self.space.poll_step()? {
                 SpaceStep::Files(request) => outbox
                     .push(Effect::FreeSpace(SpaceRequest { trailing: self.shortened.take(), ..request })),
-                SpaceStep::Pages => databases.page_store().iter().for_each(|store| store.request_release()),
+                SpaceStep::Pages => {
+                    if let Some(store) = databases.page_store() {
+                        store.request_release();
+                    }
+                }
                 SpaceStep::Snapshot(form) => return Some(form),
             }
         }
@@ -236,10 +242,11 @@ impl Snapshotter {
         followed: impl Iterator<Item = Index>,
         data: DataSize,
     ) -> u64 {
-        let followed = followed
-            .filter(|next| *next > self.schedule.covered())
-            .min()
-            .filter(|_| self.space.is_ample(data));
+        let followed = if self.space.is_ample(data) {
+            followed.filter(|next| *next > self.schedule.covered()).min()
+        } else {
+            None
+        };
         let Some((meta, trailing)) = &mut self.in_flight else { return u64::MAX };
         if let Some(awaited) = consensus.first_awaited().into_iter().chain(followed).min() {
             *trailing = (*trailing).max(meta.index.0.saturating_add(1).saturating_sub(awaited.0));

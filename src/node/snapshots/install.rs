@@ -66,7 +66,9 @@ impl Intake {
         now: Time,
     ) -> bool {
         // The same or another leader starts again; the old connection may never be closed.
-        if let Some(old) = self.conn().filter(|_| self.leader_term <= head.term) {
+        if let Some(old) = self.conn()
+            && self.leader_term <= head.term
+        {
             self.handle_gone(old, consensus, outbox);
         }
         match consensus.handle_snapshot_offer(from, address, head.clone(), now) {
@@ -118,7 +120,10 @@ impl Intake {
         if !matches!(self.stage, Stage::None | Stage::Installing) && self.leader_term < consensus.term() {
             self.cancel("the term of its leader is over", consensus, outbox);
         }
-        let silent = self.conn().filter(|_| self.poll_timeout().is_some_and(|at| at <= now))?;
+        let silent = self.conn()?;
+        if now < self.poll_timeout()? {
+            return None;
+        }
         self.cancel("no more data arrived", consensus, outbox);
         Some(silent)
     }

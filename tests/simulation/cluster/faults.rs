@@ -145,7 +145,9 @@ impl Cluster {
         }
         let old_time = self.below(2) == 0;
         let now = self.places[place].clock(self.now);
-        if let Some(node) = self.places[place].awake().filter(|_| !old_time) {
+        if let Some(node) = self.places[place].awake()
+            && !old_time
+        {
             node.now = now;
         }
         for which in 0..self.clients.len() {

@@ -37,7 +37,8 @@ impl Cluster {
     pub fn run_on_small_disks(&mut self, counts: &mut Counts) -> Result<(), String> {
         (0..self.places.len()).try_for_each(|place| self.start(place))?;
         self.write_until_done("CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, pad)")?;
-        let large = self.leaders().first().copied().filter(|_| self.below(3) == 0);
+        let leader = self.leaders().first().copied();
+        let large = if leader.is_some() && self.below(3) == 0 { leader } else { None };
         for place in (0..self.places.len()).filter(|place| Some(*place) != large) {
             let disk = &self.places[place].disk;
             disk.set_capacity(Some(disk.used_bytes() + (10 + self.prng.below(60)) * PAGE));

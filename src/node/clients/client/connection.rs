@@ -73,7 +73,9 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         let statements = &mut self.client.statements;
         statements.changed_from = None;
         // The session counts a statement as prepared with this reply, too.
-        if let (Some((stmt, prepared)), Reply::Prepared { .. }) = (statements.preparing.take(), &reply) {
+        if let Some((stmt, prepared)) = statements.preparing.take()
+            && matches!(reply, Reply::Prepared { .. })
+        {
             statements.prepared.insert(stmt, (prepared, self.client.trace.text()));
         }
         if let Reply::Failure(failure) = &reply {
@@ -141,7 +143,9 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         let refusal = self.node.check_intact(|it| it == name).err();
         self.client.options.only_replaces = refusal.is_some();
         let may_replace = || self.node.stays_leader() && !self.client.is_read_only();
-        if let Some(failure) = refusal.filter(|_| !may_replace()) {
+        if let Some(failure) = refusal
+            && !may_replace()
+        {
             return self.fail(failure);
         }
         if !matches!(self.client.sql, SqlState::None) {

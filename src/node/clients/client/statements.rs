@@ -89,7 +89,10 @@ impl ActiveClient<'_, '_> {
         if let Sql::Pages(request) = &sql {
             access.check(request, leads)?;
         }
-        let db = self.client.database.filter(|_| self.client.is_idle()).ok_or(failure::NO_DATABASE)?;
+        if !self.client.is_idle() {
+            return Err(failure::NO_DATABASE);
+        }
+        let db = self.client.database.ok_or(failure::NO_DATABASE)?;
         self.check_quarantine(db, &sql)?;
         self.client.statements.running = self.classify(db, &sql);
         let client = &mut *self.client;

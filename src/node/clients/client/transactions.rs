@@ -27,9 +27,11 @@ impl ActiveClient<'_, '_> {
     pub(super) fn run_read(&mut self, db: DatabaseId, sql: Sql) {
         let conn = self.conn;
         let now = self.node.now;
-        let first = self.first_read(&sql).filter(|_| self.node.replica.is_leading());
+        let first = self.first_read(&sql);
         let Some(state) = self.node.databases.get_mut(db) else { return };
-        if let Some(first) = first.filter(|_| state.queue.may_reserve(conn))
+        if let Some(first) = first
+            && self.node.replica.is_leading()
+            && state.queue.may_reserve(conn)
             && state.forecasts.handle_first_read(conn, first, state.database.committed_seq(), now)
         {
             self.client.sql = SqlState::AwaitsLock { request: Some(SqlRequest::Client(sql)), since: now };
@@ -78,9 +80,12 @@ impl ActiveClient<'_, '_> {
     pub(super) fn note_reply_waits(&mut self, waits: bool) {
         let state = self.client.database.and_then(|db| self.node.databases.get(db));
         if state.is_some_and(|state| state.queue.is_reserved_by(self.conn)) {
-            self.on_database(|state, conn, now| match waits {
-                true => state.queue.stop_reservation(conn, now),
-                false => state.queue.run_reservation(conn, now),
+            self.on_database(|state, conn, now| {
+                if waits {
+                    state.queue.stop_reservation(conn, now);
+                } else {
+                    state.queue.run_reservation(conn, now);
+                }
             });
         }
     }
@@ -91,7 +96,10 @@ impl ActiveClient<'_, '_> {
         let now = self.node.now;
         let before = std::mem::replace(&mut self.client.transaction.stage, outcome.stage);
         self.counters.refreshed += u64::from(outcome.refreshed);
-        let Some(state) = self.node.databases.get_mut(db).filter(|_| before != Stage::None) else { return };
+        let Some(state) = self.node.databases.get_mut(db) else { return };
+        if before == Stage::None {
+            return;
+        }
         if let Some(read) = outcome.observed {
             state.forecasts.handle_read(conn, read);
         }
@@ -118,7 +126,10 @@ impl ActiveClient<'_, '_> {
         writes_on: bool,
     ) -> Option<u64> {
         let provisional = &mut self.client.transaction.provisional;
-        let earlier = provisional.take().filter(|_| !self.node.consensus.has_bug(SeededBug::ProvisionalEnd));
+        let mut earlier = provisional.take();
+        if self.node.consensus.has_bug(SeededBug::ProvisionalEnd) {
+            earlier = None;
+        }
         let is_lost = |seq: &u64| self.node.was_discarded(db, *seq);
         if let Some(lost) = published.filter(is_lost).or(earlier.filter(is_lost)) {
             return Some(lost);

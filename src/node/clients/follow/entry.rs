@@ -138,7 +138,9 @@ impl OutgoingEntry {
                 None => self.write_pages(bytes, out),
             }
         }
-        self.name.take().into_iter().for_each(|name| self.write_database(&name, None, out));
+        if let Some(name) = self.name.take() {
+            self.write_database(&name, None, out);
+        }
         Ok(true)
     }
 

@@ -270,7 +270,9 @@ impl Stream {
                     Loaded::Reading => break,
                     Loaded::Ready(entry) => self.entry = entry,
                 }
-                if let (Phase::Copying(copy), Some(entry)) = (&mut self.phase, &self.entry) {
+                if let Phase::Copying(copy) = &mut self.phase
+                    && let Some(entry) = &self.entry
+                {
                     copy.handle_entry(entry);
                 }
             }
