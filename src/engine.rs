@@ -6,7 +6,6 @@ pub mod apply;
 pub mod class;
 pub mod databases;
 pub mod forecast;
-pub mod gathering;
 pub mod jobs;
 pub mod proposer;
 pub mod scheduler;

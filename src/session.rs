@@ -15,7 +15,6 @@ mod connection;
 mod event;
 mod output;
 mod rights;
-mod statements;
 
 #[cfg(test)]
 mod tests;

@@ -5,17 +5,15 @@
 //! version is committed, unless the core sends it as provisional. Databases are kept in the order in which this node learned of them, which is their
 //! order in snapshots.
 
-mod marks;
 mod state;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::scheduler::{ConnectionId, QueueEffect, Timeouts};
 use crate::base::limits::TRANSACTION_BYTES_MAX;
 use crate::base::{Index, Prng, Time};
 use crate::pages::{CommitDenied, Database, Garbage, PageStore, ReadCheck, Version};
-use marks::Marks;
 pub use state::DatabaseState;
 
 /// Number of a database in the node's list. It is never used again for another one.
@@ -490,6 +488,40 @@ impl Databases {
                 self.touched.insert(*db);
             }
         }
+    }
+}
+
+/// A sorted set of databases. It rarely has more than one element: a tree would allocate memory each time.
+#[derive(Debug, Default)]
+struct Marks(VecDeque<DatabaseId>);
+
+impl Marks {
+    fn insert(&mut self, db: DatabaseId) {
+        if let Err(at) = self.0.binary_search(&db) {
+            self.0.insert(at, db);
+        }
+    }
+
+    fn remove(&mut self, db: &DatabaseId) {
+        if let Ok(at) = self.0.binary_search(db) {
+            self.0.remove(at);
+        }
+    }
+
+    fn first(&self) -> Option<DatabaseId> {
+        self.0.front().copied()
+    }
+
+    fn pop_first(&mut self) -> Option<DatabaseId> {
+        self.0.pop_front()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
     }
 }
 

@@ -21,7 +21,6 @@ pub mod pages;
 pub mod reader_limits;
 pub mod report;
 mod requests;
-mod told;
 mod waits;
 mod watchers;
 
@@ -47,7 +46,7 @@ use follow::Streams;
 use head_start::HeadStart;
 use linearizable_reads::ReadQueue;
 use reader_limits::Readers;
-use told::Told;
+use report::Told;
 use waits::Waits;
 
 /// All clients of the node.

@@ -4,6 +4,5 @@ pub mod admission;
 pub(in crate::node) mod frozen_members;
 mod impostors;
 pub(in crate::node) mod leader_monitor;
-mod member_log;
 pub(in crate::node) mod membership;
 pub(in crate::node) mod peers;

@@ -4,4 +4,3 @@ pub(in crate::node) mod create;
 pub(in crate::node) mod install;
 pub mod policy;
 pub mod retention;
-mod space_watch;

@@ -2,7 +2,9 @@
 //!
 //! The checks have C's order: schema and body (in the codec), leadership, database, statement.
 
-use crate::base::limits::DATABASE_NAME_BYTES_MAX;
+use std::collections::BTreeSet;
+
+use crate::base::limits::{DATABASE_NAME_BYTES_MAX, PREPARED_STATEMENTS_MAX};
 use crate::base::{NodeId, Role, memory};
 use crate::codec::client::archived::ArchiveHealth;
 use crate::codec::client::failure::{
@@ -21,7 +23,6 @@ use crate::codec::client::{
 
 use super::event::{CloseReason, MemberInfo, Reply, SessionEvent, Sql};
 use super::rights::Rights;
-use super::statements::Statements;
 
 /// State of the client in a session.
 #[derive(Debug, Default)]
@@ -343,4 +344,37 @@ fn encode_servers<'a>(kind: RequestKind, servers: &'a [MemberInfo]) -> Vec<u8> {
     let RequestKind::Cluster(format) = kind else { panic!("a list of servers is not a reply to {kind:?}") };
     let entry = |it: &'a MemberInfo| ServerEntry { id: it.id, address: &it.address, role: it.role };
     Response::Servers { format, servers: servers.iter().map(entry).collect() }.encode()
+}
+
+/// The ids of the prepared statements. A new statement gets the lowest free id, starting from 0.
+#[derive(Debug, Default)]
+pub(super) struct Statements {
+    /// All ids from here on are unused.
+    end: u32,
+    /// Free ids below `end`.
+    holes: BTreeSet<u32>,
+}
+
+impl Statements {
+    /// The id of the next statement; `None` while the most statements are in use.
+    fn next_id(&self) -> Option<u32> {
+        self.holes.first().copied().or((self.end < PREPARED_STATEMENTS_MAX).then_some(self.end))
+    }
+
+    /// Marks `id`, which [`Statements::next_id`] returned, as used.
+    fn take(&mut self, id: u32) {
+        if !self.holes.remove(&id) {
+            self.end = self.end.max(id.saturating_add(1));
+        }
+    }
+
+    /// Whether a statement has this id.
+    fn is_live(&self, id: u32) -> bool {
+        id < self.end && !self.holes.contains(&id)
+    }
+
+    /// Frees the id of a statement.
+    fn free(&mut self, id: u32) {
+        self.holes.insert(id);
+    }
 }

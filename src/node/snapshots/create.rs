@@ -4,9 +4,10 @@
 //! A leader's databases may be ahead of its log on disk. Its snapshot pins their versions at once, but is written only
 //! when the log has caught up with them.
 
+use std::time::Duration;
+
 use super::policy::{SnapshotPolicy, SnapshotSchedule};
 use super::retention::{Compaction, KeepLog, Retention};
-use super::space_watch::SpaceWatch;
 use crate::base::{Entry, Event, FileUsage, Index, SpaceRequest, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::Consensus;
@@ -303,5 +304,42 @@ impl Snapshotter {
         self.stops = true;
         self.in_flight = None;
         self.waiting = None;
+    }
+}
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// With no more to give back than this, an idle node does not wake up.
+const WATCHED_BYTES_MIN: u64 = 16 << 20;
+
+/// Periodic check of the disk space while old log is kept. Other programs may fill the disk, and a quiet node has no other
+/// reason to measure it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum SpaceWatch {
+    #[default]
+    Off,
+    Until(Time),
+    Measuring,
+}
+
+impl SpaceWatch {
+    pub fn poll_timeout(self) -> Option<Time> {
+        if let Self::Until(time) = self { Some(time) } else { None }
+    }
+
+    /// Returns whether to measure now.
+    pub fn handle_timeout(&mut self, now: Time) -> bool {
+        let is_due = self.poll_timeout().is_some_and(|time| time <= now);
+        if is_due {
+            *self = Self::Measuring;
+        }
+        is_due
+    }
+
+    /// Returns whether the check has waited for this measurement.
+    pub fn handle_files(&mut self, files: FileUsage, now: Time) -> bool {
+        let next = self.poll_timeout().unwrap_or(now.after(WATCH_INTERVAL));
+        let next = if files.obsolete > WATCHED_BYTES_MIN { Self::Until(next) } else { Self::Off };
+        std::mem::replace(self, next) == Self::Measuring
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::codec::client::pages::{Access, PagesRequest};
-use crate::engine::gathering::DELAY_MAX;
+use crate::engine::proposer::DELAY_MAX;
 use crate::node::clients::pages::PagesAccess;
 
 const AUTOCOMMIT: Access = Access::Write { shows_no_row: true };
