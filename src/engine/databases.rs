@@ -51,15 +51,15 @@ pub struct Databases {
     writable: Result<(), CommitDenied>,
     transaction_max: u64,
     /// Databases whose queues may have effects. Only these are checked, as with the next four sets.
-    touched: Marks,
+    touched: DatabaseSet,
     /// Databases whose queues have a timeout.
-    timed: Marks,
+    timed: DatabaseSet,
     /// Databases that may have transactions to propose.
-    unproposed: Marks,
+    unproposed: DatabaseSet,
     /// Databases with newly committed versions: replies that waited for them may leave.
-    moved: Marks,
+    newly_committed: DatabaseSet,
     /// Databases whose queues are paused.
-    paused: Marks,
+    paused: DatabaseSet,
     /// Writers wait for a snapshot that needs the disk space.
     holds_writers: bool,
     /// The sum of the committed sizes.
@@ -90,11 +90,11 @@ impl Databases {
             sqlite_version,
             writable: Err(CommitDenied::NotLeader),
             transaction_max: TRANSACTION_BYTES_MAX,
-            touched: Marks::default(),
-            timed: Marks::default(),
-            unproposed: Marks::default(),
-            moved: Marks::default(),
-            paused: Marks::default(),
+            touched: DatabaseSet::default(),
+            timed: DatabaseSet::default(),
+            unproposed: DatabaseSet::default(),
+            newly_committed: DatabaseSet::default(),
+            paused: DatabaseSet::default(),
             holds_writers: false,
             bytes: 0,
             garbage: Vec::new(),
@@ -212,10 +212,14 @@ impl Databases {
             let last = state.database.entry_of(state.database.committed_seq());
             self.unknown_to = self.unknown_to.max(last);
         }
-        for marks in
-            [&mut self.touched, &mut self.timed, &mut self.unproposed, &mut self.moved, &mut self.paused]
-        {
-            marks.remove(&db);
+        for set in [
+            &mut self.touched,
+            &mut self.timed,
+            &mut self.unproposed,
+            &mut self.newly_committed,
+            &mut self.paused,
+        ] {
+            set.remove(&db);
         }
     }
 
@@ -355,7 +359,7 @@ impl Databases {
         if let Some(state) = self.list.get(&db) {
             let garbage = commit(&state.database);
             self.note_size(db);
-            self.moved.insert(db);
+            self.newly_committed.insert(db);
             self.note_garbage(garbage);
         }
     }
@@ -378,7 +382,7 @@ impl Databases {
 
     /// Connections of the next database with newly committed versions whose replies may leave, in order.
     pub fn poll_released(&mut self) -> Option<Vec<ConnectionId>> {
-        let db = self.moved.pop_first()?;
+        let db = self.newly_committed.pop_first()?;
         Some(self.release(db))
     }
 
@@ -493,9 +497,9 @@ impl Databases {
 
 /// A sorted set of databases. It rarely has more than one element: a tree would allocate memory each time.
 #[derive(Debug, Default)]
-struct Marks(VecDeque<DatabaseId>);
+struct DatabaseSet(VecDeque<DatabaseId>);
 
-impl Marks {
+impl DatabaseSet {
     fn insert(&mut self, db: DatabaseId) {
         if let Err(at) = self.0.binary_search(&db) {
             self.0.insert(at, db);

@@ -23,9 +23,9 @@ use crate::base::limits::CONTENDED_STATEMENTS_MAX;
 /// How long evidence counts.
 const EVIDENCE_LASTS: Duration = Duration::from_secs(2);
 
-/// The first and the longest suspension. Each is four times the one before, unless that ended longer ago than `CALM`.
+/// The first and the longest suspension. Each is four times the one before, unless that ended longer ago than `BACKOFF_RESET`.
 const SUSPENSIONS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
-const CALM: Duration = Duration::from_secs(10);
+const BACKOFF_RESET: Duration = Duration::from_secs(10);
 
 /// A suspension lasts at least so many times as long as the transaction that caused it.
 const COST_FACTOR: u32 = 20;
@@ -54,7 +54,7 @@ impl Suspension {
     /// Reservations that were made before a suspension began do not extend it.
     fn begin(&mut self, at_least: Duration, now: Time) {
         if now >= self.until {
-            let before = if now.since(self.until) < CALM { self.length } else { Duration::ZERO };
+            let before = if now.since(self.until) < BACKOFF_RESET { self.length } else { Duration::ZERO };
             self.length = (before * 4).max(at_least).clamp(SUSPENSIONS.0, SUSPENSIONS.1);
             self.until = now.after(self.length);
         }

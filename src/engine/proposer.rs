@@ -38,7 +38,7 @@ pub struct Proposer {
     burst: bool,
     /// How often each database's finished transactions have waited for one more.
     waited: BTreeMap<DatabaseId, usize>,
-    gathering: Gathering,
+    commit_delay: CommitDelay,
     /// Taken from its database, but not in the log yet: it goes first.
     held: Option<Proposal>,
     /// An entry in flight ends a transaction that an earlier leader left incomplete.
@@ -81,7 +81,7 @@ impl Proposer {
             let state = databases.get(db).filter(|state| state.queue.holder().is_some_and(&commits_soon));
             let (finished, queued) =
                 state.map_or((0, 0), |state| (self.finished(db, &state.database), state.queue.waiting()));
-            if self.gathering.waits(db, finished, queued, now) {
+            if self.commit_delay.waits(db, finished, queued, now) {
                 databases.note_proposed(db);
                 continue;
             }
@@ -105,11 +105,11 @@ impl Proposer {
 
     /// When transactions have waited long enough for others.
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.gathering.poll_timeout()
+        self.commit_delay.poll_timeout()
     }
 
     pub fn handle_timeout(&mut self, databases: &mut Databases, now: Time) {
-        self.gathering.handle_timeout(now, |db| databases.note_ran(db));
+        self.commit_delay.handle_timeout(now, |db| databases.note_ran(db));
     }
 
     /// Whether [`Self::next`] has anything to look at.
@@ -222,7 +222,7 @@ impl Proposer {
         self.in_flight.clear();
         self.counts.clear();
         self.waited.clear();
-        self.gathering = Gathering::default();
+        self.commit_delay = CommitDelay::default();
         self.held = None;
         self.undone = false;
     }
@@ -240,9 +240,9 @@ pub const DELAY_MAX: Duration = Duration::from_millis(1);
 ///
 /// Databases whose finished transactions wait, and until when; `None` once that time has passed.
 #[derive(Debug, Default)]
-struct Gathering(BTreeMap<DatabaseId, Option<Time>>);
+struct CommitDelay(BTreeMap<DatabaseId, Option<Time>>);
 
-impl Gathering {
+impl CommitDelay {
     /// Whether so many `finished` transactions wait for the next one, behind which so many writers are `queued`.
     fn waits(&mut self, db: DatabaseId, finished: u64, queued: usize, now: Time) -> bool {
         let waits = (1..=queued as u64).contains(&finished)

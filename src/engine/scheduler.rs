@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::base::{Time, limits};
-use reservation::{Applicants, Reservation};
+use reservation::{Reservation, ReservationQueue};
 use writers::{Writer, Writers};
 
 /// Identifies a connection.
@@ -90,7 +90,7 @@ pub struct WriteQueue {
     /// When a granted write last ended.
     moved_at: Time,
     writers: Writers,
-    applicants: Applicants,
+    reservation_queue: ReservationQueue,
     effects: VecDeque<QueueEffect>,
 }
 
@@ -103,7 +103,7 @@ impl WriteQueue {
             paused: false,
             moved_at: Time::default(),
             writers: Writers::default(),
-            applicants: Applicants::default(),
+            reservation_queue: ReservationQueue::default(),
             effects: VecDeque::new(),
         }
     }
@@ -137,8 +137,8 @@ impl WriteQueue {
         self.enqueue(conn, Some(now.after(wait)), now);
     }
 
-    fn enqueue(&mut self, conn: ConnectionId, gives_up: Option<Time>, now: Time) {
-        self.writers.push(Writer { conn, deadline: now.after(self.timeouts.wait), gives_up }, now);
+    fn enqueue(&mut self, conn: ConnectionId, gives_up_at: Option<Time>, now: Time) {
+        self.writers.push(Writer { conn, deadline: now.after(self.timeouts.wait), gives_up_at }, now);
         self.grant_next();
     }
 
@@ -149,7 +149,7 @@ impl WriteQueue {
 
     /// The transaction of `conn` is about to read, and is expected to write later.
     pub fn handle_reservation_request(&mut self, conn: ConnectionId, now: Time) {
-        self.applicants.push(conn, now);
+        self.reservation_queue.push(conn, now);
         self.grant_next();
     }
 
@@ -307,10 +307,10 @@ impl WriteQueue {
             }
             self.end_reservation(owner);
         }
-        while self.applicants_timeout().is_some_and(|end| end <= now) {
-            self.effects.extend(self.applicants.pop().map(QueueEffect::NotReserved));
+        while self.reservation_queue_timeout().is_some_and(|end| end <= now) {
+            self.effects.extend(self.reservation_queue.pop().map(QueueEffect::NotReserved));
         }
-        self.writers.refuse_hurried(now, |conn| self.effects.push_back(QueueEffect::Busy(conn)));
+        self.writers.refuse_short_waiters(now, |conn| self.effects.push_back(QueueEffect::Busy(conn)));
         while self.pause_timeout().is_some_and(|end| end <= now)
             && let Some(conn) = self.writers.refuse_first()
         {
@@ -335,8 +335,8 @@ impl WriteQueue {
             self.busy_timeout(),
             self.idle_timeout(),
             self.reservation_timeout(),
-            self.applicants_timeout(),
-            self.writers.hurried_timeout(),
+            self.reservation_queue_timeout(),
+            self.writers.short_wait_timeout(),
             self.pause_timeout(),
         ])
     }
@@ -356,12 +356,12 @@ impl WriteQueue {
         let Holder::Reserved(_, reservation) = self.holder else { return None };
         let halfway = |deadline: Time| deadline.before(self.timeouts.wait / 2);
         let end = if self.waiting() > 0 { reservation.end() } else { None };
-        Time::earliest([end, self.writers.first_deadline().map(halfway), self.writers.hurried_timeout()])
+        Time::earliest([end, self.writers.first_deadline().map(halfway), self.writers.short_wait_timeout()])
     }
 
-    fn applicants_timeout(&self) -> Option<Time> {
+    fn reservation_queue_timeout(&self) -> Option<Time> {
         let idle = if let Holder::Transaction(_, since) = self.holder { since } else { None };
-        self.applicants.poll_timeout(self.timeouts.wait, idle)
+        self.reservation_queue.poll_timeout(self.timeouts.wait, idle)
     }
 
     /// When the first waiter is refused, if the holder keeps the write lock.
@@ -396,7 +396,7 @@ impl WriteQueue {
 
     /// Number of waiting connections.
     pub fn waiting(&self) -> usize {
-        self.writers.waiting() + self.applicants.len()
+        self.writers.waiting() + self.reservation_queue.len()
     }
 
     /// The connection that has the write lock, or may try to take it.
@@ -429,7 +429,7 @@ impl WriteQueue {
     fn forget_request(&mut self, conn: ConnectionId) {
         self.writers.forget(conn);
         self.effects.retain(|effect| !effect.is_answer_to(conn));
-        self.applicants.remove(conn);
+        self.reservation_queue.remove(conn);
     }
 
     /// Ends the request of `conn`, which does not wait any more.
@@ -441,7 +441,7 @@ impl WriteQueue {
         if self.holder != Holder::Nobody || self.paused {
             return;
         }
-        if let Some(conn) = self.applicants.take_turn(self.writers.waiting()) {
+        if let Some(conn) = self.reservation_queue.take_turn(self.writers.waiting()) {
             self.holder = Holder::Reserved(conn, Reservation::default());
             self.effects.push_back(QueueEffect::Reserved(conn));
         } else if let Some(conn) = self.writers.grant_first() {

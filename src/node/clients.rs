@@ -46,7 +46,7 @@ use follow::Streams;
 use head_start::HeadStart;
 use linearizable_reads::ReadQueue;
 use reader_limits::Readers;
-use report::Told;
+use report::ExternalStatus;
 use waits::Waits;
 
 /// All clients of the node.
@@ -62,7 +62,7 @@ pub(in crate::node) struct Clients {
     head_start: HeadStart,
     /// Interrupts that arrived together with their statements, in the order of the times when they take effect.
     early_interrupts: VecDeque<(Time, ConnectionId, u64)>,
-    told: Told,
+    external_status: ExternalStatus,
     counters: ClientCounters,
     events: VecDeque<ClientEvent>,
 }
@@ -134,12 +134,12 @@ impl Clients {
         self.reads.counts()
     }
 
-    pub fn told(&self) -> &Told {
-        &self.told
+    pub fn external_status(&self) -> &ExternalStatus {
+        &self.external_status
     }
 
     pub fn expect_archives(&mut self, stored: &str, now: Time) {
-        self.told.expect_archives(stored, now);
+        self.external_status.expect_archives(stored, now);
     }
 
     /// The session of a client that has not left.
@@ -331,11 +331,11 @@ impl Clients {
         let client = self.connected.get_mut(&conn)?;
         let mut active = ActiveClient::new(conn, client, &mut self.reads, &mut self.counters, node);
         let result = step(&mut active);
-        let goes_on = active.goes_on();
+        let needs_poll = active.needs_poll();
         let cancelled = client.take_cancelled();
         if client.is_finished() {
             self.connected.remove(&conn);
-        } else if goes_on {
+        } else if needs_poll {
             self.serve(conn, node);
         }
         if let Some((requester, outcome)) = cancelled

@@ -23,7 +23,7 @@ use super::effect::SnapshotForm;
 use crate::base::{FileUsage, SpaceRequest};
 use crate::engine::DataSize;
 use crate::pages::{MemoryBudget, PageUsage};
-use snapshot_cost::Holdings;
+use snapshot_cost::DiskUsage;
 pub(super) use snapshot_cost::table_bytes;
 
 /// Segments that should stay free beside the space for the next snapshot.
@@ -46,9 +46,9 @@ pub struct Situation {
     /// A snapshot may begin.
     pub may_snapshot: bool,
     /// It would cover more than the newest one.
-    pub has_news: bool,
+    pub has_new_entries: bool,
     /// The pause after a failed snapshot has not ended.
-    pub is_resting: bool,
+    pub is_backing_off: bool,
 }
 
 /// The report that a round waits for.
@@ -74,7 +74,7 @@ struct Round {
     stage: Stage,
     cause: Cause,
     /// A write was refused although enough seemed free: the round takes all steps.
-    is_blind: bool,
+    is_unexplained: bool,
 }
 
 /// A snapshot that is being written.
@@ -168,16 +168,16 @@ impl DiskSpace {
 
     /// Whether twice the space is free that the next snapshot needs: then the log may keep more than it has to.
     pub fn is_ample(&self, data: DataSize) -> bool {
-        let holdings = self.holdings(data);
-        !self.is_short && holdings.files.free / 2 >= holdings.wanted()
+        let disk_usage = self.disk_usage(data);
+        !self.is_short && disk_usage.files.free / 2 >= disk_usage.wanted()
     }
 
     /// The space for entries that only clients need, after a snapshot that begins now: half of what the disk would have
     /// without them, beyond the ample amount. The other half is for the host, and for the databases to grow.
     pub fn spare(&self, data: DataSize) -> u64 {
-        let holdings = self.holdings(data);
-        let without = holdings.files.free.saturating_add(holdings.files.obsolete);
-        if self.is_short { 0 } else { (without / 2).saturating_sub(holdings.wanted()) }
+        let disk_usage = self.disk_usage(data);
+        let without = disk_usage.files.free.saturating_add(disk_usage.files.obsolete);
+        if self.is_short { 0 } else { (without / 2).saturating_sub(disk_usage.wanted()) }
     }
 
     /// An entry of so many bytes was applied.
@@ -195,7 +195,7 @@ impl DiskSpace {
     /// writes would crowd out.
     pub fn handle_size(&mut self, data: DataSize) {
         if self.is_short
-            && self.last.data_bytes.saturating_sub(data.bytes) >= self.holdings(data).gain_min().max(1)
+            && self.last.data_bytes.saturating_sub(data.bytes) >= self.disk_usage(data).gain_min().max(1)
         {
             self.last.data_bytes = data.bytes;
             self.growth.allowance = 0;
@@ -215,19 +215,19 @@ impl DiskSpace {
 
     /// The form for a snapshot that is due, or that a peer needs.
     pub fn form(&self, data: DataSize) -> SnapshotForm {
-        self.holdings(data).form()
+        self.disk_usage(data).form()
     }
 
     /// A snapshot of this node's databases begins.
     pub fn handle_snapshot_started(&mut self, form: SnapshotForm, data: DataSize) {
-        let holdings = self.holdings(data);
-        self.growth.allowance = holdings.allowance(form);
+        let disk_usage = self.disk_usage(data);
+        self.growth.allowance = disk_usage.allowance(form);
         self.last.pages = None;
         self.writing = Some(Writing {
             form,
             covers: self.growth.uncovered,
-            usable: holdings.usable(),
-            cost: holdings.cost(form),
+            usable: disk_usage.usable(),
+            cost: disk_usage.cost(form),
         });
     }
 
@@ -244,7 +244,7 @@ impl DiskSpace {
 
     /// A leader's snapshot of so many bytes begins to arrive. Returns the form in which to store it.
     pub fn handle_intake(&mut self, bytes: u64) -> SnapshotForm {
-        let (form, cost) = self.holdings(DataSize { bytes, databases: 1 }).intake();
+        let (form, cost) = self.disk_usage(DataSize { bytes, databases: 1 }).intake();
         self.incoming = cost;
         self.want_round(Cause::Growth);
         form
@@ -271,16 +271,16 @@ impl DiskSpace {
         self.last.files = Some(files);
         self.growth.unmeasured = 0;
         self.last.data_bytes = situation.data.bytes;
-        let wanted = self.holdings(situation.data).wanted().saturating_add(self.incoming);
+        let wanted = self.disk_usage(situation.data).wanted().saturating_add(self.incoming);
         let is_enough = files.free >= wanted;
-        round.is_blind |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;
+        round.is_unexplained |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;
         let delete = SpaceRequest {
-            wanted: if round.is_blind { u64::MAX } else { wanted },
+            wanted: if round.is_unexplained { u64::MAX } else { wanted },
             ..SpaceRequest::default()
         };
         match round.stage {
             Stage::Unreserving(form) => self.end_round(situation.may_snapshot.then_some(form), situation),
-            _ if is_enough && !round.is_blind => {
+            _ if is_enough && !round.is_unexplained => {
                 self.is_short = false;
                 self.end_round(None, situation);
             }
@@ -301,23 +301,24 @@ impl DiskSpace {
     /// Nothing but a snapshot, or the end of readers, can free more.
     fn choose_snapshot(&mut self, round: Round, situation: Situation) {
         self.is_short = true;
-        let holdings = self.holdings(situation.data);
+        let disk_usage = self.disk_usage(situation.data);
         let failed = self.failed;
         let form = match round.cause {
-            Cause::Growth => Some(holdings.form()).filter(|form| holdings.is_due(*form)),
-            Cause::Refusal => holdings.last_resort(failed.map(|it| it.form), round.is_blind),
+            Cause::Growth => Some(disk_usage.form()).filter(|form| disk_usage.is_due(*form)),
+            Cause::Refusal => disk_usage.last_resort(failed.map(|it| it.form), round.is_unexplained),
         };
         // Writers would use up the space during the pause.
-        let is_promising = |form| failed.is_some_and(|it| holdings.fits_better(form, it.usable, it.cost));
-        let is_allowed = |form| !situation.is_resting || (holdings.fits(form) && is_promising(form));
+        let is_promising = |form| failed.is_some_and(|it| disk_usage.fits_better(form, it.usable, it.cost));
+        let is_allowed = |form| !situation.is_backing_off || (disk_usage.fits(form) && is_promising(form));
         // At the same entry only a page table in place of all pages frees anything.
-        let is_useful =
-            |form: &_| situation.has_news || (*form == SnapshotForm::Table && holdings.files.snapshot > 0);
+        let is_useful = |form: &_| {
+            situation.has_new_entries || (*form == SnapshotForm::Table && disk_usage.files.snapshot > 0)
+        };
         let form = form.filter(is_useful);
         self.is_exhausted |= round.cause == Cause::Refusal && (form.is_none() || failed.is_some());
         self.ends_readers |= self.is_exhausted;
         match form.filter(|form| situation.may_snapshot && is_allowed(*form)) {
-            Some(form) if round.is_blind || holdings.allowance(form) == 0 => {
+            Some(form) if round.is_unexplained || disk_usage.allowance(form) == 0 => {
                 let request = SpaceRequest { unreserves: true, ..SpaceRequest::default() };
                 self.take(round, Stage::Unreserving(form), SpaceStep::Files(request));
             }
@@ -331,10 +332,10 @@ impl DiskSpace {
     }
 
     fn end_round(&mut self, snapshot: Option<SnapshotForm>, situation: Situation) {
-        let holdings = self.holdings(situation.data);
-        self.growth.interval = holdings.interval();
+        let disk_usage = self.disk_usage(situation.data);
+        self.growth.interval = disk_usage.interval();
         if self.writing.is_none() {
-            self.growth.allowance = holdings.share();
+            self.growth.allowance = disk_usage.share();
         }
         self.round = None;
         if snapshot.is_none() {
@@ -356,17 +357,17 @@ impl DiskSpace {
             self.next_round = self.next_round.max(Some(cause));
         } else {
             let cause = self.next_round.take().map_or(cause, |waiting| waiting.max(cause));
-            let round = Round { stage: Stage::Measuring, cause, is_blind: false };
+            let round = Round { stage: Stage::Measuring, cause, is_unexplained: false };
             self.take(round, Stage::Measuring, SpaceStep::Files(SpaceRequest::default()));
         }
     }
 
-    fn holdings(&self, data: DataSize) -> Holdings {
+    fn disk_usage(&self, data: DataSize) -> DiskUsage {
         let mut files = self.last.files.unwrap_or(FileUsage { free: u64::MAX, ..FileUsage::default() });
         // An entry takes space in the log, and its pages as much in the page file.
         let copies = if self.budget.is_some() { 2 } else { 1 };
         files.free = files.free.saturating_sub(self.growth.unmeasured.saturating_mul(copies));
-        Holdings {
+        DiskUsage {
             files,
             pages: self.last.pages,
             budget: self.budget,

@@ -18,19 +18,19 @@ pub struct Logged(Vec<(String, Time)>);
 impl Logged {
     /// Logs the warning, unless it was logged a short while ago.
     pub fn warn(&mut self, text: &str, now: Time) {
-        if self.is_news(text, now) {
+        if self.should_log(text, now) {
             log::warn!("{text}");
         }
     }
 
     /// Whether this one is to be logged.
-    pub fn is_news(&mut self, text: &str, now: Time) -> bool {
+    pub fn should_log(&mut self, text: &str, now: Time) -> bool {
         self.0.retain(|(_, logged)| now.since(*logged) < INTERVAL);
-        let is_news = self.0.len() < LINES_MAX && !self.0.iter().any(|(known, _)| known == text);
-        if is_news {
+        let should_log = self.0.len() < LINES_MAX && !self.0.iter().any(|(known, _)| known == text);
+        if should_log {
             self.0.push((text.to_owned(), now));
         }
-        is_news
+        should_log
     }
 }
 
@@ -43,7 +43,7 @@ mod tests {
         let mut logged = Logged::default();
         let news = |second| {
             let now = Time(0).after(Duration::from_secs(second));
-            ["a", "b"].map(|text| logged.is_news(text, now))
+            ["a", "b"].map(|text| logged.should_log(text, now))
         };
         let news = [0, 1, 29, 30, 31].map(news);
         assert_eq!(news, [[true; 2], [false; 2], [false; 2], [true; 2], [false; 2]]);

@@ -26,7 +26,7 @@ impl Shortage {
     /// A write of the log was refused with this text, and may succeed later.
     pub fn handle_refused(&mut self, lacks: Resource, text: &str, now: Time) {
         self.lacks = lacks;
-        if self.logged.is_news("", now) {
+        if self.logged.should_log("", now) {
             log::error!("{self}, the node tries again: {text}");
         }
     }

@@ -50,14 +50,14 @@ impl Reservation {
 /// Each reservation takes a round of replication, while writers share one. So all writers that wait go before the
 /// next reservation, but not those that come later.
 #[derive(Debug, Default)]
-pub(super) struct Applicants {
+pub(super) struct ReservationQueue {
     /// Each with the time of its arrival, in that order.
     waiting: VecDeque<(ConnectionId, Time)>,
     /// Writers that still go first, once they are counted.
     writers_first: Option<usize>,
 }
 
-impl Applicants {
+impl ReservationQueue {
     pub(super) fn push(&mut self, conn: ConnectionId, now: Time) {
         self.waiting.push_back((conn, now));
     }

@@ -11,7 +11,7 @@ pub(super) struct Writer {
     /// The end of its busy timeout, and so its place in the line.
     pub deadline: Time,
     /// When a hurried writer, which waits for a shorter time than the others, gives up.
-    pub gives_up: Option<Time>,
+    pub gives_up_at: Option<Time>,
 }
 
 /// Why a writer that has left the line may get its place back.
@@ -28,7 +28,7 @@ pub(super) struct Writers {
     /// Sorted by deadline, which is the order of arrival.
     line: VecDeque<Writer>,
     /// The number of hurried writers in the line. Without any, no timer searches it.
-    hurried: usize,
+    short_waiters: usize,
     absent: BTreeMap<ConnectionId, (Writer, Absence)>,
 }
 
@@ -42,13 +42,13 @@ impl Writers {
     }
 
     /// When the next hurried writer gives up.
-    pub fn hurried_timeout(&self) -> Option<Time> {
-        self.line.iter().filter_map(|writer| writer.gives_up).take(self.hurried).min()
+    pub fn short_wait_timeout(&self) -> Option<Time> {
+        self.line.iter().filter_map(|writer| writer.gives_up_at).take(self.short_waiters).min()
     }
 
     /// Adds a writer at the end, or a hurried one at the place that it gave up a moment ago.
     pub fn push(&mut self, writer: Writer, now: Time) {
-        let earlier = if writer.gives_up.is_some() { self.absent.remove(&writer.conn) } else { None };
+        let earlier = if writer.gives_up_at.is_some() { self.absent.remove(&writer.conn) } else { None };
         match earlier {
             Some((Writer { deadline, .. }, Absence::GaveUp(until))) if now <= until => {
                 self.put_back(Writer { deadline, ..writer });
@@ -62,12 +62,14 @@ impl Writers {
     }
 
     fn insert(&mut self, place: usize, writer: Writer) {
-        self.hurried += usize::from(writer.gives_up.is_some());
+        self.short_waiters += usize::from(writer.gives_up_at.is_some());
         self.line.insert(place, writer);
     }
 
     fn remove(&mut self, place: usize) -> Option<Writer> {
-        self.line.remove(place).inspect(|writer| self.hurried -= usize::from(writer.gives_up.is_some()))
+        self.line
+            .remove(place)
+            .inspect(|writer| self.short_waiters -= usize::from(writer.gives_up_at.is_some()))
     }
 
     pub fn refuse_first(&mut self) -> Option<ConnectionId> {
@@ -89,9 +91,9 @@ impl Writers {
     }
 
     /// Removes the hurried writers whose time is over.
-    pub fn refuse_hurried(&mut self, now: Time, mut refuse: impl FnMut(ConnectionId)) {
+    pub fn refuse_short_waiters(&mut self, now: Time, mut refuse: impl FnMut(ConnectionId)) {
         self.absent.retain(|_, (_, absence)| !matches!(*absence, Absence::GaveUp(until) if until < now));
-        while let Some(place) = self.line.iter().position(|it| it.gives_up.is_some_and(|at| at <= now))
+        while let Some(place) = self.line.iter().position(|it| it.gives_up_at.is_some_and(|at| at <= now))
             && let Some(writer) = self.remove(place)
         {
             self.absent.insert(writer.conn, (writer, Absence::GaveUp(now.after(limits::WRITER_PLACE_KEPT))));

@@ -279,7 +279,7 @@ pub(super) struct ActiveClient<'a, 'n> {
     reads: &'a mut ReadQueue,
     counters: &'a mut ClientCounters,
     node: &'a mut Context<'n>,
-    goes_on: bool,
+    needs_poll: bool,
 }
 
 /// The client's state as it is shown to an administrator.

@@ -79,7 +79,7 @@ struct Replaced {
 
 impl Replaced {
     /// Finds out what was changed since the last call. Where that is too much, it waits for its turn.
-    fn look(&mut self, database: &Database) {
+    fn collect_changes(&mut self, database: &Database) {
         let newest = database.committed_seq();
         let from = std::mem::replace(&mut self.seen, newest);
         self.waiting.extend(database.changed_between(from, newest).unwrap_or_default());
@@ -115,7 +115,7 @@ impl Image {
         let image = Self::in_order(conn, db, database);
         let mut replaced = Replaced { seen: image.version.seq(), ..Replaced::default() };
         // The database records its changes from now on.
-        replaced.look(database);
+        replaced.collect_changes(database);
         Self { head: None, replaced: Some(replaced), ..image }
     }
 
@@ -149,7 +149,7 @@ impl Image {
         }
         let version = Arc::make_mut(&mut self.version);
         if let Some(replaced) = &mut self.replaced {
-            replaced.look(&self.pin.database);
+            replaced.collect_changes(&self.pin.database);
             while pages.len() < count
                 && let Some(no) = replaced.waiting.pop_front()
             {

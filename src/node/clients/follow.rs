@@ -150,11 +150,11 @@ impl Streams {
                 return true;
             }
             let batch = stream.next_batch(&self.times, wall_us, node).map_err(|it| unless_stale(it, node));
-            let goes_on = batch.is_ok();
+            let stays_open = batch.is_ok();
             if !batch.as_ref().is_ok_and(Vec::is_empty) {
                 batches.push((*conn, batch));
             }
-            goes_on
+            stays_open
         });
         batches
     }

@@ -146,12 +146,12 @@ impl NodeReport<'_> {
 
 /// What a front end and archivers have told this node, which repeats it in reports and metrics.
 #[derive(Default)]
-pub(in crate::node) struct Told {
+pub(in crate::node) struct ExternalStatus {
     dates: ReportedDates,
     archives: ExpectedArchives,
 }
 
-impl Told {
+impl ExternalStatus {
     pub fn dates(&self) -> ReportedDates {
         self.dates
     }

@@ -55,11 +55,13 @@ impl Clients {
             // Another thread looks at the disk, which may hang.
             SessionEvent::Report(checks) => node.outbox.push(Effect::MeasureSpace { conn, checks }),
             SessionEvent::Expiry(expiry) => {
-                self.told.handle_expiry(expiry);
+                self.external_status.handle_expiry(expiry);
                 self.reply(conn, Reply::Empty, node);
             }
             SessionEvent::Archived(times, health) => {
-                if let Some(effect) = self.told.handle_archived(times, health.map(|it| *it), node.now) {
+                if let Some(effect) =
+                    self.external_status.handle_archived(times, health.map(|it| *it), node.now)
+                {
                     node.outbox.push(effect);
                 }
                 self.reply(conn, Reply::Empty, node);

@@ -60,7 +60,7 @@ pub enum IdentityEvent {
 pub(super) struct ClusterAdmission {
     identity: Option<ClusterIdentity>,
     /// The origin of the identity that this node makes if it leads without one.
-    makes: Option<Origin>,
+    new_origin: Option<Origin>,
     /// The last entry but for barriers, when this node started.
     started_after: Index,
     confirmed: VecDeque<NodeId>,
@@ -83,13 +83,18 @@ impl ClusterAdmission {
         {
             log::warn!("{text}");
         }
-        let makes = match members.servers.as_slice() {
+        let new_origin = match members.servers.as_slice() {
             [only] if only.id == id && founds => Origin::Founded,
             [only] if only.id == id => Origin::Bootstrapped,
             _ => Origin::Assigned,
         };
         let started_after = node.consensus.last_before_barriers();
-        Self { identity: files.identity.clone(), makes: Some(makes), started_after, ..Self::default() }
+        Self {
+            identity: files.identity.clone(),
+            new_origin: Some(new_origin),
+            started_after,
+            ..Self::default()
+        }
     }
 
     pub fn identity(&self) -> Option<&ClusterIdentity> {
@@ -142,7 +147,7 @@ impl ClusterAdmission {
         if self.identity.is_some() {
             return None;
         }
-        let origin = self.makes?;
+        let origin = self.new_origin?;
         let has_history = || match origin {
             // A start alone founds no cluster: the directory may be emptied, or an old copy that the C library wrote.
             Origin::Bootstrapped if !node.consensus.has_former_cluster() => {
@@ -249,7 +254,7 @@ impl ClusterAdmission {
     ) -> Option<ClusterIdentity> {
         let follows = consensus.leader() == Some(from);
         if follows {
-            self.makes = self.makes.map(|_| Origin::Assigned);
+            self.new_origin = self.new_origin.map(|_| Origin::Assigned);
         }
         let theirs = theirs?;
         let is_better = self.identity.is_none() || theirs.is_binding();

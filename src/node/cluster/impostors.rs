@@ -18,7 +18,7 @@ const IMPOSTORS_MAX: usize = 16;
 #[derive(Debug)]
 struct Impostor {
     /// The member has sent messages since this server connected.
-    beside: bool,
+    is_confirmed: bool,
     /// When this server was refused last.
     refused: Time,
 }
@@ -72,11 +72,11 @@ impl Impostors {
         let Some(member) = members.get(id) else { return Ok(()) };
         if member.address == address {
             let others = self.0.iter_mut().filter(|((claimed, _), _)| *claimed == id);
-            others.for_each(|(_, other)| other.beside = true);
+            others.for_each(|(_, other)| other.is_confirmed = true);
             return Ok(());
         }
         let claim = (id, address.to_owned());
-        if self.0.get(&claim).is_none_or(|known| !known.beside) && !is_active_at(&member.address) {
+        if self.0.get(&claim).is_none_or(|known| !known.is_confirmed) && !is_active_at(&member.address) {
             self.0.remove(&claim);
             return Ok(());
         }
@@ -97,7 +97,7 @@ impl Impostors {
                 self.0.remove(&oldest);
             }
         }
-        self.0.entry(claim).or_insert(Impostor { beside: false, refused: now }).refused = now;
+        self.0.entry(claim).or_insert(Impostor { is_confirmed: false, refused: now }).refused = now;
     }
 
     /// Forgets the servers that use the id of a removed member, or have the member's address now.

@@ -11,7 +11,7 @@ use crate::node::effect::{Effect, Outbox};
 use crate::node::status::NodeStatus;
 
 /// Time between two warnings about a missing leader.
-const AGAIN: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Limit for remembered peers: any client may claim any id.
 const PEERS_MAX: usize = 1024;
@@ -165,7 +165,7 @@ impl LeaderMonitor {
         if now < next {
             return None;
         }
-        self.next = Some(now.after(AGAIN));
+        self.next = Some(now.after(WARNING_INTERVAL));
         self.last_logged = None;
         Some(Err(self.missing_line(view, now.since(since), now)))
     }

@@ -259,7 +259,7 @@ impl Core {
             entries,
             entry_bytes,
             snapshots: self.snapshots.counts(),
-            dates: self.clients.told().dates(),
+            dates: self.clients.external_status().dates(),
             received: self.peers.received().clone(),
             databases: pinned.collect(),
         }
@@ -335,7 +335,7 @@ impl Core {
             lead: self.membership.lead_wish(&self.consensus, now),
             identity: self.cluster_identity(),
             space,
-            archive: self.clients.told().archive_items(now),
+            archive: self.clients.external_status().archive_items(now),
         };
         let reply = report.reply_for(session);
         self.reply(conn, reply, now);

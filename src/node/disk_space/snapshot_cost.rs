@@ -18,7 +18,7 @@ pub(in crate::node) fn table_bytes(data: DataSize) -> u64 {
 
 /// What is known of all users of the disk at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Holdings {
+pub(super) struct DiskUsage {
     pub(super) files: FileUsage,
     pub(super) pages: Option<PageUsage>,
     pub(super) budget: Option<MemoryBudget>,
@@ -27,7 +27,7 @@ pub(super) struct Holdings {
     pub(super) uncovered: u64,
 }
 
-impl Holdings {
+impl DiskUsage {
     /// The form of the C library where that fits, and leaves space for a page table afterwards. Else a page table, where
     /// that fits or takes less.
     pub(super) fn form(&self) -> SnapshotForm {
@@ -82,8 +82,12 @@ impl Holdings {
     }
 
     /// The snapshot to try after a write was refused, whether it seems to fit or not. `failed`: the form that was
-    /// tried last, in vain. `is_blind`: the refusal may have had another cause.
-    pub(super) fn last_resort(&self, failed: Option<SnapshotForm>, is_blind: bool) -> Option<SnapshotForm> {
+    /// tried last, in vain. `is_unexplained`: the refusal may have had another cause.
+    pub(super) fn last_resort(
+        &self,
+        failed: Option<SnapshotForm>,
+        is_unexplained: bool,
+    ) -> Option<SnapshotForm> {
         let has_choice = self.budget.is_some() && !self.needs_table();
         // An attempt in vain with a page table leaves its pages in the file, and the other form less space.
         let first = if has_choice && !self.fits(self.form()) { SnapshotForm::Pages } else { self.form() };
@@ -92,9 +96,9 @@ impl Holdings {
             Some(SnapshotForm::Table) => SnapshotForm::Pages,
             None => first,
         };
-        let worthwhile = if is_blind { self.cost(form) / GAIN_DIVISOR } else { 0 };
+        let worthwhile = if is_unexplained { self.cost(form) / GAIN_DIVISOR } else { 0 };
         // A page table frees the whole snapshot before it, which the other form would replace by one as large.
-        let forms = [form].into_iter().chain((has_choice && !is_blind).then_some(SnapshotForm::Table));
+        let forms = [form].into_iter().chain((has_choice && !is_unexplained).then_some(SnapshotForm::Table));
         forms.into_iter().find(|form| self.gain(*form) >= worthwhile.max(self.gain_min()))
     }
 

@@ -12,8 +12,8 @@ struct Fixed {
     files: FileUsage,
     pages: PageUsage,
     data: DataSize,
-    has_news: bool,
-    is_resting: bool,
+    has_new_entries: bool,
+    is_backing_off: bool,
     requests: Vec<SpaceRequest>,
 }
 
@@ -27,8 +27,15 @@ impl Fixed {
         let files = FileUsage { free: free * MIB, segment: 8 * MIB, ..FileUsage::default() };
         let pages = PageUsage::default();
         let data = DataSize { bytes: data * MIB, databases: 1 };
-        let mut fixed =
-            Self { space, files, pages, data, has_news: true, is_resting: false, requests: Vec::new() };
+        let mut fixed = Self {
+            space,
+            files,
+            pages,
+            data,
+            has_new_entries: true,
+            is_backing_off: false,
+            requests: Vec::new(),
+        };
         assert_eq!(fixed.run(), None, "there is no log yet");
         fixed
     }
@@ -45,8 +52,8 @@ impl Fixed {
                         Situation {
                             data: self.data,
                             may_snapshot: true,
-                            has_news: self.has_news,
-                            is_resting: self.is_resting,
+                            has_new_entries: self.has_new_entries,
+                            is_backing_off: self.is_backing_off,
                         },
                     );
                 }
@@ -130,7 +137,7 @@ fn writers_wait_for_a_snapshot_once_they_have_used_their_share() {
     });
     assert_eq!(held_after, Some(7));
     node.space.handle_snapshot_ended(false);
-    node.is_resting = true;
+    node.is_backing_off = true;
     assert_eq!((node.run(), node.space.holds_writers()), (None, false));
     node.files.free += MIB;
     assert_eq!(node.apply(8 * MIB), Some(Pages), "more space ends the pause after a failure");
@@ -176,7 +183,7 @@ fn a_deletion_on_a_full_disk_is_followed_by_a_snapshot_before_any_other_write() 
     node.pages.unwritten = 8 * MIB;
     assert_eq!((node.apply(8 * MIB), node.refuse()), (None, Some(Pages)));
     node.space.handle_snapshot_ended(false);
-    node.is_resting = true;
+    node.is_backing_off = true;
     assert_eq!(node.run(), None);
     node.data.bytes = 4096;
     node.pages = PageUsage::default();
@@ -190,7 +197,7 @@ fn a_snapshot_that_seems_to_fit_and_fails_is_not_repeated_before_its_pause_has_e
     let mut node = Fixed::new(100, 2, true);
     assert_eq!(node.apply(8 * MIB), Some(Table));
     node.space.handle_snapshot_ended(false);
-    node.is_resting = true;
+    node.is_backing_off = true;
     assert_eq!((node.run(), node.refuse(), node.space.holds_writers()), (None, None, false));
 }
 
@@ -199,7 +206,7 @@ fn without_new_entries_a_page_table_replaces_the_snapshot_once_and_then_readers_
     let mut node = Fixed::new(100, 4, true);
     node.files.snapshot = 100 * MIB;
     node.files.straddling = 8 * MIB;
-    node.has_news = false;
+    node.has_new_entries = false;
     assert_eq!((node.refuse(), node.space.take_ends_readers()), (Some(Table), false));
     node.space.handle_snapshot_ended(true);
     node.files.snapshot = 0;

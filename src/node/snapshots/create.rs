@@ -116,9 +116,9 @@ impl Snapshotter {
     pub fn handle_file_usage(&mut self, files: FileUsage, replica: &DataReplica, data: DataSize, now: Time) {
         let (index, term) = replica.applied();
         let may_snapshot = self.may_begin(replica) && self.schedule.is_useful(index, term, true);
-        let has_news = index > self.schedule.covered();
-        let is_resting = self.schedule.is_resting(now);
-        self.space.handle_files(files, Situation { data, may_snapshot, has_news, is_resting });
+        let has_new_entries = index > self.schedule.covered();
+        let is_backing_off = self.schedule.is_backing_off(now);
+        self.space.handle_files(files, Situation { data, may_snapshot, has_new_entries, is_backing_off });
     }
 
     pub fn poll_timeout(&self) -> Option<Time> {

@@ -63,7 +63,7 @@ pub struct SnapshotSchedule {
     covered: Index,
     /// Failures in a row, and the earliest time for the next snapshot that a peer needs.
     failures: u32,
-    rests_until: Time,
+    backoff_until: Time,
 }
 
 impl SnapshotSchedule {
@@ -80,7 +80,7 @@ impl SnapshotSchedule {
             running: false,
             covered: last,
             failures: 0,
-            rests_until: Time::default(),
+            backoff_until: Time::default(),
         }
     }
 
@@ -145,12 +145,12 @@ impl SnapshotSchedule {
 
     /// The same, and the pause is over.
     pub fn is_wanted(&self, index: Index, term: Term, again: bool, now: Time) -> bool {
-        self.is_useful(index, term, again) && !self.is_resting(now)
+        self.is_useful(index, term, again) && !self.is_backing_off(now)
     }
 
     /// Whether the pause after a failed snapshot lasts.
-    pub fn is_resting(&self, now: Time) -> bool {
-        self.failures > 0 && now < self.rests_until
+    pub fn is_backing_off(&self, now: Time) -> bool {
+        self.failures > 0 && now < self.backoff_until
     }
 
     /// A snapshot has started.
@@ -175,7 +175,7 @@ impl SnapshotSchedule {
             None => {
                 self.last = self.newest;
                 self.failures = self.failures.saturating_add(1);
-                self.rests_until = now.after(snapshot_pause(self.failures));
+                self.backoff_until = now.after(snapshot_pause(self.failures));
             }
         }
     }
@@ -193,7 +193,7 @@ impl SnapshotSchedule {
     /// A leader's snapshot at `index` has replaced log and databases. Earlier failures were about those.
     pub fn handle_restored(&mut self, index: Index, term: Term) {
         self.failures = 0;
-        self.rests_until = Time::default();
+        self.backoff_until = Time::default();
         self.last = index;
         self.newest = index;
         self.covered = index;

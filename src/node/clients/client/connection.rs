@@ -23,23 +23,23 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         counters: &'a mut ClientCounters,
         node: &'a mut Context<'n>,
     ) -> Self {
-        Self { conn, client, reads, counters, node, goes_on: false }
+        Self { conn, client, reads, counters, node, needs_poll: false }
     }
 
     /// Whether the session may have a new event after this step.
-    pub fn goes_on(&self) -> bool {
-        self.goes_on
+    pub fn needs_poll(&self) -> bool {
+        self.needs_poll
     }
 
     pub fn handle_bytes(&mut self, bytes: &[u8]) {
         self.client.session.handle_bytes(bytes);
         self.client.silent_since = Some(self.node.now);
-        self.goes_on = true;
+        self.needs_poll = true;
     }
 
     pub fn handle_eof(&mut self) {
         self.client.session.handle_eof();
-        self.goes_on = true;
+        self.needs_poll = true;
     }
 
     pub fn poll_event(&mut self) -> Option<SessionEvent> {
@@ -58,7 +58,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     /// Replies to the current request and goes on with the next.
     pub fn reply(&mut self, reply: Reply) {
         self.end_request(reply);
-        self.goes_on = true;
+        self.needs_poll = true;
     }
 
     pub(super) fn fail(&mut self, failure: Failure) {
@@ -243,7 +243,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         let is_decided = self.node.replica.is_ready() || !self.node.replica.is_leading();
         match self.client.take_queued(|queued| is_decided && matches!(queued, Queued::Open(_))) {
             Some(Queued::Open(name)) => self.check_open(name),
-            _ => self.goes_on = true,
+            _ => self.needs_poll = true,
         }
     }
 

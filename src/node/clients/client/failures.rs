@@ -9,7 +9,7 @@ use crate::session::Reply;
 impl ActiveClient<'_, '_> {
     pub fn apply_early_interrupt(&mut self, number: u64) {
         self.client.session.apply_early_interrupt(number);
-        self.goes_on = true;
+        self.needs_poll = true;
     }
 
     pub fn interrupt(&mut self) {

@@ -247,16 +247,16 @@ impl ActiveClient<'_, '_> {
         match outcome.reply {
             Some(reply) => {
                 self.client.sql = SqlState::HoldsReply(reply);
-                let writes_on = outcome.stage == Stage::Writing && !outcome.released_lock;
-                self.hold_or_send(db, (outcome.read_seq, outcome.published), writes_on);
+                let keeps_lock = outcome.stage == Stage::Writing && !outcome.released_lock;
+                self.hold_or_send(db, (outcome.read_seq, outcome.published), keeps_lock);
             }
-            None => self.goes_on = true,
+            None => self.needs_poll = true,
         }
     }
 
     /// Sends the reply, or holds it until the versions that it has read and made are committed.
-    fn hold_or_send(&mut self, db: DatabaseId, versions: (Option<u64>, Option<u64>), writes_on: bool) {
-        let seq = self.version_to_await(db, versions, writes_on);
+    fn hold_or_send(&mut self, db: DatabaseId, versions: (Option<u64>, Option<u64>), keeps_lock: bool) {
+        let seq = self.version_to_await(db, versions, keeps_lock);
         match seq.map_or(Hold::Committed, |seq| self.node.databases.hold(db, seq, self.conn)) {
             Hold::Committed => self.send_held(),
             Hold::Held => self.note_reply_waits(true),
@@ -279,7 +279,7 @@ impl ActiveClient<'_, '_> {
         match std::mem::replace(&mut self.client.sql, SqlState::Idle) {
             SqlState::HoldsReply(rows @ Reply::RowsPart(_)) => {
                 self.client.sql = SqlState::SendsRows;
-                self.goes_on = true;
+                self.needs_poll = true;
                 self.send(rows);
             }
             SqlState::HoldsReply(mut reply) => {

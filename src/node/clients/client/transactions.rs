@@ -117,13 +117,13 @@ impl ActiveClient<'_, '_> {
         state.queue.end_reservation(conn);
     }
 
-    /// The version that a reply must wait for, of those that it has `read` and made. `writes_on`: the connection had
+    /// The version that a reply must wait for, of those that it has `read` and made. `keeps_lock`: the connection had
     /// or took the write lock, and has kept the lock. A version that is lost goes first: the reply fails then.
     pub(super) fn version_to_await(
         &mut self,
         db: DatabaseId,
         (read, published): (Option<u64>, Option<u64>),
-        writes_on: bool,
+        keeps_lock: bool,
     ) -> Option<u64> {
         let provisional = &mut self.client.transaction.provisional;
         let mut earlier = provisional.take();
@@ -134,7 +134,7 @@ impl ActiveClient<'_, '_> {
         if let Some(lost) = published.filter(is_lost).or(earlier.filter(is_lost)) {
             return Some(lost);
         }
-        if writes_on && self.node.config.consensus.reads == Reads::Lease {
+        if keeps_lock && self.node.config.consensus.reads == Reads::Lease {
             *provisional = earlier.max(read);
             return published;
         }

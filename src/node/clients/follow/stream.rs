@@ -186,14 +186,14 @@ impl Stream {
     ) -> Result<(), Failure> {
         check_history(self.position, node)?;
         self.position.history = own_history(node);
-        let may_go_on = match &mut self.phase {
+        let may_continue = match &mut self.phase {
             Phase::Resuming => self.resume(out, wall_us, node)?,
             Phase::BeforeCopy => self.begin_copy(out, node)?,
             Phase::Copying(copy) => copy.write_taken(out)?,
             Phase::CatchingUp | Phase::Live => true,
             Phase::Ended(failure) => return Err(failure.clone()),
         };
-        if !may_go_on || !self.write_entries(out, times, node)? {
+        if !may_continue || !self.write_entries(out, times, node)? {
             return Ok(());
         }
         match &mut self.phase {
