@@ -401,6 +401,11 @@ impl Databases {
         released
     }
 
+    /// Whether the reply of `conn` is waiting for a version to be committed.
+    pub fn is_held(&self, db: DatabaseId, conn: ConnectionId) -> bool {
+        self.get(db).is_some_and(|state| state.held.iter().any(|&(_, held)| held == conn))
+    }
+
     /// The waiting reply of this connection is no longer needed.
     pub fn drop_held(&mut self, db: DatabaseId, conn: ConnectionId) {
         if let Some(state) = self.list.get_mut(&db) {

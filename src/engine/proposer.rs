@@ -174,6 +174,10 @@ impl Proposer {
     /// The log accepted the proposal at this index and term.
     pub fn handle_proposed(&mut self, proposal: &Proposal, index: Index, term: Term, now: Time) {
         let &Proposal { db, seq, transactions, .. } = proposal;
+        debug_assert!(
+            self.in_flight.iter().rfind(|earlier| earlier.db == db).is_none_or(|earlier| earlier.seq < seq),
+            "entries must enter the log in version order"
+        );
         *self.counts.entry(db).or_default() += 1;
         self.in_flight.push_back(InFlight { index, term, db, seq, transactions, since: now });
     }

@@ -264,6 +264,7 @@ impl Client {
     }
 
     pub fn queue(&mut self, request: Queued) {
+        debug_assert!(self.queued.is_none(), "a queued request must not be replaced before its reply");
         self.queued = Some(request);
     }
 

@@ -270,6 +270,10 @@ impl ActiveClient<'_, '_> {
 
     /// The version of the held reply is committed: sends the reply, unless it still needs a read index.
     pub fn send_held(&mut self) {
+        debug_assert!(
+            self.client.database.is_none_or(|db| !self.node.databases.is_held(db, self.conn)),
+            "a reply must wait until its version is committed"
+        );
         let holds_reply = self.client.holds_reply();
         let waits = self.client.confirmation.blocks_reply(holds_reply);
         self.note_reply_waits(waits);
