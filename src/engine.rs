@@ -1,5 +1,5 @@
-//! Engine: the order of writers, replies that wait for commits, and the way of committed entries to the page
-//! stores. It does not use SQLite: a request is data, and the thread with the connection runs it.
+//! Engine: schedules writers, holds replies until their versions are committed, and applies committed entries
+//! to the page stores. It does not use SQLite: a request is data, and the thread with the connection runs it.
 
 pub mod activity;
 pub mod apply;

@@ -1,8 +1,8 @@
 //! The whole node as one state machine over sessions, engine and consensus. Events come in, effects go out,
 //! time is an argument; there is no I/O.
 //!
-//! [`Core`] only routes. Each piece of state has one owner, which never calls the core: the arguments of a method are
-//! all that it may touch. `tests/sources/architecture.rs` has the order of imports.
+//! [`Core`] only routes. Each piece of state has one owner, which never calls the core: the arguments of a
+//! method are all that it may touch. `tests/sources/architecture.rs` defines which modules may import which.
 //!
 //! | Owner | State | May also change |
 //! |---|---|---|

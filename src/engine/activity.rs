@@ -16,17 +16,17 @@ pub use slow_log::SlowLog;
 pub use table::{StatementTable, StatementText};
 pub use trace::{CallKind, ConnectionTrace};
 
-/// What all connections of a node record into.
+/// The statement statistics and the slow log, shared by all connections of a node.
 #[derive(Debug, Default)]
 pub struct ActivityMonitor {
     pub table: StatementTable,
     pub slow_log: SlowLog,
 }
 
-/// What a node records.
+/// Settings for statement statistics and the slow log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ActivitySettings {
-    /// Whether it keeps texts and statistics.
+    /// Whether the node keeps statement texts and statistics.
     pub has_statistics: bool,
     /// Statements and lock holders that take this long are logged.
     pub slow: Option<Duration>,

@@ -11,7 +11,7 @@ use crate::base::{CommitId, DecodeError, Index, PageNo, Payload};
 use crate::codec::command::{Command, commit_ids, shared_frames};
 use crate::pages::Page;
 
-/// A committed command that could not be applied: the node must not go on.
+/// A committed command that could not be applied: the node must not continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplyFailure {
     pub index: Index,
@@ -34,7 +34,8 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// Whether a transaction has begun and not ended: then the databases do not have all that is applied.
+    /// Whether a transaction has begun and not ended: the databases then lack the pages of its applied
+    /// entries.
     pub fn is_within_transaction(&self) -> bool {
         !self.unfinished.is_empty()
     }
@@ -85,7 +86,8 @@ impl Applier {
         let pages = std::mem::take(&mut self.unfinished);
         let db = databases.open(filename);
         let Some(state) = databases.get(db) else { return Ok(()) };
-        // First: another thread must never find the new version with the entry of the old one.
+        // Record the entry first: another thread must never see the new version paired with the old version's
+        // entry.
         state.database.note_applied(index.0, ids);
         let garbage = state.database.apply_pages(pages).map_err(|error| {
             let name = String::from_utf8_lossy(filename);

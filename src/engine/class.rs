@@ -9,10 +9,10 @@ use super::wait::WaitPragma;
 use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::OwnedParams;
 
-/// Bytes of a text that are read, and of parameters that tell statements apart.
+/// How many bytes of an SQL text are scanned, and how many bytes of its parameters are hashed.
 pub(super) const SCANNED_BYTES: usize = 16 << 10;
 
-/// Texts with more statements take long.
+/// A text with more statements than this is classified as long-running.
 const STATEMENTS_MAX: usize = 8;
 
 const CHANGES_ROWS: &[&str] = &["INSERT", "UPDATE", "DELETE", "REPLACE"];
@@ -30,7 +30,7 @@ pub struct StatementClass {
     pub is_script: bool,
     /// The text is a single query.
     pub is_query: bool,
-    /// The text takes long, whatever its earlier runs took.
+    /// The text counts as long-running, however fast its earlier runs were.
     pub is_long: bool,
     pub fingerprint: Fingerprint,
     /// The first statement is `PRAGMA dqlite_wait`.
@@ -40,9 +40,9 @@ pub struct StatementClass {
 /// Identifies a statement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint {
-    /// The text without literals and comments.
+    /// A hash of the text without literals and comments.
     shape: u64,
-    /// The whole text, with the parameters once they are known.
+    /// A hash of the whole text, with the parameters once they are known.
     exact: u64,
 }
 
@@ -77,7 +77,7 @@ impl StatementClass {
         let is = |words: &[&str]| verb.is_some_and(|verb| verb.is(words));
         let mut next_words = tokens.take_while(|token| *token != Token::Symbol(b';')).take(2);
         let takes_lock = is(&["BEGIN"]) && next_words.any(|word| word.is(&["IMMEDIATE", "EXCLUSIVE"]));
-        // ROLLBACK TO goes back to a savepoint, and the transaction goes on.
+        // ROLLBACK TO goes back to a savepoint, and the transaction continues.
         let rolls_back = is(&["ROLLBACK"]) && !next_words.any(|word| word.is(&["TO"]));
         Self {
             writes: is(CHANGES_ROWS) || is(CHANGES_TABLES) || takes_lock,
@@ -91,7 +91,7 @@ impl StatementClass {
     }
 }
 
-/// Takes the tokens up to the keyword that says what the first statement does, and returns that keyword.
+/// Consumes the tokens up to the keyword that says what the first statement does, and returns that keyword.
 fn verb<'a>(tokens: &mut Tokens<'a>) -> Option<Token<'a>> {
     let first = tokens.next()?;
     if !first.is(&["WITH"]) {

@@ -1,9 +1,9 @@
 //! Databases of a node: for each the page store, the queue of writers, and the replies that wait for a
 //! commit.
 //!
-//! Invariant: a reply that reports a write, or a read of an uncommitted version, leaves only when that
-//! version is committed, unless the core sends it as provisional. Databases are kept in the order in which this node learned of them, which is their
-//! order in snapshots.
+//! Invariant: a reply that reports a write, or a read of an uncommitted version, is sent only when that
+//! version is committed, unless the core sends it as provisional. Databases are kept in the order in which
+//! this node learned of them, which is their order in snapshots.
 
 mod state;
 
@@ -30,18 +30,18 @@ pub struct DataSize {
 /// State of a version that a reply depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// Committed: the reply may leave.
+    /// Committed: the reply may be sent.
     Committed,
     /// Not committed yet: the reply waits.
     Held,
-    /// Discarded: the reply must not leave.
+    /// Discarded: the reply must not be sent.
     Discarded,
 }
 
 /// All databases of the node.
 #[derive(Debug)]
 pub struct Databases {
-    /// Boxed, since half of the places in a map are empty.
+    /// The states are boxed, since half of the slots in a B-tree's nodes are unused.
     list: BTreeMap<DatabaseId, Box<DatabaseState>>,
     next: u64,
     by_name: BTreeMap<Vec<u8>, DatabaseId>,
@@ -50,17 +50,17 @@ pub struct Databases {
     sqlite_version: u32,
     writable: Result<(), CommitDenied>,
     transaction_max: u64,
-    /// Databases whose queues may have effects. Only these are checked, as with the next four sets.
+    /// Databases whose queues may have effects. This set and the next four avoid scanning all databases.
     touched: DatabaseSet,
     /// Databases whose queues have a timeout.
     timed: DatabaseSet,
     /// Databases that may have transactions to propose.
     unproposed: DatabaseSet,
-    /// Databases with newly committed versions: replies that waited for them may leave.
+    /// Databases with newly committed versions: replies that waited for them may be sent.
     newly_committed: DatabaseSet,
     /// Databases whose queues are paused.
     paused: DatabaseSet,
-    /// Writers wait for a snapshot that needs the disk space.
+    /// Whether writers are paused because a snapshot needs the remaining disk space.
     holds_writers: bool,
     /// The sum of the committed sizes.
     bytes: u64,
@@ -70,10 +70,11 @@ pub struct Databases {
     instances: Prng,
     takes_pages: bool,
     read_check: ReadCheck,
-    /// Takes the pages for which the memory budget leaves no room.
+    /// Stores the pages that do not fit in the memory budget.
     store: Option<Arc<PageStore>>,
-    /// The last entry whose commits may be unknown in databases that are added: that of the snapshot which this
-    /// node started from or installed, or of a database that was deleted since.
+    /// A newly added database may not know the commit IDs of entries up to this index. It is the index of the
+    /// snapshot that this node started from or installed, or the last entry of a database that was deleted
+    /// since.
     unknown_to: u64,
 }
 
@@ -107,13 +108,14 @@ impl Databases {
         }
     }
 
-    /// Sets the seed of the databases' instance numbers: another one in each run of the node.
+    /// Sets the seed of the databases' instance numbers. It must differ for each run of the node.
     #[must_use]
     pub fn with_seed(self, seed: u64) -> Self {
         Self { instances: Prng::new(seed), ..self }
     }
 
-    /// With `skips`, a seeded bug, overtaken transactions go on whatever they have read.
+    /// Enables a seeded bug if `skips` is set: a transaction that another writer has overtaken continues even
+    /// if what it read has changed.
     #[must_use]
     pub fn skipping_read_checks(self, skips: bool) -> Self {
         Self { read_check: if skips { ReadCheck::Skipped } else { self.read_check }, ..self }
@@ -175,7 +177,7 @@ impl Databases {
                 state.database.set_writable(Err(CommitDenied::NotLeader));
                 fresh.set_writable(writable);
                 fresh.limit_transactions(transaction_max);
-                // Its versions are not those of the old one.
+                // A new instance number, since its versions are unrelated to those of the old database.
                 fresh.set_instance(state.database.instance().wrapping_add(1));
                 fresh.set_takes_pages(state.database.takes_pages());
                 fresh.set_read_check(state.database.read_check());
@@ -245,7 +247,7 @@ impl Databases {
         DataSize { bytes: self.bytes, databases: self.list.len() as u64 }
     }
 
-    /// The committed version of the database has changed.
+    /// Updates the total size after the database's committed version has changed.
     pub(crate) fn note_size(&mut self, db: DatabaseId) {
         if let Some(state) = self.list.get_mut(&db) {
             let bytes = state.committed_bytes();
@@ -259,7 +261,7 @@ impl Databases {
         self.list.values().for_each(|state| state.database.set_writable(writable));
     }
 
-    /// All databases are those of a snapshot at this entry, or younger.
+    /// Records that all databases are at least as new as the snapshot at this entry.
     pub fn note_snapshot(&mut self, entry: u64) {
         self.unknown_to = entry;
         self.list.values().for_each(|state| state.database.note_snapshot(entry));
@@ -284,7 +286,7 @@ impl Databases {
         }
     }
 
-    /// Writers of paused queues go on, unless they still must wait.
+    /// Resumes each paused queue whose reason to pause has gone.
     pub fn resume_writers(&mut self) {
         std::mem::take(&mut self.paused).0.into_iter().for_each(|db| self.pause_or_resume(db));
     }
@@ -345,7 +347,8 @@ impl Databases {
         self.unproposed.remove(&db);
     }
 
-    /// Marks the database's versions up to `seq` as committed, which the log entry before them was already.
+    /// Marks the database's versions up to `seq` as committed. For versions that need no log entry, once the
+    /// entry before them is committed.
     pub(super) fn commit_to(&mut self, db: DatabaseId, seq: u64) {
         self.commit(db, |database| database.commit_to(seq));
     }
@@ -380,7 +383,8 @@ impl Databases {
         std::mem::take(&mut self.garbage)
     }
 
-    /// Connections of the next database with newly committed versions whose replies may leave, in order.
+    /// Takes the next database with newly committed versions. Returns the connections whose held replies may
+    /// now be sent, in order.
     pub fn poll_released(&mut self) -> Option<Vec<ConnectionId>> {
         let db = self.newly_committed.pop_first()?;
         Some(self.release(db))
@@ -451,7 +455,8 @@ impl Databases {
         !self.touched.is_empty()
     }
 
-    /// The next effect of the queues; the page store already lets that writer in.
+    /// The next effect of the queues. If it is a grant, the page store has already been told to admit that
+    /// writer.
     pub fn poll_effect(&mut self) -> Option<(DatabaseId, QueueEffect)> {
         while let Some(db) = self.touched.first() {
             let Some(state) = self.list.get_mut(&db) else { break };

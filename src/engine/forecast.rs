@@ -1,15 +1,16 @@
 //! Forecasts: which transactions wait for the write lock before their first read.
 //!
-//! A transaction whose reads have changed by its first write is refused with code 517. On a hot row nearly all are, and
-//! their retries too. With the write lock *reserved* a transaction cannot be overtaken, but it takes a whole round of
-//! replication, and other writers wait while its client thinks. So a reservation needs recent evidence.
+//! If another writer changes what a transaction has read, the transaction's first write is refused with
+//! `SQLITE_BUSY_SNAPSHOT` (517). On a hot row that happens to nearly all transactions, and to their retries
+//! too. With the write lock *reserved* a transaction cannot be overtaken, but it takes a whole round of
+//! replication, and other writers wait while its client is idle. So a reservation needs recent evidence.
 //!
-//! Transactions are known by their first statement and its parameters. The evidence is one of:
+//! Transactions are identified by their first statement and its parameters. The evidence is one of:
 //! - a refusal, which gives one reservation to the retry, and makes the statement *hot*;
 //! - a transaction with a reservation that would have been refused without it, which keeps the statement hot.
 //!
-//! A reservation that ends without a change was wrong. It suspends all reservations for that statement, for much longer
-//! than it has lasted.
+//! A reservation that ends without a change was a wrong forecast. It suspends all reservations for that
+//! statement, for much longer than it has lasted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,30 +21,30 @@ use super::jobs::Observation;
 use crate::base::Time;
 use crate::base::limits::CONTENDED_STATEMENTS_MAX;
 
-/// How long evidence counts.
+/// How long evidence of a conflict justifies reservations.
 const EVIDENCE_LASTS: Duration = Duration::from_secs(2);
 
 /// The first and the longest suspension. Each is four times the one before, unless that ended longer ago than `BACKOFF_RESET`.
 const SUSPENSIONS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
 const BACKOFF_RESET: Duration = Duration::from_secs(10);
 
-/// A suspension lasts at least so many times as long as the transaction that caused it.
+/// A suspension lasts at least this many times as long as the transaction that caused it.
 const COST_FACTOR: u32 = 20;
 
-/// Reads of one transaction that are compared with those of the next.
+/// Maximum number of a transaction's reads that are compared with those of the next transaction.
 const OBSERVATIONS_MAX: usize = 16;
 
 /// How a transaction has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// A write has failed with code 517, since its reads no longer hold.
+    /// A write has failed with `SQLITE_BUSY_SNAPSHOT`, since data that the transaction read has changed.
     Refused,
-    /// It has made this version, which changes pages.
+    /// The transaction has changed pages, and created this version.
     Changed(u64),
     Unchanged,
 }
 
-/// The time in which there are no reservations.
+/// A period during which a statement gets no reservations.
 #[derive(Clone, Copy, Debug, Default)]
 struct Suspension {
     until: Time,
@@ -61,12 +62,12 @@ impl Suspension {
     }
 }
 
-/// A first statement of transactions that were refused.
+/// The conflict history of the transactions that begin with one statement.
 #[derive(Debug, Default)]
 struct Contended {
     /// When the evidence expires.
     until: Time,
-    /// Refusals whose retry has not come.
+    /// The number of refused transactions that have not been retried yet.
     retries: u32,
     is_hot: bool,
     /// The version that the last transaction with a reservation made, and what that transaction had read.
@@ -98,7 +99,7 @@ impl Contended {
 /// A transaction that began with a read.
 #[derive(Debug)]
 struct Open {
-    /// Its first statement; of a retry, that of the first attempt.
+    /// The transaction's first statement. For a retry, the first statement of the original attempt.
     first: Fingerprint,
     began: Time,
     /// The committed version at that time.
@@ -149,7 +150,7 @@ impl Forecasts {
         open.reserves
     }
 
-    /// The transaction of `conn` has read this, with a reservation.
+    /// Records a read that the transaction of `conn` has made under a reservation.
     pub fn handle_read(&mut self, conn: ConnectionId, read: Observation) {
         if let Some(open) = self.open.get_mut(&conn).filter(|open| open.reads.len() < OBSERVATIONS_MAX) {
             open.reads.push(read);
@@ -161,7 +162,7 @@ impl Forecasts {
         if let Some(open) = self.open.get(&conn)
             && let Some(contended) = self.contended.get_mut(&open.first.exact())
         {
-            // Briefly at first: one pause of a busy client has the same effect.
+            // Start with a short suspension: a single hiccup of a busy client also makes a reservation lapse.
             contended.suspension.begin(Duration::ZERO, now);
         }
     }

@@ -18,18 +18,20 @@ pub enum SqlRequest {
         /// Whether the last request that ran on the connection was answered with this failure. If it had begun
         /// the transaction, the client knows of none.
         failed: bool,
-        /// Whether an administrator asks for it. Then a transaction that the failed request was to leave open is lost too.
+        /// Whether an administrator's CANCEL caused the rollback. If so, a transaction that the failed
+        /// request would have left open also counts as lost.
         cancels: bool,
     },
 }
 
-/// Why a transaction ended that its client did not end. Until the client begins or ends a transaction, its
-/// requests are refused: they were meant for the lost one, and run alone they would be committed alone.
+/// Why a transaction was rolled back without its client's request. Until the client begins or ends a
+/// transaction, its requests are refused: they were meant for the lost one, and run alone they would be
+/// committed alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostTransaction {
     /// Failure for the client's requests.
     pub failure: Failure,
-    /// Whether the client has had a failure. If not it gets it now, for any request.
+    /// Whether the client has already received a failure. If not, its next request of any kind gets this one.
     pub reported: bool,
 }
 
@@ -65,10 +67,10 @@ impl Progress {
 /// How far a connection's transaction in SQLite has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
-    /// None is open.
+    /// No transaction is open.
     #[default]
     None,
-    /// It has read nothing.
+    /// The transaction is open, but has read nothing.
     Begun,
     /// It has pinned a version.
     Reading,

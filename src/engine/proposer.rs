@@ -39,7 +39,7 @@ pub struct Proposer {
     /// How often each database's finished transactions have waited for one more.
     waited: BTreeMap<DatabaseId, usize>,
     commit_delay: CommitDelay,
-    /// Taken from its database, but not in the log yet: it goes first.
+    /// A proposal that the log could not accept yet. It is retried before any other.
     held: Option<Proposal>,
     /// An entry in flight ends a transaction that an earlier leader left incomplete.
     undone: bool,
@@ -112,7 +112,7 @@ impl Proposer {
         self.commit_delay.handle_timeout(now, |db| databases.note_ran(db));
     }
 
-    /// Whether [`Self::next`] has anything to look at.
+    /// Whether [`Self::next`] may return a proposal. A cheap check for the common idle case.
     pub fn may_have_next(&self, databases: &Databases) -> bool {
         self.held.is_some() || databases.unproposed().is_some()
     }
@@ -166,7 +166,8 @@ impl Proposer {
         self.undone = true;
     }
 
-    /// The log has no room until other entries are committed: this proposal is the next one again.
+    /// Keeps a proposal that the log cannot accept until other entries are committed. [`Self::next`] returns
+    /// it again.
     pub fn put_back(&mut self, proposal: Proposal) {
         self.held = Some(proposal);
     }
@@ -182,8 +183,8 @@ impl Proposer {
         self.in_flight.push_back(InFlight { index, term, db, seq, transactions, since: now });
     }
 
-    /// The entry at `index` is committed. If it is the oldest in flight, its versions are committed too. Else
-    /// this returns false: the entry is another node's and must be applied from its bytes.
+    /// The entry at `index` is committed. If it is the oldest in flight, its versions are committed too.
+    /// Otherwise this returns false: the entry is another node's and must be applied from its bytes.
     pub fn handle_committed(
         &mut self,
         databases: &mut Databases,
@@ -221,7 +222,7 @@ impl Proposer {
         (self.committed, self.latency.read())
     }
 
-    /// Leadership is lost: the proposals in flight are dropped here, and the log decides about them.
+    /// Leadership is lost: forgets the proposals in flight. Raft may still commit their entries.
     pub fn clear(&mut self) {
         self.in_flight.clear();
         self.counts.clear();
@@ -247,7 +248,8 @@ pub const DELAY_MAX: Duration = Duration::from_millis(1);
 struct CommitDelay(BTreeMap<DatabaseId, Option<Time>>);
 
 impl CommitDelay {
-    /// Whether so many `finished` transactions wait for the next one, behind which so many writers are `queued`.
+    /// Whether to delay the proposal of the `finished` transactions until the lock holder commits too.
+    /// `queued` is the number of writers behind that holder.
     fn waits(&mut self, db: DatabaseId, finished: u64, queued: usize, now: Time) -> bool {
         let waits = (1..=queued as u64).contains(&finished)
             && self.0.entry(db).or_insert(Some(now.after(DELAY_MAX))).is_some_and(|until| now < until);

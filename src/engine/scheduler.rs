@@ -6,8 +6,8 @@
 //! while an explicit transaction or a long statement has the write lock, or after a long pause. The queue runs nothing and does not
 //! know SQLite. The lock itself is in the page store; this queue only decides which connection may try next.
 //!
-//! A transaction that is only expected to write waits for a *reservation*. It is never refused, causes no rollback, and
-//! gives way before a writer would be refused because of it.
+//! A transaction that is only expected to write waits for a *reservation*. It is never refused, causes no
+//! rollback, and loses the reservation before a writer would be refused because of it.
 
 mod reservation;
 mod writers;
@@ -127,8 +127,8 @@ impl WriteQueue {
         }
     }
 
-    /// Like [`Self::handle_request`], for a connection that waits no longer than `wait`, whatever has the write
-    /// lock. If it is refused and soon tries again, it has its old place.
+    /// Like [`Self::handle_request`], for a connection that waits no longer than `wait`, whatever has the
+    /// write lock. If it is refused and soon tries again, it gets back its position in the queue.
     pub fn handle_request_within(&mut self, conn: ConnectionId, wait: Option<Duration>, now: Time) {
         let owns = matches!(self.holder, Holder::Transaction(owner, _) if owner == conn);
         let Some(wait) = wait.filter(|wait| !owns && *wait < self.timeouts.wait) else {
@@ -142,7 +142,8 @@ impl WriteQueue {
         self.grant_next();
     }
 
-    /// Whether `conn` may ask for a reservation. There are none where the program wants no writer to wait.
+    /// Whether `conn` may ask for a reservation. A busy timeout of zero disables reservations, since no
+    /// writer is then supposed to wait.
     pub fn may_reserve(&self, conn: ConnectionId) -> bool {
         !self.timeouts.wait.is_zero() && self.holder() != Some(conn)
     }
@@ -157,14 +158,14 @@ impl WriteQueue {
         matches!(self.holder, Holder::Reserved(owner, _) if owner == conn)
     }
 
-    /// The time of the reservation of `conn`, if it has one, counts from now on.
+    /// Starts or resumes the clock of the reservation of `conn`, if it has one.
     pub fn run_reservation(&mut self, conn: ConnectionId, now: Time) {
         if let Some(reservation) = self.reservation_of(conn) {
             reservation.run(now);
         }
     }
 
-    /// The reply of `conn` waits for the cluster: the time of its reservation does not count meanwhile.
+    /// Stops the clock of the reservation of `conn` while its reply waits for the cluster.
     pub fn stop_reservation(&mut self, conn: ConnectionId, now: Time) {
         if let Some(reservation) = self.reservation_of(conn) {
             reservation.stop(now);
@@ -228,8 +229,8 @@ impl WriteQueue {
     }
 
     /// The page store refused a write of `conn`, with or without a grant. If another connection has the write
-    /// lock, `taken` is that one, and whether it is idle in a transaction. `conn` goes on waiting; if it
-    /// waited before, with its old place and deadline.
+    /// lock, `taken` is that one, and whether it is idle in a transaction. `conn` keeps waiting; if it waited
+    /// before, with its old place and deadline.
     pub fn handle_refused(&mut self, conn: ConnectionId, taken: Option<(ConnectionId, bool)>, now: Time) {
         let granted = self.writers.take_granted(conn);
         let idles = matches!(self.holder, Holder::Transaction(_, Some(_)));
@@ -351,7 +352,8 @@ impl WriteQueue {
         Some(since.after(self.timeouts.wait.max(limits::WRITER_PAUSE_MAX)))
     }
 
-    /// A reservation also ends when a writer has waited for half of its busy timeout, or a hurried one for all of it.
+    /// A reservation also ends when a writer has waited for half of its busy timeout, or when a writer's own
+    /// shorter timeout expires.
     fn reservation_timeout(&self) -> Option<Time> {
         let Holder::Reserved(_, reservation) = self.holder else { return None };
         let halfway = |deadline: Time| deadline.before(self.timeouts.wait / 2);

@@ -47,7 +47,7 @@ impl WaitPragma {
         numbers.next().is_none().then_some(Self::Valid { position, timeout_ms })
     }
 
-    /// The position and the timeout of a valid one.
+    /// The position and the timeout, unless the argument was invalid.
     pub fn arguments(self) -> Option<(u64, Duration)> {
         match self {
             Self::Valid { position, timeout_ms } => {

@@ -1,10 +1,11 @@
 //! Clients: their requests, and when the replies are sent.
 //!
-//! [`Clients`] has what concerns several clients, and `client` the steps of one request. Neither sees peers, members or
-//! snapshots: `context` has all that they may touch, and other requests go to the core as a [`ClientEvent`].
+//! [`Clients`] handles everything that involves several clients, and the `client` module the steps of one
+//! request. Neither sees peers, members or snapshots. They can reach only what `context` exposes, and pass
+//! other requests to the core as a [`ClientEvent`].
 //!
-//! This file handles events of connections and SQL threads, `requests` those of sessions, and `interruptions` what ends
-//! requests from outside.
+//! This file handles events of connections and SQL threads, `requests` those of sessions, and `interruptions`
+//! the external events that abort requests.
 
 mod activity;
 mod client;
@@ -67,7 +68,7 @@ pub(in crate::node) struct Clients {
     events: VecDeque<ClientEvent>,
 }
 
-/// What the clients leave to other owners.
+/// An event that the core must route to another part of the node.
 #[derive(Debug)]
 pub(in crate::node) enum ClientEvent {
     /// A request about the node or its cluster. Call [`Clients::serve`] afterwards.
@@ -75,7 +76,7 @@ pub(in crate::node) enum ClientEvent {
     Left(ConnectionId),
 }
 
-/// Clients whose databases are closed.
+/// Selects the clients whose databases are to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum Closed {
     /// All clients: this node has lost leadership, has other databases now, or its databases may be damaged.
@@ -116,7 +117,7 @@ impl Clients {
         self.connected.keys().copied().collect()
     }
 
-    /// Without the connection that the leader keeps for role management.
+    /// The number of clients, not counting the connection that the leader keeps for role management.
     pub fn count(&self) -> usize {
         self.connected.values().filter(|client| !client.session().is_some_and(Session::is_node)).count()
     }
@@ -163,7 +164,8 @@ impl Clients {
         self.is(conn, Client::holds_reply)
     }
 
-    /// Whether this is a program whose statement commits next, and needs no earlier transaction committed for that.
+    /// Whether this client runs SQLite itself and is about to commit, without having to wait for an earlier
+    /// transaction's commit.
     pub fn commits_soon(&self, conn: ConnectionId) -> bool {
         self.is(conn, Client::commits_soon)
     }
@@ -172,7 +174,7 @@ impl Clients {
         self.connected.insert(conn, Client::new(conn, public_id));
     }
 
-    /// The client's OPEN is to fail for this reason.
+    /// Makes the client's OPEN fail with this reason, because there are too many connections.
     pub fn handle_overflow(&mut self, conn: ConnectionId, reason: String) {
         self.connected.entry(conn).and_modify(|client| client.refuse_open(reason));
     }
@@ -225,13 +227,14 @@ impl Clients {
 
     pub fn handle_sql_closed(&mut self, conn: ConnectionId, db: DatabaseId, node: &mut Context<'_>) {
         if let Some(state) = node.databases.get(db) {
-            // In case SQLite could not close the connection: else the write lock would never be free again.
+            // In case SQLite could not close the connection: otherwisethe write lock would never be free
+            // again.
             state.database.release(WriterId(conn.0));
         }
         node.databases.forget(db, conn, node.now);
         node.databases.note_ran(db);
         self.with(conn, node, |client| client.handle_closed());
-        // Before a waiting OPEN, which must not find a deleted database.
+        // Do this before a queued OPEN resumes, since that must not find a deleted database.
         self.forget_if_empty([db], node.databases);
         self.with(conn, node, |client| client.resume_after_close());
     }
@@ -283,7 +286,7 @@ impl Clients {
         released
     }
 
-    /// All reads up to this one are confirmed.
+    /// Resumes the replies and requests that waited for a read index up to `up_to`.
     pub fn handle_reads_confirmed(&mut self, up_to: ReadIndexId, node: &mut Context<'_>) {
         while let Some((ticket, conn)) = self.reads.poll_confirmed(up_to) {
             if self.with(conn, node, |client| client.handle_read_index(ticket)) == Some(true) {
@@ -292,7 +295,7 @@ impl Clients {
         }
     }
 
-    /// Replies to the client's current request and goes on with the next.
+    /// Replies to the client's current request and continues with the next.
     pub fn reply(&mut self, conn: ConnectionId, reply: Reply, node: &mut Context<'_>) {
         self.with(conn, node, |client| client.reply(reply));
     }
@@ -320,8 +323,9 @@ impl Clients {
         self.connected.get(&conn).is_some_and(test)
     }
 
-    /// Lets one client take a step, unless it is unknown. Afterwards its session is served if the step asks for that,
-    /// and a client that has left is forgotten once its SQLite connection is closed.
+    /// Runs `step` on one client, or returns `None` if there is no such client. Afterwards its session is
+    /// served if the step asks for that, and a client that has left is forgotten once its SQLite connection
+    /// is closed.
     fn with<R>(
         &mut self,
         conn: ConnectionId,

@@ -19,7 +19,7 @@ pub struct CoreSettings {
     pub activity: ActivitySettings,
     /// What clients may do with pages.
     pub pages: PagesAccess,
-    /// How much log stays for feeds and archivers.
+    /// How much log is retained for feeds and archivers.
     pub keep_log: KeepLog,
     /// Whether role management keeps this node from being a voter.
     pub never_votes: bool,

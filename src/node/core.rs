@@ -2,7 +2,7 @@
 //! [`Core::poll_effect`], time is an argument. The core passes each event to the owner of its state, and what follows
 //! from it to the next owner.
 //!
-//! Invariants: a reply that depends on a version leaves only when that version is committed, unless it is
+//! Invariants: a reply that depends on a version is sent only when that version is committed, unless it is
 //! provisional (`clients/client/transactions.rs`). A request gets exactly one reply or a closed connection.
 //! Loops that create effects run in a fixed order.
 //!
@@ -32,7 +32,7 @@ use crate::consensus::{self, Consensus};
 use crate::engine::Databases;
 use crate::pages::Database;
 
-/// State that a start found in the directory.
+/// The state that was loaded from the data directory at startup.
 #[derive(Debug)]
 pub struct RestoredNode {
     pub consensus: consensus::Restored,
@@ -130,8 +130,8 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// While statements wait for SQLite's lock: a number that grows when one gets the lock. Call before
-    /// `handle_time`.
+    /// Reports progress on SQLite's lock. While statements wait for it, `moves` is a counter that grows
+    /// whenever one gets it. Call before `handle_time`.
     pub fn handle_sql_waits(&mut self, moves: Option<u64>) {
         self.consensus.handle_sql_waits(moves);
     }
@@ -164,7 +164,7 @@ impl Core {
 
     /// Processes all consequences of an event until nothing is left to do.
     fn run_until_idle(&mut self, now: Time) {
-        // A node that serves goes on leading until consensus has an effect, and most requests cause none.
+        // A serving leader stays the leader until consensus has an effect, and most requests cause none.
         let mut still_serves = self.replica.is_ready();
         loop {
             self.run_queues(now);
@@ -325,7 +325,7 @@ impl Core {
         }
     }
 
-    /// This node follows, or with a `failure` is unavailable for good.
+    /// Makes this node a follower or, given a `failure`, permanently unavailable.
     fn step_down(&mut self, failure: Option<String>, now: Time) {
         let led = self.replica.is_leading();
         let held = self.replica.step_down(failure, &mut self.databases);

@@ -1,7 +1,8 @@
 //! The owner of disk space: knows what the log, the snapshots and the page file hold, and decides what to free next.
 //!
-//! It works in rounds. One begins at the start, after each snapshot or deletion, whenever the disk has refused a write, when
-//! the log has grown by a part of what is left, and on request. A round takes these steps in order, and ends once enough is free:
+//! It works in rounds. One begins at the start, after each snapshot or deletion, whenever the disk has
+//! refused a write, when the log has grown by a fraction of the free space, and on request. A round takes
+//! these steps in order, and ends once enough is free:
 //!
 //! 1. Measure.
 //! 2. Delete obsolete files.
@@ -9,9 +10,10 @@
 //! 4. Write a snapshot, in the form that fits. It makes the log and the last snapshot obsolete for the next round.
 //! 5. End old readers that keep replaced pages, if a write was refused.
 //!
-//! A snapshot needs space before it frees any. So it begins while it still fits, and writers wait for a round or a
-//! snapshot once they have used their share of the rest. After a refusal it is tried whatever the estimate says: the size after
-//! compression is unknown, and a quota does not show in the free space.
+//! A snapshot needs space before it frees any. So it begins while it still fits, and writers wait for a round
+//! or a snapshot once they have used their share of the rest. After a refused write a snapshot is tried
+//! whatever the estimate says: the size after compression is unknown, and a quota does not show in the free
+//! space.
 
 mod snapshot_cost;
 #[cfg(test)]
@@ -29,7 +31,8 @@ pub(super) use snapshot_cost::table_bytes;
 /// Segments that should stay free beside the space for the next snapshot.
 const SPARE_SEGMENTS: u64 = 4;
 
-/// What the owner asks for. Each step but the snapshot has a report, which comes before the next step.
+/// A step that [`DiskSpace`] requests. Except for a snapshot, its result must be reported before the next
+/// step is issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpaceStep {
     /// For the log writer. Report: [`DiskSpace::handle_files`].
@@ -45,7 +48,7 @@ pub struct Situation {
     pub data: DataSize,
     /// A snapshot may begin.
     pub may_snapshot: bool,
-    /// It would cover more than the newest one.
+    /// A new snapshot would cover more entries than the newest one.
     pub has_new_entries: bool,
     /// The pause after a failed snapshot has not ended.
     pub is_backing_off: bool,
@@ -58,7 +61,7 @@ enum Stage {
     Deleting,
     Sweeping,
     Remeasuring,
-    /// The log gives back its reserve for this snapshot.
+    /// The log releases its preallocated space for this snapshot.
     Unreserving(SnapshotForm),
 }
 
@@ -73,7 +76,7 @@ enum Cause {
 struct Round {
     stage: Stage,
     cause: Cause,
-    /// A write was refused although enough seemed free: the round takes all steps.
+    /// A write was refused although there seemed to be enough free space: the round takes all steps.
     is_unexplained: bool,
 }
 
@@ -83,7 +86,7 @@ struct Writing {
     form: SnapshotForm,
     /// Bytes of the entries that it covers, and the newest snapshot does not.
     covers: u64,
-    /// The space that it could use, and the estimate of what it takes.
+    /// The space that was available when it began. `cost` is the estimate of how much it needs.
     usable: u64,
     cost: u64,
 }
@@ -110,7 +113,7 @@ struct Growth {
     allowance: u64,
 }
 
-/// See the module's description.
+/// Tracks disk usage, and decides how to free space.
 #[derive(Debug, Default)]
 pub struct DiskSpace {
     budget: Option<MemoryBudget>,
@@ -132,7 +135,7 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// An owner that begins its first round.
+    /// Creates the state, and begins the first round.
     pub fn new() -> Self {
         let mut space =
             Self { growth: Growth { allowance: u64::MAX, ..Growth::default() }, ..Self::default() };
@@ -166,21 +169,23 @@ impl DiskSpace {
         std::mem::take(&mut self.ends_readers)
     }
 
-    /// Whether twice the space is free that the next snapshot needs: then the log may keep more than it has to.
+    /// Whether the free space is at least twice what the next snapshot needs. The log may then keep more
+    /// entries than it has to.
     pub fn is_ample(&self, data: DataSize) -> bool {
         let disk_usage = self.disk_usage(data);
         !self.is_short && disk_usage.files.free / 2 >= disk_usage.wanted()
     }
 
-    /// The space for entries that only clients need, after a snapshot that begins now: half of what the disk would have
-    /// without them, beyond the ample amount. The other half is for the host, and for the databases to grow.
+    /// The space for entries that only clients need, after a snapshot that begins now: half of what the disk
+    /// would have without them, beyond what [`Self::is_ample`] requires. The other half is for the host, and
+    /// for the databases to grow.
     pub fn spare(&self, data: DataSize) -> u64 {
         let disk_usage = self.disk_usage(data);
         let without = disk_usage.files.free.saturating_add(disk_usage.files.obsolete);
         if self.is_short { 0 } else { (without / 2).saturating_sub(disk_usage.wanted()) }
     }
 
-    /// An entry of so many bytes was applied.
+    /// Records that an entry of this size was applied.
     pub fn handle_applied(&mut self, bytes: u64) {
         self.growth.uncovered = self.growth.uncovered.saturating_add(bytes);
         self.growth.unmeasured = self.growth.unmeasured.saturating_add(bytes);
@@ -191,8 +196,9 @@ impl DiskSpace {
         }
     }
 
-    /// The size of the databases after some entries. A deletion is a small entry, but lets a snapshot fit that the next
-    /// writes would crowd out.
+    /// Handles the new size of the databases after entries were applied. If they have shrunk while space is
+    /// short, a round begins: a deletion is a small entry, but may let a snapshot fit before further writes
+    /// take the space.
     pub fn handle_size(&mut self, data: DataSize) {
         if self.is_short
             && self.last.data_bytes.saturating_sub(data.bytes) >= self.disk_usage(data).gain_min().max(1)
@@ -231,7 +237,7 @@ impl DiskSpace {
         });
     }
 
-    /// That snapshot is installed, or it is not.
+    /// This node's own snapshot is installed, or has failed.
     pub fn handle_snapshot_ended(&mut self, is_installed: bool) {
         let Some(writing) = self.writing.take() else { return };
         self.failed = (!is_installed).then_some(writing);
@@ -242,7 +248,7 @@ impl DiskSpace {
         self.want_round(Cause::Growth);
     }
 
-    /// A leader's snapshot of so many bytes begins to arrive. Returns the form in which to store it.
+    /// A leader's snapshot of this size begins to arrive. Returns the form in which to store it.
     pub fn handle_intake(&mut self, bytes: u64) -> SnapshotForm {
         let (form, cost) = self.disk_usage(DataSize { bytes, databases: 1 }).intake();
         self.incoming = cost;
@@ -250,12 +256,12 @@ impl DiskSpace {
         form
     }
 
-    /// That snapshot could not be stored.
+    /// The leader's snapshot could not be stored.
     pub fn handle_intake_failed(&mut self) {
         self.want_round(if self.is_short { Cause::Refusal } else { Cause::Growth });
     }
 
-    /// That snapshot has replaced the log.
+    /// The leader's snapshot has replaced the log.
     pub fn handle_restored(&mut self) {
         self.growth.uncovered = 0;
         self.failed = None;
@@ -265,7 +271,7 @@ impl DiskSpace {
         self.want_round(Cause::Growth);
     }
 
-    /// The log writer has done what it was asked, and measured.
+    /// The log writer has carried out its request, and reports the disk usage.
     pub fn handle_files(&mut self, files: FileUsage, situation: Situation) {
         let Some(mut round) = self.round else { return };
         self.last.files = Some(files);
@@ -298,7 +304,8 @@ impl DiskSpace {
         }
     }
 
-    /// Nothing but a snapshot, or the end of readers, can free more.
+    /// Decides whether to write a snapshot, and in which form. At this stage only a snapshot, or stopping
+    /// readers, can free more space.
     fn choose_snapshot(&mut self, round: Round, situation: Situation) {
         self.is_short = true;
         let disk_usage = self.disk_usage(situation.data);
@@ -307,10 +314,11 @@ impl DiskSpace {
             Cause::Growth => Some(disk_usage.form()).filter(|form| disk_usage.is_due(*form)),
             Cause::Refusal => disk_usage.last_resort(failed.map(|it| it.form), round.is_unexplained),
         };
-        // Writers would use up the space during the pause.
+        // Skip the backoff if a snapshot has better chances now: writers would use up the space in the
+        // meantime.
         let is_promising = |form| failed.is_some_and(|it| disk_usage.fits_better(form, it.usable, it.cost));
         let is_allowed = |form| !situation.is_backing_off || (disk_usage.fits(form) && is_promising(form));
-        // At the same entry only a page table in place of all pages frees anything.
+        // Without new entries, a snapshot frees space only if a page table replaces a full snapshot.
         let is_useful = |form: &_| {
             situation.has_new_entries || (*form == SnapshotForm::Table && disk_usage.files.snapshot > 0)
         };

@@ -40,7 +40,7 @@ pub struct SnapshotJob {
 pub struct PinnedDatabases {
     pub index: Index,
     pub term: Term,
-    /// No later entry has changed a database.
+    /// An index after which no entry has changed a database.
     pub changed: Index,
     pub versions: Vec<(Vec<u8>, Arc<Version>)>,
 }
@@ -73,7 +73,7 @@ pub enum HandoverStep {
 /// What admission requests from the event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityEffect {
-    /// Store this identity, and connect to all peers anew with it.
+    /// Store this identity, and reconnect to all peers with it.
     Changed(ClusterIdentity),
     /// Ask these servers whether both nodes are members. Result, if so: `IdentityEvent::Confirmed`.
     Confirm { peer: NodeId, own: NodeId, servers: Vec<Server> },
@@ -89,7 +89,7 @@ pub struct Discarded {
     pub payloads: Vec<Payload>,
 }
 
-/// What a client that follows needs from the log on disk.
+/// What a FOLLOW client needs from the log on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogRead {
     Entries {
@@ -114,7 +114,7 @@ pub enum Effect {
     OpenSql {
         conn: ConnectionId,
         database: Arc<Database>,
-        /// What its rows tell apart.
+        /// The distinctions that result rows make beyond those of the C library.
         detail: RowDetail,
         access: crate::session::Access,
     },
@@ -155,7 +155,7 @@ pub enum Effect {
     SendPeer { to: NodeId, address: String, message: Message },
     /// Read entries from the segments that are no longer in memory. Result: `handle_entries_read`.
     ReadEntries { first: Index, last: Index },
-    /// Read from the segments for a client that follows. Result: `handle_log_read`.
+    /// Read from the segments for a FOLLOW client. Result: `handle_log_read`.
     ReadLog { conn: ConnectionId, read: LogRead },
     /// Read evicted pages of a database for a dump or a copy. Result: `handle_pages_read`.
     ReadPages { conn: ConnectionId, db: DatabaseId, version: Arc<Version>, pages: Vec<PageNo> },
@@ -185,7 +185,8 @@ pub enum Effect {
     Verify { conn: ConnectionId, request: VerifyRequest },
     /// The entry of `pin_at` is applied: compute the digests, if `take_pin` says that they are still wanted.
     Digest { conn: ConnectionId, pinned: PinnedDatabases },
-    /// Results: `handle_damage`, last with `RepairEnded`.
+    /// Try to repair the quarantined databases. Results: calls of `handle_damage`, the last with
+    /// `RepairEnded`.
     Repair(Box<RepairOrder>),
     /// Store whether this replica differs from the majority.
     StoreOutvoted(Option<Outvoted>),
@@ -200,7 +201,7 @@ pub enum Effect {
     /// Measure how much disk space the data directory takes, and how much is left. Result: `handle_space`.
     /// `checks` has the flags of the health checks to start first.
     MeasureSpace { conn: ConnectionId, checks: u64 },
-    /// The pending moves have ended: delete their record.
+    /// The pending address changes have ended: delete their record.
     EndMoves,
     /// Store which archives are expected, if any.
     ExpectArchive(Option<String>),

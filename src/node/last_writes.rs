@@ -5,7 +5,8 @@ use crate::base::Index;
 /// What a node that takes no more writes has committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastWrites {
-    /// The last write that this node has acknowledged. Unless another node leads, the last that it knows of.
+    /// The last write that this node has acknowledged. If no other node leads, it is the last applied write
+    /// instead.
     pub index: Index,
     /// No write is in the log that this node may still acknowledge.
     pub is_final: bool,
@@ -21,7 +22,8 @@ pub(super) struct WriteIndexes {
 }
 
 impl WriteIndexes {
-    /// A write is applied, or a snapshot that may end with one. `is_own`: this node's clients are told of it.
+    /// A write is applied, or a snapshot that may end with one. `is_own` means that this node acknowledges it
+    /// to a client.
     pub fn handle_applied(&mut self, index: Index, is_own: bool) {
         self.applied = index;
         if is_own {

@@ -23,7 +23,7 @@ impl Logged {
         }
     }
 
-    /// Whether this one is to be logged.
+    /// Returns whether this text should be logged now, and if so remembers it.
     pub fn should_log(&mut self, text: &str, now: Time) -> bool {
         self.0.retain(|(_, logged)| now.since(*logged) < INTERVAL);
         let should_log = self.0.len() < LINES_MAX && !self.0.iter().any(|(known, _)| known == text);

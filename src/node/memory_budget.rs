@@ -1,13 +1,13 @@
-//! Backpressure for a memory budget: pages come no faster than the page file takes them.
+//! Backpressure for a memory budget: pages are accepted no faster than the page file can store them.
 //!
 //! * A leader's writers wait in their queue, and are refused while the file has no space.
 //! * A follower does not read what other nodes send. While the file has no space it reads, since it may have to
-//!   vote, but takes entries for lost.
+//!   vote, but drops appends as if they had been lost.
 //! * A node that replays its log does not read the next part. While the file is full it goes a little beyond the
 //!   budget. It refuses its clients if no space can be freed.
 //!
-//! The log writer never waits for the page file, so nobody takes its disk for stalled. But a leader whose page
-//! file is full hands over.
+//! The log writer never waits for the page file, so backpressure is not mistaken for a stalled disk. But a
+//! leader whose page file is full hands over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,10 +26,10 @@ use crate::pages::PageStore;
 const HANDOVER_PAUSE: Duration = Duration::from_secs(30);
 const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// Bytes of earlier terms that a follower takes from a new leader although its page file has no space.
+/// Bytes of earlier terms that a follower accepts from a new leader although its page file has no space.
 const ADMITTED_BYTES_MAX: usize = 2 * SPECULATIVE_BYTES_MAX;
 
-/// What waits because of the page file.
+/// The work that is delayed until the page file catches up.
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
     /// Entries to read from the disk after the next spill.
@@ -40,7 +40,8 @@ pub(super) struct Backpressure {
     handover: (Time, Duration),
     /// A page could not be read.
     has_damage: bool,
-    /// Bytes of partial appends that were taken without space, since this node last reached a leader's term.
+    /// Bytes of partial appends that were accepted despite a lack of space, since this node last reached a
+    /// leader's term.
     admitted_bytes: usize,
     logged: Logged,
 }

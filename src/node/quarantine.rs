@@ -9,7 +9,8 @@
 //! Only a checksum justifies a repair. A majority proves nothing, since one fault can reach it through a snapshot. Loading or
 //! deleting the database is never refused, and ends its quarantine.
 //!
-//! The node goes on voting, and storing and applying entries: these have whole pages, so damage does not spread through them.
+//! The node keeps voting, and storing and applying entries: these have whole pages, so damage does not spread
+//! through them.
 
 mod succession;
 
@@ -29,7 +30,7 @@ use succession::Succession;
 const RETRY: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
-/// News of a read, a verification, a repair or the log.
+/// An event that affects the quarantine, from a read, a verification, a repair or the log.
 #[derive(Debug)]
 pub enum DamageEvent {
     /// A page of this database does not match its checksum.
@@ -45,7 +46,7 @@ pub enum DamageEvent {
     RepairEnded,
 }
 
-/// See the module's description.
+/// The quarantined databases, and the state of their repair.
 #[derive(Debug, Default)]
 pub(super) struct Quarantine {
     damaged: BTreeMap<Vec<u8>, PageDamage>,
@@ -77,8 +78,8 @@ impl Quarantine {
         self.is_repairing
     }
 
-    /// The finding that a failed read is. There is none if the page has been replaced since, or if the database awaits a repair
-    /// already: that reads the page too, and must not start itself again.
+    /// Turns a failed read into a finding. Returns `None` if the page has been replaced since, or if the
+    /// database already awaits a repair: the repair reads the page too, and must not trigger itself again.
     pub fn finding(&self, read: FailedRead, databases: &Databases) -> Option<DamageEvent> {
         let version = databases.get(databases.find(&read.database)?)?.database.pin(View::Committed);
         (version.address(read.no) == Some(read.address) && !self.damaged.contains_key(&read.database))
@@ -145,7 +146,7 @@ impl Quarantine {
             DamageEvent::Repaired(name) if self.repair_at.is_none() => self.end_damage(&name),
             DamageEvent::Replaced(name, index) => {
                 self.end_damage(&name);
-                // A start replays the entries from before the comparison.
+                // Only a later entry counts, since a restart replays the entries from before the comparison.
                 if !name.is_empty()
                     && self.outvoted.as_ref().is_some_and(|it| it.database == name && it.index < index.0)
                 {
@@ -193,7 +194,7 @@ impl Quarantine {
             let name = state.database.name();
             state.database.set_damaged(self.damaged.contains_key(name) || self.hides(|it| it == name));
         }
-        // A damaged record has no index.
+        // If the stored record was damaged, its index is unknown: use the end of the log.
         if let Some(outvoted) = self.outvoted.as_mut().filter(|it| it.index == 0) {
             outvoted.index = consensus.last_index().0;
         }

@@ -32,7 +32,7 @@ enum NodeState {
     Failed(String),
 }
 
-/// See the module's description.
+/// Connects the databases to the log, and tracks whether this node serves as the leader.
 #[derive(Default)]
 pub(super) struct DataReplica {
     state: NodeState,
@@ -88,7 +88,7 @@ impl DataReplica {
         if let NodeState::Failed(text) = &self.state { Some(text) } else { None }
     }
 
-    /// Why the log takes no entries, or took none last.
+    /// Why the log refuses entries, or why it last did.
     pub fn shortage(&self) -> CommitDenied {
         self.shortage.cause()
     }
@@ -144,7 +144,8 @@ impl DataReplica {
         self.proposer.end_burst(databases)
     }
 
-    /// Proposes finished transactions. They may wait for that of a client that `commits_soon`.
+    /// Proposes finished transactions. They may be delayed to share an entry with a client that
+    /// `commits_soon`.
     ///
     /// # Errors
     /// Leadership is lost, and with it a transaction that can never be committed.
@@ -159,14 +160,14 @@ impl DataReplica {
         if !self.proposer.may_have_next(databases) && !self.is_within_transaction() {
             return Ok(());
         }
-        // Transactions wait during a leadership transfer. If the transfer fails they go on. Otherwise they never
-        // left this node, and their clients get an error that says so.
+        // Transactions wait during a leadership transfer. If the transfer fails they continue. Otherwise they
+        // never left this node, and their clients get an error that says so.
         if !self.is_leading() || !consensus.takes_proposals() || self.have_writes_ended {
             return Ok(());
         }
         if self.is_within_transaction() && !self.proposer.has_undone() {
-            // Else the pages of the unfinished transaction would become part of this leader's first one, on all
-            // other servers.
+            // Otherwise the pages of the unfinished transaction would become part of this leader's first one,
+            // on all other servers.
             if consensus.propose(EntryKind::Command, encode_undo()).is_err() {
                 return Ok(());
             }
@@ -219,7 +220,8 @@ impl DataReplica {
         self.applied = applied;
     }
 
-    /// This node has won an election, or leads on in a new term now that its log takes entries again.
+    /// This node has won an election, or continues to lead in a new term now that its log accepts entries
+    /// again.
     pub fn handle_elected(&mut self, consensus: &mut Consensus, databases: &mut Databases) {
         match self.state {
             NodeState::Following | NodeState::Elected { .. } => {
@@ -235,7 +237,8 @@ impl DataReplica {
         }
     }
 
-    /// Begins to serve clients once this leader has applied an entry of its term. Returns whether that is now.
+    /// Begins to serve clients once this leader has applied an entry of its term. Returns whether this call
+    /// has made the change.
     pub fn begin_serving(&mut self, consensus: &mut Consensus, databases: &mut Databases) -> bool {
         let NodeState::Elected { is_full } = self.state else { return false };
         if !consensus.has_applied_own_term() {
@@ -285,8 +288,8 @@ impl DataReplica {
         databases.set_writable(if refuses { Err(self.shortage()) } else { Ok(()) });
     }
 
-    /// This node follows, or with a `failure` is unavailable for good. Uncommitted versions are discarded. Returns the
-    /// clients whose replies waited for one.
+    /// Makes this node a follower or, given a `failure`, permanently unavailable. Uncommitted versions are
+    /// discarded. Returns the clients whose replies waited for one.
     pub fn step_down(&mut self, failure: Option<String>, databases: &mut Databases) -> Vec<ConnectionId> {
         let reason = if self.is_leading() { CommitDenied::LeadershipLost } else { CommitDenied::NotLeader };
         match failure {

@@ -1,5 +1,5 @@
-//! Shortage: what the log lacks while writes are refused. The node treats a lack of file descriptors, or of space on its
-//! followers, like a full disk, but the operator has to do something else about each.
+//! Shortage: what the log lacks while writes are refused. The node treats a lack of file descriptors, or of
+//! space on its followers, like a full disk, but each needs a different action by the operator.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use super::logged::Logged;
 use crate::base::{Resource, Time};
 use crate::pages::CommitDenied;
 
-/// See the module's description.
+/// The reason why the log refuses writes.
 #[derive(Debug, Default)]
 pub(super) struct Shortage {
     /// What the last refused write lacked.

@@ -50,7 +50,7 @@ impl ClientCounters {
     }
 }
 
-/// The longest current times of all write locks.
+/// The longest times for which any write lock is currently held, and waited for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockAges {
     pub held: Duration,
@@ -175,7 +175,7 @@ pub struct NodeStats {
     pub reservations: u64,
     /// Reservations that ended without a write.
     pub reservations_unused: u64,
-    /// Overtaken transactions that went on, since their reads held on the newest version.
+    /// Overtaken transactions that could continue, since their reads were still valid on the newest version.
     pub refreshed: u64,
     /// Readers that were stopped because they kept too much memory.
     pub readers_stopped: u64,

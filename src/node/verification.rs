@@ -10,13 +10,13 @@ use crate::engine::{ConnectionId, Databases};
 use crate::format::verdict::StoredVerdict;
 use crate::pages::View;
 
-/// See the module's description.
+/// The entries at which clients want digests, and the last verdict.
 #[derive(Debug, Default)]
 pub(super) struct Verification {
     wanted: BTreeMap<ConnectionId, Index>,
-    /// Clients whose effect is on its way.
+    /// Clients for which an [`Effect::Digest`] has been issued but not yet handled.
     pinned: BTreeMap<ConnectionId, Index>,
-    /// No later entry has changed a database.
+    /// An index after which no entry has changed a database.
     changed: Index,
     verdict: Option<StoredVerdict>,
 }
@@ -39,7 +39,7 @@ impl Verification {
         };
     }
 
-    /// The state of a client for which no thread works.
+    /// The state of a client's verification while no thread is working on it.
     pub fn state(&self, conn: ConnectionId, applied: Index) -> TaskState {
         match self.wanted.get(&conn) {
             Some(index) if *index < applied => TaskState::Missed,
@@ -49,7 +49,7 @@ impl Verification {
         }
     }
 
-    /// An effect has arrived. Returns whether the client still wants that entry.
+    /// Called when an [`Effect::Digest`] is handled. Returns whether the client still wants that entry.
     pub fn take_pin(&mut self, conn: ConnectionId, index: Index) -> bool {
         self.pinned.get(&conn) == Some(&index) && self.pinned.remove(&conn).is_some()
     }

@@ -1,6 +1,6 @@
 //! Client's side of a session: what is known of the client, and what each request needs.
 //!
-//! The checks have C's order: schema and body (in the codec), leadership, database, statement.
+//! The checks run in the C library's order: schema and body (in the codec), leadership, database, statement.
 
 use std::collections::BTreeSet;
 
@@ -58,7 +58,7 @@ pub(super) enum RequestKind {
     Other,
 }
 
-/// How to go on with a request.
+/// How to continue with a request.
 pub(super) enum Next {
     Ask(RequestKind, SessionEvent),
     /// An event for the node that has no reply.
@@ -92,7 +92,8 @@ impl Next {
 
 impl Client {
     pub(super) fn dispatch(&mut self, request: Request<'_>, leading: bool) -> Next {
-        // It gets not even a failure: the client would take that for the reply to its next request.
+        // A release gets no reply, not even a failure: the client would mistake it for the reply to its next
+        // request.
         if matches!(request, Request::Pages { body } if body.starts_with(&RELEASE_BODY)) {
             return Next::Tell(SessionEvent::PagesReleased);
         }
@@ -186,7 +187,7 @@ impl Client {
     }
 
     fn restrict(&mut self, body: &[u8]) -> Result<Next, Failure> {
-        // Its SQLite connection was opened with the rights of that time.
+        // An open SQLite connection would keep the rights with which it was opened.
         if self.database.is_some() {
             return Err(ALREADY_OPEN);
         }
@@ -207,7 +208,8 @@ impl Client {
 
     /// The name of a database that the client may dump.
     fn dumped(&self, name: &[u8]) -> Result<Vec<u8>, Failure> {
-        // A failure quotes the name, which may be as long as a message. This part is too long to be allowed.
+        // A failure quotes the name, which may be as long as a message. So check only a prefix, which is
+        // still longer than any allowed name.
         self.rights.check_database(name.get(..=DATABASE_NAME_BYTES_MAX).unwrap_or(name))?;
         copied(name)
     }
@@ -309,7 +311,8 @@ impl Client {
     }
 }
 
-/// Whether the request is as unknown as it is to the C library, unless the client has asked for extensions.
+/// Whether this is an extension request. Unless the client has asked for extensions, it is rejected as
+/// unknown, as by the C library.
 fn needs_offer(request: &Request<'_>) -> bool {
     matches!(
         request,
@@ -356,7 +359,7 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    /// The id of the next statement; `None` while the most statements are in use.
+    /// The id of the next statement; `None` if the limit for prepared statements is reached.
     fn next_id(&self) -> Option<u32> {
         self.holes.first().copied().or((self.end < PREPARED_STATEMENTS_MAX).then_some(self.end))
     }

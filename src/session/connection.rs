@@ -50,7 +50,7 @@ struct Job {
 enum Phase {
     /// The node is working on the request.
     Running {
-        /// The node has the event to stop the request.
+        /// The node has already been sent [`SessionEvent::Interrupt`] for this request.
         interrupted: bool,
     },
     /// Rows or parts were sent, and more will follow.
@@ -192,8 +192,8 @@ impl Session {
         self.out.advance(len);
     }
 
-    /// The next event for the node, which leads or not. `None`: the session waits for bytes, for a write or
-    /// for a reply.
+    /// The next event for the node; `leading` says whether it is the leader. `None`: the session waits for
+    /// bytes, for a write or for a reply.
     pub fn poll_event(&mut self, leading: bool) -> Option<SessionEvent> {
         loop {
             match &mut self.state {

@@ -25,7 +25,7 @@ pub enum SessionEvent {
         /// The name, as the client sent it.
         name: Vec<u8>,
         follower_reads: bool,
-        /// What rows tell apart.
+        /// The distinctions that result rows make beyond those of the C library.
         detail: RowDetail,
     },
     /// Run SQL on the connection's database.
@@ -51,7 +51,7 @@ pub enum SessionEvent {
         /// The member for which the question is meant, if the sender names it.
         receiver: Option<NodeId>,
     },
-    /// Start a task of a verification, or tell its state: [`Reply::Message`].
+    /// Start a task of a verification, or report its state: [`Reply::Message`].
     Verify(VerifyRequest),
     /// List what clients run: [`Reply::Message`].
     Activity { flags: u64 },
@@ -190,7 +190,7 @@ pub enum Reply {
         set: Box<PageSet>,
         images: Vec<Arc<[u8]>>,
     },
-    /// Parts of a message that goes on: [`SessionEvent::MoreRows`] when they are sent.
+    /// Parts of a message that continues: [`SessionEvent::MoreRows`] when they are sent.
     SomeParts(Vec<Arc<[u8]>>),
 }
 

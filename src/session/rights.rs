@@ -78,7 +78,8 @@ impl Rights {
         if self.0.as_ref().is_none_or(allows) { Ok(()) } else { Err(failure::database_not_allowed(name)) }
     }
 
-    /// Checks the databases that it wants to follow. An empty list, which stands for all, becomes that of its own.
+    /// Checks the databases that it wants to follow. An empty list, which stands for all, is replaced by the
+    /// databases that the connection may use.
     pub(super) fn select(&self, names: &mut Vec<Vec<u8>>) -> Result<(), Failure> {
         if let Some(limits) = &self.0
             && names.is_empty()

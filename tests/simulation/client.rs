@@ -15,7 +15,7 @@ use super::node::Node;
 #[derive(Debug)]
 enum Asked {
     Open,
-    /// A statement that writes these rows all or none.
+    /// A statement that writes these rows atomically.
     Write(Vec<i64>),
     /// A COMMIT of these rows.
     Commit(Vec<i64>),
@@ -342,7 +342,7 @@ impl Client {
             Asked::Rollback => self.is_open = false,
             Asked::Open | Asked::Begin | Asked::Read(_) | Asked::Sample | Asked::Dump | Asked::Other => {}
         }
-        // A transaction that is stale or busy goes on; the state of others is unknown.
+        // A transaction that is stale or busy continues; the state of others is unknown.
         if !matches!(code, 5 | 517)
             && let Some(ids) = self.transaction.take()
         {
@@ -360,7 +360,7 @@ impl Client {
         history.refuse(&self.transaction.unwrap_or_default())
     }
 
-    /// Whether the client should begin anew.
+    /// Whether the client should start over.
     pub fn is_lost(&self) -> bool {
         !self.is_open && !self.is_waiting()
     }

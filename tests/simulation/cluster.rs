@@ -2,8 +2,9 @@
 //! SQL and clients that change pages themselves. Clocks run up to 4 % fast or slow. In half of the clusters a node may
 //! come back as another kind.
 //!
-//! Checked beyond the simulation of one node: clients go on with the next leader, also with pages that they have from
-//! the last one, if log entries prove that these are the same. In the end all nodes have the same database.
+//! Checked beyond the simulation of one node: clients continue with the next leader, also with pages that
+//! they have from the last one, if log entries prove that these are the same. In the end all nodes have the
+//! same database.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,7 +56,7 @@ struct Place {
     disk: SimulatedDisk,
     node: Option<Node>,
     kind: Kind,
-    /// Nanoseconds of its clock in a microsecond.
+    /// The rate of the node's clock, in nanoseconds per simulated microsecond.
     rate: u64,
     /// Its process stands still; its clock does not.
     paused: bool,
@@ -84,7 +85,7 @@ pub struct Cluster {
     links: BTreeMap<(usize, usize), Link>,
     connections: u64,
     history: History,
-    /// Clients, each with the place of its node.
+    /// Clients, each with the index of its node.
     clients: Vec<(usize, Client)>,
     pub commits: Commits,
     page_clients: Vec<(usize, PageClient)>,
@@ -125,7 +126,7 @@ impl Cluster {
         }
     }
 
-    /// Gives its nodes a bug.
+    /// Enables a seeded bug on the cluster's nodes.
     pub fn with_bug(self, bug: SeededBug) -> Self {
         Self { bug: Some(bug), ..self }
     }
@@ -164,7 +165,7 @@ impl Cluster {
         self.places[place].node.as_ref().is_some_and(|node| node.core.is_leading())
     }
 
-    /// Nodes that take themselves for leaders.
+    /// The nodes that believe that they are the leader.
     fn leaders(&self) -> Vec<usize> {
         (0..self.places.len()).filter(|place| self.leads(*place)).collect()
     }
@@ -195,7 +196,7 @@ impl Cluster {
         }
     }
 
-    /// A node that runs: mostly a leader.
+    /// Picks a running node, usually a leader.
     fn choose(&mut self) -> usize {
         let leaders = Some(self.leaders()).filter(|leaders| !leaders.is_empty() && self.below(8) > 0);
         let among = leaders.unwrap_or_else(|| self.running());
@@ -410,7 +411,7 @@ impl Cluster {
         Err(format!("nodes have different databases, of {lens:?} bytes"))
     }
 
-    /// The whole life of a cluster, with faults of all kinds.
+    /// A complete run of a cluster, with faults of all kinds.
     pub fn run(&mut self) -> Result<(), String> {
         self.begin()?;
         for step in 0..STEPS {
@@ -424,7 +425,7 @@ impl Cluster {
         self.end()
     }
 
-    /// A life with attacks of one kind alone.
+    /// A run with attacks of one kind alone.
     pub fn run_under(&mut self, attack: Attack) -> Result<(), String> {
         self.begin()?;
         (0..4).try_for_each(|_| self.attack_lease(attack))?;

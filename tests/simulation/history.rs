@@ -17,7 +17,7 @@ pub enum Fate {
 #[derive(Default)]
 pub struct History {
     fates: BTreeMap<i64, Fate>,
-    /// Rows that are written all or none, by their first.
+    /// Groups of rows that are written atomically, keyed by their first row.
     groups: Vec<Vec<i64>>,
     /// Rows that exist, in the order in which clients learned of them.
     there: Vec<i64>,
@@ -69,7 +69,7 @@ impl History {
         self.fates.iter().filter(|(_, fate)| **fate == Fate::Open).map(|(id, _)| *id).collect()
     }
 
-    /// A read found so many rows; it began when `mark` was known.
+    /// A read found `count` rows; it began when `mark` was known.
     pub fn counted(&self, count: usize, mark: usize) -> Result<(), String> {
         let possible = self.fates.values().filter(|fate| **fate != Fate::Never).count();
         if (mark..=possible).contains(&count) {

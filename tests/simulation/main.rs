@@ -1,6 +1,7 @@
-//! Simulation of one node: it lives, crashes at any operation of its disk, and lives again, while clients
-//! record the answers that they get. `cluster` has several nodes. A seed decides everything, and a failure prints it;
-//! `DQLITE_TEST_NODE_SEED` runs one seed, `DQLITE_TEST_NODE_SEEDS` that many from `DQLITE_TEST_NODE_FROM` on.
+//! Simulation of one node: it runs, crashes at any operation of its disk, and restarts, while clients record
+//! the answers that they get. `cluster` has several nodes. A seed decides everything, and a failure prints
+//! it; `DQLITE_TEST_NODE_SEED` runs one seed, `DQLITE_TEST_NODE_SEEDS` that many from `DQLITE_TEST_NODE_FROM`
+//! on.
 //!
 //! Checked: every acknowledged write is there, in every later read and after every restart; a refused write
 //! never is; a transaction is there whole or not at all; the history is serialisable; every request has one answer; the pages after a
@@ -47,7 +48,7 @@ struct Sim {
     commits: Commits,
     page_clients: Vec<PageClient>,
     connections: u64,
-    /// Transactions that were overtaken and went on.
+    /// Transactions that were overtaken and continued.
     refreshed: u64,
     /// The database's pages, while nothing can have changed them.
     image: Option<Vec<u8>>,
@@ -300,7 +301,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
-/// The seeds to run; so many if nobody says otherwise.
+/// The seeds to run. The argument is their number, unless the environment overrides it.
 fn seeds(usual: u64) -> std::ops::Range<u64> {
     match number("DQLITE_TEST_NODE_SEED") {
         Some(seed) => seed..seed + 1,

@@ -296,7 +296,7 @@ impl Node {
         true
     }
 
-    /// Whether an order to take over is about to leave.
+    /// Whether the message that transfers leadership is about to be sent.
     pub fn hands_over(&self) -> bool {
         self.mail.iter().any(|(_, message)| matches!(message, Message::TimeoutNow(_)))
     }
@@ -465,7 +465,7 @@ impl Node {
         self.collect();
     }
 
-    /// That thread and a snapshot thread do their work.
+    /// The page file's thread and a snapshot thread do their work.
     pub fn run_snapshot(&mut self) {
         self.run_pages();
         if let Some((head, form, bytes)) = self.intake.take_if(|intake| is_complete(intake)) {
@@ -497,7 +497,7 @@ impl Node {
         self.collect();
     }
 
-    /// A clean end.
+    /// Shuts the node down cleanly.
     pub fn close(mut self) {
         assert_eq!(self.worker.work([DiskWork::Close], &|_| {}), Turn::Closed);
         if let Some(preparation) = self.preparation.take() {

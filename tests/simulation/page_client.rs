@@ -11,18 +11,18 @@ use dqlite::engine::ConnectionId;
 use super::history::History;
 use super::node::Node;
 
-/// Where a database has its user version, which counts the commits: no SQL client changes it.
+/// The offset of the user version, which counts the commits: no SQL client changes it.
 const COUNTER: std::ops::Range<usize> = 60..64;
 
-/// Where it has the number of its changes, and once more the one for which other fields hold.
+/// The offsets of the file change counter and of the version-valid-for number.
 const CHANGES: [std::ops::Range<usize>; 2] = [24..28, 92..96];
 
 /// A mistake that the simulation has to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// A client takes the pages of its last leader for those of the next one.
+    /// A client assumes that pages cached from its last leader are valid on the next one.
     KeepsPages,
-    /// A client takes a commit for lost whose answer is, without asking for its outcome.
+    /// A client assumes that a commit is lost if its reply is, without asking for the outcome.
     AssumesLoss,
 }
 
@@ -59,7 +59,7 @@ pub struct PageClient {
     asked: Option<Asked>,
     is_open: bool,
     writes: bool,
-    /// The version in hand.
+    /// The version that the client has cached.
     set: Option<PageSet>,
     /// Pages of that version.
     cache: BTreeMap<PageNo, Vec<u8>>,
@@ -94,7 +94,7 @@ impl PageClient {
         }
     }
 
-    /// Goes on with another node, or another connection, and with the pages that it has.
+    /// Continues on another node or connection, keeping the cached pages.
     pub fn move_to(self, node: &mut Node, number: u64) -> Self {
         let set = self.set;
         let cache = self.cache;
@@ -295,7 +295,8 @@ impl PageClient {
         match asked {
             Asked::Commit(_) if code == 10_506 && commits.mistake != Some(Mistake::AssumesLoss) => {}
             Asked::Commit(number) => commits.history.refuse(&[number])?,
-            // 4: it is lost for good. Else the node does not know, or cannot tell now.
+            // Code 4 means that the commit is definitely lost. Otherwise the node does not know, or cannot
+            // tell yet.
             Asked::Outcome(number) if code == 4 => commits.history.refuse(&[number])?,
             _ => {}
         }
@@ -311,7 +312,7 @@ impl PageClient {
         Ok(())
     }
 
-    /// Whether the client should begin anew.
+    /// Whether the client should start over.
     pub fn is_lost(&self) -> bool {
         !self.is_open && !self.is_waiting()
     }

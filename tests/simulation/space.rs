@@ -32,7 +32,7 @@ const PATIENCE_S: u64 = 150;
 /// Space that the checks leave to metadata, to the last segment, and to the pages of one transaction.
 const SLACK: u64 = 3 * SEGMENT_BYTES;
 
-/// What a run has met.
+/// Counts of the situations that a run has covered.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Writes that succeeded after a refusal, and those that never did.
@@ -50,7 +50,7 @@ pub struct SmallDisk<'a> {
     writers: BTreeMap<&'static str, ConnectionId>,
     /// Rows of each database.
     rows: BTreeMap<&'static str, u64>,
-    /// The most that the databases have had.
+    /// The peak size that the databases have reached.
     peak: u64,
     has_neighbour: bool,
     counts: &'a mut Counts,

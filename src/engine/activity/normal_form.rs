@@ -3,7 +3,7 @@
 use crate::base::sql_tokens::{Lexeme, Token, Tokens};
 use crate::engine::class::SCANNED_BYTES;
 
-/// Limit for a normal form, without the mark of a cut.
+/// Maximum length of a normal form, not counting the " ..." that marks a truncation.
 pub const TEXT_BYTES_MAX: usize = 2048;
 
 const CUT: &str = " ...";
@@ -15,7 +15,7 @@ const BEFORE_NAME: &[&str] =
 
 const NOTHING: Token<'_> = Token::Symbol(b';');
 
-/// Replaces `out` with the normal form of the text, or of `only_first` of its statements.
+/// Replaces `out` with the normal form of the text, or of its first statement alone if `only_first` is set.
 pub fn normalize(sql: &[u8], only_first: bool, out: &mut String) {
     out.clear();
     let mut is_cut = sql.len() > SCANNED_BYTES;
@@ -33,7 +33,8 @@ pub fn normalize(sql: &[u8], only_first: bool, out: &mut String) {
             (Lexeme::Word, [b'\'', rest @ ..]) => {
                 form.push_value();
                 let first = *first_string.get_or_insert(form.out.len());
-                // A quote in a value was not doubled, so the words since the first string may be parts of values.
+                // The string is unterminated, so a quote in some value was not escaped. The words since the
+                // first string may be parts of values.
                 if !rest.ends_with(b"'") && !is_cut {
                     truncate(form.out, first);
                     is_cut = true;
@@ -140,7 +141,7 @@ impl<'a> Normalizer<'a> {
         }
     }
 
-    /// Shortens a list of such items, if the text ends with one.
+    /// If the output ends with a list that repeats `item`, shortens the list to `item, ...`.
     fn collapse(&mut self, item: &str) {
         let Some(head) = self.out.strip_suffix(item).and_then(|head| head.strip_suffix(", ")) else { return };
         let head = head.strip_suffix(MORE).unwrap_or(head);

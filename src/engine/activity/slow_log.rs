@@ -13,13 +13,14 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// The least time between two checks, each of which visits all connections.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// See the module's description. By default it logs nothing.
+/// Logs slow statements and long lock holders. By default it logs nothing.
 #[derive(Debug, Default)]
 pub struct SlowLog {
     threshold: Option<Duration>,
     check_at: Option<Time>,
     statements: RateLimit,
-    /// Holders have a limit of their own, which the statements that wait for them cannot use up.
+    /// Lock holders have a separate rate limit, so that the statements they block cannot crowd them out of
+    /// the log.
     holders: RateLimit,
 }
 
@@ -31,7 +32,8 @@ struct RateLimit {
 }
 
 impl RateLimit {
-    /// The end of a line about this statement, if one may be logged.
+    /// Counts one log line, and returns its suffix: the number of omitted lines, and the statement. Returns
+    /// `None` if the rate limit is exceeded.
     fn admit(&mut self, text: Option<&StatementText>, now: Time) -> Option<String> {
         if now >= self.until {
             self.until = now.after(INTERVAL);
@@ -60,7 +62,7 @@ impl SlowLog {
         self.check_at
     }
 
-    /// Whether that check is due. It then counts as done.
+    /// Returns whether the scheduled check is due, and if so clears the timer.
     pub fn poll_check(&mut self, now: Time) -> bool {
         self.check_at.take_if(|at| *at <= now).is_some()
     }
@@ -69,14 +71,15 @@ impl SlowLog {
         self.threshold.is_some_and(|threshold| time >= threshold)
     }
 
-    /// Something begins. A check that is planned already comes early enough for it.
+    /// Schedules a check because a statement starts or resumes. An already scheduled check is early enough
+    /// for it.
     pub(super) fn handle_start(&mut self, now: Time) {
         if self.check_at.is_none() {
             self.check_later(Duration::ZERO, now);
         }
     }
 
-    /// Plans a check for when something of this age becomes slow.
+    /// Schedules a check for the time when a statement or lock hold of this age becomes slow.
     pub(super) fn check_later(&mut self, age: Duration, now: Time) {
         let due = self.threshold.map(|it| now.after(it.saturating_sub(age).max(CHECK_INTERVAL_MIN)));
         self.check_at = Time::earliest([self.check_at, due]);

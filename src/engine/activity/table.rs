@@ -14,10 +14,10 @@ use crate::engine::class::{Fingerprint, hash};
 /// Limit for the statements with statistics.
 pub(super) const STATEMENTS_MAX: usize = 1000;
 
-/// Slots of the cache that spares a repeated text its normalization.
+/// Size of the cache that avoids normalizing a repeated text again.
 const RECENT_SLOTS: usize = 2048;
 
-/// A normal form on one database. Connections keep theirs when the table evicts it.
+/// A normalized statement and its database. Connections keep their reference when the table evicts it.
 #[derive(Debug)]
 pub struct StatementText {
     key: u64,
@@ -46,7 +46,7 @@ struct Row {
     used_at: Time,
 }
 
-/// See the module's description. By default it records nothing.
+/// A bounded table of statement statistics. By default it records nothing.
 #[derive(Debug, Default)]
 pub struct StatementTable {
     is_on: bool,
@@ -71,7 +71,8 @@ impl StatementTable {
         self.dropped
     }
 
-    /// The normal form of a text with this fingerprint, or of `only_first` of its statements.
+    /// The normal form of a text with this fingerprint, or of its first statement alone if `only_first` is
+    /// set.
     pub fn text_of<'a>(
         &mut self,
         (db, name): (DatabaseId, impl FnOnce() -> &'a [u8]),
@@ -94,7 +95,7 @@ impl StatementTable {
         Some(text)
     }
 
-    /// A text that is shown as it is.
+    /// Like [`Self::text_of`], for a fixed label that is not normalized.
     pub fn label(&self, database: &[u8], sql: &str) -> Option<Arc<StatementText>> {
         if !self.is_on {
             return None;
@@ -106,7 +107,8 @@ impl StatementTable {
         })
     }
 
-    /// What stands for a text that SQLite has rejected. Unless it has run before, any of its words may be a value.
+    /// The text to show for a statement that SQLite has rejected. This is a placeholder unless the statement
+    /// has run before, since any word of invalid SQL may be a value.
     pub(super) fn rejected(&self, text: Arc<StatementText>) -> Option<Arc<StatementText>> {
         if self.rows.contains_key(&text.key) {
             Some(text)

@@ -10,20 +10,20 @@ use crate::codec::client::code;
 use crate::engine::jobs::{Outcome, Stage};
 use crate::session::Reply;
 
-/// SQLite's code for a statement that is wrong.
+/// `SQLITE_ERROR`, the result code for an invalid statement.
 const ERROR: u64 = 1;
 
 /// What a request does with its text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallKind {
-    /// It only compiles the text, and counts only if that fails.
+    /// The request only compiles the text, and appears in the statistics only if that fails.
     Prepare,
-    /// It only begins or ends a transaction, which says little about a lock holder.
+    /// The request only begins or ends a transaction, which says little about a lock holder.
     Boundary,
     Statement,
 }
 
-/// See the module's description.
+/// The timing of one connection's request, transaction and write lock.
 #[derive(Debug)]
 pub struct ConnectionTrace {
     /// The ID that administrators see.
@@ -31,7 +31,7 @@ pub struct ConnectionTrace {
     /// The current or last statement.
     text: Option<Arc<StatementText>>,
     request: Option<Request>,
-    /// When the last request began, paused, went on or ended.
+    /// When the last request began, paused, resumed or ended.
     changed_at: Time,
     transaction_since: Option<Time>,
     hold: Option<LockHold>,
@@ -50,7 +50,8 @@ struct Request {
 #[derive(Debug)]
 struct LockHold {
     since: Time,
-    /// The statement that answers for the hold: the first one that is no [`CallKind::Boundary`], once there is one.
+    /// The statement to which the lock time is attributed: the first one that is not a
+    /// [`CallKind::Boundary`], once there is one.
     text: Option<Arc<StatementText>>,
     has_statement: bool,
     /// When the first writer that was refused began to wait.
@@ -90,7 +91,7 @@ impl ConnectionTrace {
         log.handle_start(now);
     }
 
-    /// The request has waited for the write lock, with any result.
+    /// Records a wait for the write lock, whether or not the request got the lock.
     pub fn handle_waited(&mut self, since: Time, log: &mut SlowLog, now: Time) {
         if let Some(request) = &mut self.request {
             request.totals.lock_wait_ns += ns(since, now);
@@ -184,12 +185,14 @@ impl ConnectionTrace {
         *self = Self::new(self.id);
     }
 
-    /// The connection has the write lock, for which a writer has waited in vain since this time.
+    /// Records that this connection's write lock has caused a writer to time out. That writer began to wait
+    /// at `since`.
     pub fn handle_refused_writer(&mut self, since: Time) {
         self.note_lock().refused_since.get_or_insert(since);
     }
 
-    /// The connection has or had the write lock. If that is news, it took the lock when its statement last went on.
+    /// Records that the connection holds or held the write lock. A hold that was not known yet is dated to
+    /// when the statement last started or resumed.
     fn note_lock(&mut self) -> &mut LockHold {
         let is_statement = self.request.as_ref().is_some_and(|request| request.call == CallKind::Statement);
         let hold = self.hold.get_or_insert_with(|| LockHold {
@@ -269,7 +272,8 @@ impl ConnectionTrace {
         self.request.as_ref().map(|request| request.since)
     }
 
-    /// The connection's times, without any text. `waiter` is since when the oldest writer of its database waits.
+    /// The connection's times, without any text. `waiter` is the time when the oldest waiting writer of its
+    /// database began to wait.
     pub fn times(&self, state: State, holds_lock: bool, waiter: Option<Time>, now: Time) -> ActiveConnection {
         let held = holds_lock.then(|| self.hold.as_ref().map_or(self.changed_at, |hold| hold.since));
         let blocked = Time::earliest([waiter, self.hold.as_ref().and_then(|hold| hold.refused_since)]);

@@ -19,7 +19,7 @@ pub struct DatabaseState {
     pub queue: WriteQueue,
     pub forecasts: Forecasts,
     pub(super) held: VecDeque<(u64, ConnectionId)>,
-    /// Its part of the size of all databases.
+    /// This database's contribution to the total size of all databases.
     pub(super) counted_bytes: u64,
 }
 
@@ -30,7 +30,7 @@ impl DatabaseState {
         Self { database, queue, forecasts, held: VecDeque::new(), counted_bytes: 0 }
     }
 
-    /// Whether the database is as new.
+    /// Whether the database has only the initial page 1, as if it had just been created.
     pub fn is_new(&self) -> bool {
         let head = self.database.pin(View::Head);
         head.n_pages() == 1 && head.held(PageNo(1)).is_some_and(|first| page1::is_base(first.as_slice()))

@@ -1,7 +1,8 @@
 //! Reservations of the write lock for transactions that are expected to write, but have not asked to.
 //!
-//! The expectation may be wrong, so others wait for a reservation only briefly. Time in which its reply waits for the
-//! cluster does not count: that is not the client's doing, and may be long on a slow network.
+//! The expectation may be wrong, so others wait for a reservation only briefly. Time in which the holder's
+//! reply waits for the cluster does not count: that is not the client's doing, and may be long on a slow
+//! network.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,9 +16,9 @@ use crate::base::limits::{RESERVATION_IDLE_MAX, RESERVATION_MAX, RESERVATION_WAI
 pub(super) struct Reservation {
     /// The time that counted before `since`.
     spent: Duration,
-    /// Since when the clock runs.
+    /// When the clock was last started; `None` while it is stopped.
     since: Option<Time>,
-    /// Since when no statement runs.
+    /// When the holder became idle; `None` while a statement runs.
     idle_since: Option<Time>,
 }
 
@@ -33,7 +34,7 @@ impl Reservation {
         }
     }
 
-    /// `None`: a statement runs.
+    /// Sets when the holder became idle. `None` means that a statement is running.
     pub(super) fn set_idle(&mut self, since: Option<Time>) {
         self.idle_since = since;
     }
@@ -51,9 +52,9 @@ impl Reservation {
 /// next reservation, but not those that come later.
 #[derive(Debug, Default)]
 pub(super) struct ReservationQueue {
-    /// Each with the time of its arrival, in that order.
+    /// The waiting connections with their arrival times, oldest first.
     waiting: VecDeque<(ConnectionId, Time)>,
-    /// Writers that still go first, once they are counted.
+    /// How many more writers are served before the next reservation; `None` until they are counted.
     writers_first: Option<usize>,
 }
 
@@ -70,7 +71,8 @@ impl ReservationQueue {
         self.waiting.len()
     }
 
-    /// The write lock is free, and so many writers wait. Returns who gets a reservation, unless a writer goes first.
+    /// Called when the write lock is free, with the number of waiting `writers`. Returns the connection that
+    /// gets a reservation, or `None` if a writer goes first.
     pub(super) fn take_turn(&mut self, writers: usize) -> Option<ConnectionId> {
         let first = self.writers_first.take().unwrap_or(writers).min(writers);
         if first > 0 && !self.waiting.is_empty() {
@@ -80,8 +82,8 @@ impl ReservationQueue {
         self.waiting.pop_front().map(|(conn, _)| conn)
     }
 
-    /// When the first one gives up. `holder_idle`: since when the transaction with the write lock is idle. It may
-    /// belong to the same program, and wait for that read.
+    /// When the first waiter stops waiting for a reservation. `holder_idle` is the time when the lock holder
+    /// became idle. The holder may belong to the same program, and be waiting for the waiter's read.
     pub(super) fn poll_timeout(&self, busy_timeout: Duration, holder_idle: Option<Time>) -> Option<Time> {
         let &(_, arrived) = self.waiting.front()?;
         let idle = holder_idle.map(|since| since.max(arrived).after(RESERVATION_IDLE_MAX));

@@ -1,4 +1,5 @@
-//! The writers of a queue. Each has one record, which moves between the line and the time after its turn.
+//! The writers that wait for a write lock. A writer's record is kept for a while after it has left the line,
+//! so that it can get its position back.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +11,8 @@ pub(super) struct Writer {
     pub conn: ConnectionId,
     /// The end of its busy timeout, and so its place in the line.
     pub deadline: Time,
-    /// When a hurried writer, which waits for a shorter time than the others, gives up.
+    /// Set for a *short waiter*, whose own timeout is shorter than the busy timeout: the time when it gives
+    /// up.
     pub gives_up_at: Option<Time>,
 }
 
@@ -27,7 +29,7 @@ enum Absence {
 pub(super) struct Writers {
     /// Sorted by deadline, which is the order of arrival.
     line: VecDeque<Writer>,
-    /// The number of hurried writers in the line. Without any, no timer searches it.
+    /// The number of short waiters in the line. If it is zero, computing the next timeout needs no scan.
     short_waiters: usize,
     absent: BTreeMap<ConnectionId, (Writer, Absence)>,
 }
@@ -41,12 +43,13 @@ impl Writers {
         self.line.front().map(|writer| writer.deadline)
     }
 
-    /// When the next hurried writer gives up.
+    /// When the next short waiter gives up.
     pub fn short_wait_timeout(&self) -> Option<Time> {
         self.line.iter().filter_map(|writer| writer.gives_up_at).take(self.short_waiters).min()
     }
 
-    /// Adds a writer at the end, or a hurried one at the place that it gave up a moment ago.
+    /// Adds a writer at the end of the line. A short waiter that gave up a moment ago gets its old position
+    /// back.
     pub fn push(&mut self, writer: Writer, now: Time) {
         let earlier = if writer.gives_up_at.is_some() { self.absent.remove(&writer.conn) } else { None };
         match earlier {
@@ -90,7 +93,7 @@ impl Writers {
         self.absent.remove(&conn).map(|(writer, _)| writer)
     }
 
-    /// Removes the hurried writers whose time is over.
+    /// Removes the short waiters whose time is over.
     pub fn refuse_short_waiters(&mut self, now: Time, mut refuse: impl FnMut(ConnectionId)) {
         self.absent.retain(|_, (_, absence)| !matches!(*absence, Absence::GaveUp(until) if until < now));
         while let Some(place) = self.line.iter().position(|it| it.gives_up_at.is_some_and(|at| at <= now))

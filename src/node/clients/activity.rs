@@ -83,7 +83,8 @@ impl Clients {
         self.fail(requester, failure, node);
     }
 
-    /// A writer's busy timeout has passed. The lock's holder remembers it, since writers that retry never wait long.
+    /// A writer's busy timeout has passed. This is recorded on the lock holder: writers that retry never wait
+    /// long, so their own times would hide the blockage.
     pub(super) fn refuse_writer(&mut self, conn: ConnectionId, db: DatabaseId, node: &mut Context<'_>) {
         if let Some(since) = self.connected.get(&conn).and_then(Client::waits_since)
             && let Some(holder) = holder_of(db, node.databases).and_then(|it| self.connected.get_mut(&it))

@@ -5,7 +5,7 @@
 //! commit is that of the version which the request made or read. Rows in several messages return to "run"
 //! after each message.
 //!
-//! This file has the state. No step of a client touches another client.
+//! This file defines the state, and the submodules the steps. No step of a client touches another client.
 
 mod cancel;
 mod connection;
@@ -34,7 +34,7 @@ use crate::session::{Access, Reply, Session, SessionEvent, Sql};
 
 pub(super) struct Client {
     session: Session,
-    /// A request that waits for this node.
+    /// A request that this node cannot serve yet.
     queued: Option<Queued>,
     sql: SqlState,
     /// The database of the SQLite connection.
@@ -42,9 +42,9 @@ pub(super) struct Client {
     options: OpenOptions,
     statements: Statements,
     transaction: Transaction,
-    /// What replies need to be linearizable.
+    /// Tracks the leadership confirmation that makes this client's reads linearizable.
     confirmation: Confirmation,
-    /// Known of a client that runs SQLite itself.
+    /// Extra state for a client that runs SQLite itself.
     program: Program,
     trace: ConnectionTrace,
     gone: bool,
@@ -78,13 +78,14 @@ enum SqlState {
     Opening,
     /// The connection has no request.
     Idle,
-    /// The request waits for the write lock: to start, or without `request` to continue.
+    /// The request waits for the write lock. `request` is `None` if it has already started and is to be
+    /// resumed.
     AwaitsLock {
         request: Option<SqlRequest>,
         since: Time,
     },
     Running,
-    /// A request of this node runs, a rollback or a reset, which has no reply.
+    /// An internal rollback or statement reset is running. It has no reply.
     CleaningUp,
     /// Leadership was lost, or the client has left, while a request ran or the connection was being opened.
     /// The result is discarded, and the connection closed.
@@ -105,7 +106,8 @@ enum SqlState {
 struct OpenOptions {
     follower_reads: bool,
     detail: RowDetail,
-    /// The database was quarantined then. SQLite may have cached the damage, so the connection never shows any data.
+    /// The database was quarantined when it was opened, so the client may only replace or delete it. SQLite
+    /// may have cached the damage, so the connection never shows any data.
     only_replaces: bool,
 }
 
@@ -206,7 +208,8 @@ impl Client {
         self.transaction.stage != Stage::None || self.transaction.is_lost
     }
 
-    /// The `PRAGMA dqlite_wait` that a request runs. SQLite gets texts with further statements.
+    /// The `PRAGMA dqlite_wait` that a request runs. `None` if more statements follow: such a text goes to
+    /// SQLite.
     pub fn wait_pragma(&self, sql: &Sql) -> Option<WaitPragma> {
         match sql {
             Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => self.statements.prepared.get(stmt)?.0.wait,
@@ -273,7 +276,7 @@ impl Client {
     }
 }
 
-/// A client during one step, with all that the step may touch.
+/// A client borrowed for one step, together with the node state that the step may use.
 pub(super) struct ActiveClient<'a, 'n> {
     conn: ConnectionId,
     client: &'a mut Client,
@@ -289,7 +292,7 @@ impl Client {
         &self.trace
     }
 
-    /// Since when the request waits for the write lock, if it does.
+    /// When the request began to wait for the write lock, if it is waiting.
     pub fn waits_since(&self) -> Option<Time> {
         if let SqlState::AwaitsLock { since, .. } = self.sql { Some(since) } else { None }
     }

@@ -12,7 +12,7 @@ use crate::node::effect::Outbox;
 use crate::node::replica::DataReplica;
 use crate::pages::{CommitDenied, WriterId};
 
-/// See the module's description.
+/// The node state that is lent to the clients while they handle an event.
 pub(in crate::node) struct Context<'a> {
     pub databases: &'a mut Databases,
     pub outbox: &'a mut Outbox,
@@ -48,8 +48,8 @@ impl Context<'_> {
         self.consensus.takes_proposals() || self.consensus.is_only_voter()
     }
 
-    /// Checks that none of the selected databases is quarantined. Clients look for another node, unless this one stays
-    /// the leader.
+    /// Checks that none of the selected databases is quarantined. The failure's code sends the client to
+    /// another node, unless this one stays the leader.
     pub fn check_intact(&self, is_selected: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
         if !self.replica.quarantine().hides(is_selected) {
             return Ok(());
@@ -64,7 +64,7 @@ impl Context<'_> {
     }
 }
 
-/// Consensus, of whose changing methods only [`Self::request_read`] is available.
+/// Read-only access to consensus, plus the one mutating method [`Self::request_read`].
 pub(in crate::node) struct ReadAccess<'a>(&'a mut Consensus);
 
 impl<'a> ReadAccess<'a> {

@@ -1,10 +1,11 @@
 //! Drain: before a planned transfer of leadership, programs that run SQLite themselves finish their transactions.
 //!
-//! Such a transaction is lost if another program writes first on the next leader, and cannot be run again by its
-//! library. So new writers wait from the request for a transfer until its end, and then begin on whichever node leads.
-//! New readers go on while a transaction from before the request is open, since that transaction may need them.
-//! Clients that send SQL are not held up. A leader's own removal or demotion counts as a planned transfer. A leader that hands
-//! over because of its disk does not wait: there the transactions may never finish.
+//! Such a transaction is lost if another program writes first on the next leader, and cannot be run again by
+//! its library. So new writers wait from the request for a transfer until its end, and then begin on
+//! whichever node leads. New readers continue while a transaction from before the request is open, since that
+//! transaction may need them. Clients that send SQL are not held up. A leader's own removal or demotion
+//! counts as a planned transfer. A leader that hands over because of its disk does not wait: there the
+//! transactions may never finish.
 //!
 //! A node that stops while it leads drains in the same way, and never resumes.
 
@@ -21,14 +22,14 @@ use crate::engine::ConnectionId;
 use crate::pages::WriterId;
 use crate::session::{SessionEvent, Sql};
 
-/// How long a transfer waits for transactions in all.
+/// The longest total time that a transfer waits for transactions.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// A request to transfer leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum PlannedTransfer {
     Client(ConnectionId, NodeId),
-    /// The leader is to get this role without a vote, or to be removed.
+    /// The leader is to be demoted to this role, or removed if there is none.
     Resignation(ConnectionId, Option<Role>),
     Handover,
     /// Role management has found this better leader.
@@ -36,7 +37,8 @@ pub(in crate::node) enum PlannedTransfer {
 }
 
 impl PlannedTransfer {
-    /// The transfer that a client's request means for the leader `own`: a change that takes its vote ends its leadership.
+    /// The transfer that a client's request means for the leader `own`: a change that takes away its vote
+    /// ends its leadership.
     pub fn of(conn: ConnectionId, request: &SessionEvent, own: NodeId) -> Option<Self> {
         match *request {
             SessionEvent::Transfer { id } => Some(Self::Client(conn, id)),
@@ -63,7 +65,7 @@ impl PlannedTransfer {
 pub(in crate::node) enum DrainStep {
     /// The transactions have ended: these transfers begin.
     Transfer(Vec<PlannedTransfer>),
-    /// The transfer has ended: programs go on.
+    /// The transfer has ended: programs continue.
     Resume,
 }
 
@@ -81,7 +83,7 @@ pub(super) enum Drain {
     Transferring {
         until: Time,
     },
-    /// The thread that stops the node polls, and has the time limit.
+    /// The node is stopping. There is no timer here: the stopping thread polls, and enforces the time limit.
     Stopping {
         admits_readers: bool,
     },
@@ -113,7 +115,8 @@ impl Drain {
         }
     }
 
-    /// Whether a transfer has to wait for transactions. Then [`Self::advance`] returns it after them.
+    /// Whether a transfer has to wait for transactions. If so, [`Self::advance`] returns the transfer once
+    /// they have ended.
     pub fn defers(
         &mut self,
         request: PlannedTransfer,
@@ -126,7 +129,7 @@ impl Drain {
             return false;
         }
         match self {
-            // A preference gives way to any other reason for a transfer.
+            // A transfer to a preferred leader is dropped in favour of any other transfer.
             Self::Waiting { requests, .. } => {
                 requests.push(request);
                 requests.retain(|it| !matches!(it, PlannedTransfer::Preferred(_)));
@@ -196,7 +199,8 @@ impl Drain {
     }
 }
 
-/// Until when open transactions are waited for, if nothing more is heard of them. `None` if that time is over.
+/// The deadline for open transactions, assuming that their clients send nothing more. `None` if it has
+/// passed.
 fn programs_busy_until(
     limit: Time,
     with_late_readers: bool,
@@ -211,7 +215,7 @@ fn programs_busy_until(
         if !client.is_idle() {
             return Some(limit);
         }
-        // Only of a program that releases its versions is it known that it still reads.
+        // A pin proves an open read only if the program releases its version after each transaction.
         let pin = node.databases.get(db)?.database.kept_pin(WriterId(conn.0));
         let reads = last.releases && pin.is_some_and(|pin| pin.kept().is_some());
         (reads || node.holds_lock(*conn, db)).then(|| last.at.after(DRAIN_IDLE_MAX).min(limit))

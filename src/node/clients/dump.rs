@@ -1,9 +1,10 @@
 //! Dump: sends the whole image of a database, or of all, to a client, in parts. The versions stay pinned, and their
 //! next pages are read when the earlier ones were sent.
 //!
-//! A dump is a reader of its versions, with the limits of all readers. It lets go of pages as it passes them to the
-//! session, so only those count that were replaced before their turn. A dump in parts sends these first, and so keeps
-//! hardly any. The C library's dump is one message, with all pages in order.
+//! A dump is a reader of its versions, with the limits of all readers. It releases each page as it passes it
+//! to the session, so only pages that were replaced before being sent count towards those limits. A dump in
+//! parts sends these first, and so keeps hardly any. The C library's dump is one message, with all pages in
+//! order.
 //!
 //! Pages that were evicted are read by the runtime, since the event loop must not wait for the disk.
 //!
@@ -43,7 +44,7 @@ pub(super) struct DumpStep {
 /// A dump in progress.
 #[derive(Debug)]
 struct Dump {
-    /// The databases that the session does not have whole yet, in order.
+    /// The databases that have not been completely passed to the session, in order.
     images: VecDeque<Image>,
     /// The bytes after the last database.
     tail: Arc<[u8]>,
@@ -57,17 +58,17 @@ struct Image {
     db: DatabaseId,
     /// Name and length, until they are sent.
     head: Option<Arc<[u8]>>,
-    /// Without pages that were passed to the session.
+    /// The pinned version, minus the pages that were already passed to the session.
     version: Arc<Version>,
     pin: Pin,
-    /// The last page that was passed to the session in its turn.
+    /// The last page that was passed to the session in page order.
     done: u32,
     /// `None` where pages have to be sent in order.
     replaced: Option<Replaced>,
     free: Freelist,
 }
 
-/// Pages that are sent before their turn, because a newer version has others in their place.
+/// Pages that are sent early and out of order, because a newer version has replaced them.
 #[derive(Debug, Default)]
 struct Replaced {
     /// The version up to which changes are known.
@@ -78,7 +79,8 @@ struct Replaced {
 }
 
 impl Replaced {
-    /// Finds out what was changed since the last call. Where that is too much, it waits for its turn.
+    /// Queues the pages that were changed since the last call. If the changes are no longer known, the pages
+    /// are sent in the normal order.
     fn collect_changes(&mut self, database: &Database) {
         let newest = database.committed_seq();
         let from = std::mem::replace(&mut self.seen, newest);
@@ -100,7 +102,7 @@ impl Drop for Pin {
 }
 
 impl Image {
-    /// For a dump of one message, in which the pages have their order.
+    /// For a dump of one message, in which the pages must be in order.
     fn in_order(conn: ConnectionId, db: DatabaseId, database: &Arc<Database>) -> Self {
         let version = database.pin(View::Committed);
         let mut head = Writer::new();
@@ -195,8 +197,8 @@ impl Dump {
         ))
     }
 
-    /// Appends the next pages to `parts`, and after the last page the bytes that follow. Returns the databases that
-    /// are whole now.
+    /// Appends the next pages to `parts`, and after the last page the bytes that follow. Returns the
+    /// databases that are now complete.
     fn take(&mut self, parts: &mut Vec<Arc<[u8]>>) -> Vec<DatabaseId> {
         let mut whole = Vec::new();
         let mut left = PAGES_AT_ONCE;
@@ -240,12 +242,13 @@ impl Dumps {
         self.0.iter().filter_map(|(conn, dump)| Some((*conn, check(dump).err()?))).collect()
     }
 
-    /// Whether the client can be told that its dump ends early: not within a message.
+    /// Whether the client can be told that its dump ends early. That is impossible in the middle of a
+    /// message.
     pub fn can_fail(&self, conn: ConnectionId) -> bool {
         self.0.get(&conn).is_some_and(|dump| dump.images.iter().all(|image| image.replaced.is_some()))
     }
 
-    /// The clients that have not taken a part for so long.
+    /// The clients that have not read a part for at least `time`.
     pub fn idle_for(&self, time: Duration, now: Time) -> Vec<ConnectionId> {
         self.0.iter().filter(|(_, dump)| now.since(dump.moved_at) >= time).map(|(conn, _)| *conn).collect()
     }
@@ -273,7 +276,8 @@ impl Dumps {
         let wanted = node.databases.iter().filter(|(_, state)| is_wanted(state));
         let mut images: VecDeque<Image> =
             wanted.map(|(db, state)| Image::in_any_order(conn, db, &state.database)).collect();
-        // Each image keeps its replaced pages until its turn, and a larger one may keep more.
+        // Smallest first: each image keeps its replaced pages until it is sent, and a larger database has a
+        // higher limit for those.
         images.make_contiguous().sort_by_key(Image::len);
         if images.is_empty() && !name.is_empty() {
             return Err(failure::DATABASE_MISSING);

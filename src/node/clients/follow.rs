@@ -1,8 +1,8 @@
 //! Follow: streams committed pages to clients, in the order of the log.
 //!
-//! A stream is only a position in the log. It pins no version, and holds entries for at most one snapshot, so a slow
-//! client costs one batch of memory, and is told when the log has moved on without it. Streams advance only in
-//! [`Streams::advance`], which runs after the replies to writers have been sent.
+//! A stream is only a position in the log. It pins no version, and holds entries for at most one snapshot, so
+//! a slow client costs one batch of memory, and is told when the entries it needs have been compacted.
+//! Streams advance only in [`Streams::advance`], which runs after the replies to writers have been sent.
 
 mod copy;
 mod entry;
@@ -27,8 +27,8 @@ use times::CommitTimes;
 /// Streams per node. Each may hold a batch and a chunk of the log, about 3 MiB.
 const STREAMS_MAX: usize = 128;
 
-/// So many streams of all databases are accepted beyond that limit, so that feeds cannot lock an archiver out. A restricted
-/// client's stream always names its databases.
+/// This many streams of all databases are accepted beyond that limit, so that feeds cannot lock an archiver
+/// out. A restricted client's stream always names its databases.
 const RESERVED_STREAMS: usize = 8;
 
 /// How often a node without commits checks that it is current. It does not wake up for that.
@@ -39,7 +39,8 @@ const CURRENT_CHECK: Duration = Duration::from_millis(500);
 pub(super) struct Streams {
     by_client: BTreeMap<ConnectionId, Stream>,
     times: CommitTimes,
-    /// When [`Streams::advance`] last ran, and when this node had all committed entries, as known then.
+    /// When [`Streams::advance`] last ran, and the latest time at which this node was then known to have all
+    /// committed entries.
     advanced_at: Time,
     current_at: Time,
 }
@@ -54,7 +55,7 @@ impl Streams {
         self.by_client.values().map(Stream::next_entry)
     }
 
-    /// Whether this entry has its time, and the node has recently checked that it is current.
+    /// Whether this entry has been given a commit time, and the node has recently checked that it is current.
     pub fn has_times(&self, applied: Index, now: Time) -> bool {
         self.times.last_index() == applied && now < self.advanced_at.after(CURRENT_CHECK)
     }
@@ -103,7 +104,7 @@ impl Streams {
         self.by_client.remove(&conn);
     }
 
-    /// The client's socket has taken the last batch. Returns whether the client follows.
+    /// The client's socket has taken the last batch. Returns whether the client has a stream.
     pub fn handle_sent(&mut self, conn: ConnectionId) -> bool {
         self.by_client.get_mut(&conn).map(Stream::handle_sent).is_some()
     }
@@ -180,17 +181,18 @@ impl Streams {
     }
 }
 
-/// Checks that this node learns of new commits.
+/// Checks that this node is up to date: a serving leader, or a follower that may serve reads.
 fn check_current(node: &Context<'_>) -> Result<(), Failure> {
     if node.replica.is_ready() { Ok(()) } else { check_follower_reads(true, node) }
 }
 
-/// A node that is cut off may itself be a leftover of an earlier history, so it declares no position lost.
+/// Replaces `failure` by "not leader" if this node is stale. A node that is cut off may itself belong to an
+/// earlier history, so it must not declare a position lost.
 fn unless_stale(failure: Failure, node: &Context<'_>) -> Failure {
     check_current(node).err().unwrap_or(failure)
 }
 
-/// The number that positions of this cluster have.
+/// The history ID in this cluster's positions: the cluster ID, or 0 if there is none.
 fn own_history(node: &Context<'_>) -> u64 {
     node.identity.map_or(0, |identity| identity.id.0)
 }

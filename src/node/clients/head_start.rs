@@ -1,8 +1,9 @@
 //! Head start: after a failover, programs whose commits were interrupted write before other programs.
 //!
-//! Such a commit is lost if another write comes first, and some bindings discard that error. A new leader cannot know who
-//! is on the way, so other programs' writes wait for as long as those need to find it. Reads and clients that send SQL do
-//! not wait. A handover needs none of this, since it [drains](super::drain).
+//! Such a commit is lost if another write comes first, and some bindings discard that error. A new leader
+//! cannot know which programs are about to reconnect, so it delays the writes of all others for as long as
+//! those need to find it. Reads and clients that send SQL do not wait. A handover needs none of this, since
+//! it [drains](super::drain).
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ const SPREAD: Duration = Duration::from_millis(500);
 /// How long after an election an embedding program needs to give up a silent leader, and to find the next.
 const SILENCE_NOTICED: Duration = Duration::from_millis(2500);
 
-/// The same for all other programs.
+/// How long after an election any other program may need to find the new leader.
 const ARRIVAL_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
@@ -60,7 +61,7 @@ impl HeadStart {
         if let Self::Running { until } = self { Some(*until) } else { None }
     }
 
-    /// Returns whether it has just ended.
+    /// Ends the head start if its time is up. Returns whether this call has ended it.
     pub fn advance(&mut self, now: Time) -> bool {
         let ends = self.poll_timeout().is_some_and(|until| until <= now);
         if ends {

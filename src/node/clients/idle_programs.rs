@@ -1,9 +1,10 @@
 //! Idle programs: the versions that are kept for clients that run SQLite themselves, between their requests.
 //!
-//! A client that releases its version after each transaction holds nothing outside of one. Others may or may not be
-//! within a transaction: clients of earlier releases, and those that begin reads without asking the leader. Once they
-//! have been silent for as long as a reader may be old, all of them together keep no more than the readers of one
-//! database may. A client whose version was released notices that only if it reads on after others have written.
+//! A client that releases its version after each transaction holds nothing outside of one. Others may or may
+//! not be within a transaction: clients of earlier releases, and those that begin reads without asking the
+//! leader. Those that have been silent for longer than the readers' age limit share one memory limit, the
+//! same as for the readers of one database. A client whose version was released notices that only if it
+//! continues to read after others have written.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

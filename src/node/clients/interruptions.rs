@@ -1,4 +1,5 @@
-//! What ends requests from outside, for all clients that it concerns: a lost leadership, a full disk, limits and timeouts.
+//! External events that abort the requests of many clients at once: lost leadership, a full disk, limits and
+//! timeouts.
 
 use super::client::Client;
 use super::context::Context;
@@ -58,8 +59,9 @@ impl Clients {
         self.with_each(&self.connections(), node, |client| client.roll_back_provisional());
     }
 
-    /// This leader cannot commit, because its followers' disks are full. Reads of committed versions go on. Uncommitted
-    /// versions stay, and are committed once the followers have space: their writers learn that the outcome is unknown.
+    /// This leader cannot commit, because its followers' disks are full. Reads of committed versions
+    /// continue. Uncommitted versions stay, and are committed once the followers have space: their writers
+    /// learn that the outcome is unknown.
     pub fn handle_followers_full(&mut self, node: &mut Context<'_>) {
         self.fail_queued(&node.full(), node);
         self.with_each(&node.databases.take_held(), node, |client| client.fail_uncommitted());
@@ -106,13 +108,15 @@ impl Clients {
         self.readers.poll_timeout().is_some_and(|due| due <= now)
     }
 
-    /// Stops old readers that keep too many replaced pages. `frees_page_file`: also all that keep any part of that file.
+    /// Stops old readers that keep too many replaced pages. With `frees_page_file`, also stops every old
+    /// reader that keeps any part of the page file.
     pub fn check_readers(&mut self, frees_page_file: bool, node: &mut Context<'_>) {
         idle_programs::check_idle_programs(&self.connected, self.readers.limits(), node);
         let old =
             self.readers.find_old(node.databases, self.connected.values().any(Client::may_pin), node.now);
         self.stop_idle_dumps(node);
-        // One reader alone hardly keeps as much as all databases have, however long it reads.
+        // The limit is at least the size of all databases, which a single reader can hardly exceed however
+        // long it reads.
         let file_bytes =
             if frees_page_file { 0 } else { self.readers.limits().bytes.max(node.databases.size().bytes) };
         for db in old.databases() {
@@ -168,7 +172,7 @@ impl Clients {
     }
 }
 
-/// Returns whether `who` is a reader in this process, and has lost version `seq` now.
+/// Revokes the pin on version `seq` if `who` is a reader in this process. Returns whether it did.
 fn revoke_local_pin(who: WriterId, db: DatabaseId, seq: u64, node: &mut Context<'_>) -> bool {
     if who < WriterId::FIRST_LOCAL {
         return false;

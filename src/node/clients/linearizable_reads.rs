@@ -10,7 +10,7 @@
 //!
 //! | Response to | Confirmed |
 //! |---|---|
-//! | a statement, or a PREPARE that fails | unless it only begins a transaction, its transaction has the write lock and goes on, or its version was confirmed for an earlier statement |
+//! | a statement, or a PREPARE that fails | unless it only begins a transaction, its transaction has the write lock and stays open, or its version was confirmed for an earlier statement |
 //! | a PREPARE that succeeds | by the statement's execution |
 //! | the beginning or end of a program's transaction, a commit's outcome, a load | always |
 //! | DUMP, and a dump in parts | before it begins; a follower sends what it has |
@@ -45,7 +45,7 @@ impl ReadQueue {
         self.requested.is_empty()
     }
 
-    /// The next read that is confirmed, if all up to this one are.
+    /// Takes the next waiting read whose read index is at most `up_to`.
     pub fn poll_confirmed(&mut self, up_to: ReadIndexId) -> Option<(ReadIndexId, ConnectionId)> {
         let &(ticket, _) = self.requested.front()?;
         if ticket <= up_to { self.requested.pop_front() } else { None }
@@ -95,9 +95,9 @@ enum Wait {
     /// The lease, once the statement has run; or a read index if the lease has ended by then.
     Lease,
     Requested(ReadIndexId),
-    /// This read index; the reply waits for nothing else.
+    /// The reply is ready, and waits only for this read index.
     BlocksReply(ReadIndexId),
-    /// This read index; the request is queued until then.
+    /// The request is queued until this read index is confirmed.
     BlocksRequest(ReadIndexId),
     Confirmed,
 }
@@ -190,7 +190,8 @@ impl Confirmation {
         self.pinned = lasts && (kept || self.reply != Wait::Nothing);
     }
 
-    /// `unconfirmed`: neither a commit nor an earlier reply confirms what the statement has read.
+    /// Decides how the reply is confirmed, now that the statement has run. `unconfirmed` means that neither a
+    /// commit nor an earlier reply confirms what the statement has read.
     fn decide(&mut self, unconfirmed: bool, reads: &mut ReadQueue, node: &mut Context<'_>) {
         let lasts = self.pinned && node.consensus.has_bug(SeededBug::LastingConfirmation);
         self.reply = match self.reply {

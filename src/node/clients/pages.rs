@@ -14,11 +14,11 @@ use crate::engine::scheduler::WriteQueue;
 pub use crate::node::config::PagesAccess;
 use crate::session::{Reply, Sql};
 
-/// Copying more bytes of pages takes long.
+/// A request that copies more bytes of pages than this counts as long-running.
 const SHORT_COPY_BYTES_MAX: usize = 256 << 10;
 
 impl PagesAccess {
-    /// The access with this name, as the setting has it.
+    /// Parses the value of the `pages` setting.
     pub fn parse(name: &str) -> Option<Self> {
         match name {
             "off" => Some(Self::Off),
@@ -28,13 +28,13 @@ impl PagesAccess {
         }
     }
 
-    /// Checks whether a node with this access takes the request.
+    /// Checks whether a node with this access accepts the request.
     pub(super) fn check(self, request: &PagesRequest, leads: bool) -> Result<(), Failure> {
         let refused = |text: &str| Err(Failure::new(failure::REQUEST_TYPE.code, text));
         match self {
             // Only a leader knows what can still be committed.
             _ if matches!(request, PagesRequest::Outcome { .. }) && !leads => Err(failure::NOT_LEADER),
-            // Neither shows a page, and the file of a load is checked.
+            // Always allowed: neither request reveals a page, and a loaded file is validated.
             _ if matches!(request, PagesRequest::Load(_) | PagesRequest::Outcome { .. }) => Ok(()),
             Self::Off => refused(
                 "this node serves no pages to programs: start it with LIBDQLITE_PAGES=write, or dqlite-node with --pages write",
@@ -53,8 +53,9 @@ pub(super) struct Program {
     last: Option<LastRequest>,
     /// The current request asks for the outcome of a commit that was made on another log than this node's.
     asks_of_other_log: bool,
-    /// Its last transaction began on a provisional version, and took deltas. Programs that are
-    /// answered together return in any order: without deltas, more changes than fit a response would cost round trips.
+    /// The program's last transaction began on a provisional version and accepts deltas, so other commits may
+    /// be delayed for it. Deltas are required because programs that are answered together return in any
+    /// order: without them, changes that exceed one response would cost extra round trips.
     autocommits: bool,
     /// The last reply has told it that its commit is lost.
     resumes_commit: bool,
@@ -113,10 +114,11 @@ impl Program {
         };
     }
 
-    /// Notes in a reply with pages at which log entries the database had this content. Another leader may have the
-    /// same version under another number.
+    /// Adds to a reply with pages the range of log entries during which the database had this content.
+    /// Another leader may have the same version under another number.
     ///
-    /// A commit on another log is not called lost: it may have come here within a backup, without its id.
+    /// A commit on another log is not reported as lost: it may have come here within a backup, without its
+    /// id.
     pub(super) fn complete(&mut self, reply: &mut Reply, database: Option<DatabaseId>, node: &Context<'_>) {
         if let Reply::Pages { set, .. } = reply
             && let Some(state) = database.and_then(|db| node.databases.get(db))
@@ -178,7 +180,7 @@ pub(super) fn class(request: &PagesRequest) -> StatementClass {
     }
 }
 
-/// What stands for the request where others have their SQL.
+/// The label that is shown for the request in place of an SQL text.
 pub(super) fn label(request: &PagesRequest) -> &'static str {
     match request {
         PagesRequest::Begin { access: Access::Read, .. } => "(dqlite-run: begin read)",
@@ -191,8 +193,8 @@ pub(super) fn label(request: &PagesRequest) -> &'static str {
     }
 }
 
-/// How long the client waits for the write lock, if it says so. SQLite does not repeat a refused upgrade, so one that
-/// only a pause of the queue holds up waits for its end.
+/// How long the client waits for the write lock, if it says so. SQLite does not repeat a refused upgrade, so
+/// an upgrade that is blocked only by a paused queue waits for the queue to resume.
 pub(super) fn wait(request: &SqlRequest, queue: &WriteQueue) -> Option<Duration> {
     let is_only_paused = queue.is_paused() && queue.holder().is_none() && queue.waiting() == 0;
     match request {

@@ -84,7 +84,8 @@ impl OldReaders {
         let limit = self.bytes_max.max(state.committed_bytes() / 4);
         let is_old = |conn, seq| self.pins.contains(&(conn, db, seq));
         let in_memory = if databases.page_store().is_some() {
-            // Each pin keeps what was not spilled at its time. So a few young or idle ones would end every backup.
+            // Each pin keeps the pages that had not been spilled when it was taken. Count only old pins, and
+            // idle ones apart from active ones: otherwise a few young or idle pins would abort every backup.
             let beyond = |idle| {
                 state.database.pins_beyond(limit, &|who, seq| {
                     is_old(ConnectionId(who.0), seq) && is_idle(ConnectionId(who.0)) == idle

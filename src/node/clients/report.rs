@@ -1,4 +1,4 @@
-//! The node's state, for clients that look after the cluster.
+//! The node's state, for administrative clients.
 
 use crate::base::health::{Health, Problem};
 use crate::base::{Role, Time};
@@ -15,7 +15,7 @@ use crate::node::stats::{NodeStats, ReportedDates};
 use crate::roles::{LeadWish, Targets};
 use crate::session::{Access, Reply, Session};
 
-/// What only the file system knows; `None` where it does not tell.
+/// Disk usage as reported by the file system; `None` where it is unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DirectorySpace {
     /// Bytes that can still be written.
@@ -26,7 +26,7 @@ pub struct DirectorySpace {
     pub is_embedded: bool,
 }
 
-/// What a report is made of.
+/// The inputs from which a report is built.
 pub(in crate::node) struct NodeReport<'a> {
     pub stats: NodeStats,
     pub health: Health,
@@ -53,7 +53,7 @@ impl NodeReport<'_> {
         self.add_verdict(&mut report, session.access());
         health.own.extend(self.space.free.and_then(|free| Problem::of_disk_space(free, self.snapshot_bytes)));
         if session.access() != Access::Full {
-            // Sizes tell of the databases of others.
+            // Sizes would reveal information about other clients' databases.
             report.retain(|name| !name.contains("bytes") && !ArchiveSummary::is_confidential(name));
             health.hide_details();
         }
@@ -160,7 +160,7 @@ impl ExternalStatus {
         self.dates.expiry = expiry;
     }
 
-    /// Takes what [`Effect::ExpectArchive`] has stored before this start.
+    /// Loads what [`Effect::ExpectArchive`] has stored before this start.
     pub fn expect_archives(&mut self, stored: &str, now: Time) {
         self.archives = ExpectedArchives::load(stored, now.since(Time(0)));
         self.dates.archive = self.archives.times();

@@ -16,7 +16,8 @@ use crate::pages::{Page, PageError};
 use crate::session::{MemberInfo, Reply, SessionEvent, Sql};
 
 impl Clients {
-    /// Processes the events of the client's session, up to a request for another owner. Returns whether there was any.
+    /// Processes the events of the client's session, until one has to be routed by the core. Returns whether
+    /// there was any.
     pub fn serve(&mut self, conn: ConnectionId, node: &mut Context<'_>) -> bool {
         let mut served = false;
         while let Some(event) = self.with(conn, node, |client| client.poll_event()).flatten() {
@@ -29,7 +30,7 @@ impl Clients {
         served
     }
 
-    /// Returns the event if it is for another owner.
+    /// Handles one event, or returns it if the core has to route it to another part of the node.
     fn handle_session_event(
         &mut self,
         conn: ConnectionId,
@@ -162,7 +163,8 @@ impl Clients {
         self.connected.get_mut(&conn)?.take_queued(wanted)
     }
 
-    /// The client's change of the cluster waits. Like other waiting requests, it fails when leadership is lost.
+    /// Queues the client's membership change or transfer. Like other waiting requests, it fails when
+    /// leadership is lost.
     pub fn queue_change(&mut self, conn: ConnectionId, request: SessionEvent) {
         self.queue(conn, Queued::Change(request));
     }
@@ -173,7 +175,7 @@ impl Clients {
         if let Some(Queued::Change(request)) = queued { Some(request) } else { None }
     }
 
-    /// The client's waiting request goes on, if there is one.
+    /// Resumes the client's queued request, if there is one.
     pub fn run_queued(&mut self, conn: ConnectionId, node: &mut Context<'_>) {
         match self.take_queued(conn, |_| true) {
             Some(Queued::Open(name)) => _ = self.with(conn, node, |client| client.open(name)),
@@ -186,7 +188,8 @@ impl Clients {
         }
     }
 
-    /// Whether a transfer has to wait for programs' transactions. Then [`Self::advance_drain`] returns it after them.
+    /// Whether a transfer has to wait for programs' transactions. If so, [`Self::advance_drain`] returns the
+    /// transfer once they have ended.
     pub fn defers_transfer(&mut self, transfer: PlannedTransfer, node: &Context<'_>) -> bool {
         self.drain.defers(transfer, &self.connected, node)
     }

@@ -14,7 +14,7 @@ use crate::engine::wait::WAIT_MS_MAX;
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::session::Reply;
 
-/// SQLite's code for a statement that is wrong.
+/// `SQLITE_ERROR`, the result code for an invalid statement.
 const ERROR: u64 = 1;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,14 +37,14 @@ impl Waits {
         Time::earliest([changed, self.by_time.first().map(|(until, _)| *until), self.check_at])
     }
 
-    /// Has a follower check for its waits that it is up to date, a second from now at the latest.
+    /// While there are waits, schedules a check that this follower is up to date, at most a second from now.
     pub fn check_later(&mut self, now: Time) {
         if !self.by_client.is_empty() {
             self.check_at.get_or_insert(now.after(CHECK_INTERVAL));
         }
     }
 
-    /// Whether that check is due. It then counts as done.
+    /// Returns whether the scheduled check is due, and if so clears the timer.
     pub fn poll_check(&mut self, now: Time) -> bool {
         self.check_at.take_if(|at| *at <= now).is_some()
     }
@@ -112,8 +112,9 @@ impl Waits {
     }
 }
 
-/// The position of a database: the last entry that may have changed it, so never 0. A restore or a recovery uses
-/// indexes again, so such a cluster adds a number of its own. The sum still fits a floating-point number.
+/// The position of a database: the last entry that may have changed it, so never 0. A restore or a recovery
+/// reuses log indexes, so such a cluster adds an offset derived from its ID. The sum still fits a
+/// floating-point number.
 pub(super) fn position_of(db: DatabaseId, node: &Context<'_>) -> u64 {
     let entry =
         node.databases.get(db).map_or(1, |state| state.database.entry_of(state.database.committed_seq()));

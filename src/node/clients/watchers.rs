@@ -12,7 +12,7 @@ use crate::engine::{ConnectionId, Databases};
 use crate::node::effect::LogRead;
 use crate::session::{Reply, Sql};
 
-/// Waits that end before other clients have their turn again.
+/// Maximum number of waits that are answered before other clients are served again.
 const WAKE_UPS_AT_ONCE: usize = 128;
 
 impl Clients {
@@ -54,7 +54,8 @@ impl Clients {
         served
     }
 
-    /// A follower that has lost its leader would let its clients sleep through commits. Returns whether it has.
+    /// Fails all waits if this follower has lost its leader, since its clients would miss commits. Returns
+    /// whether it did.
     fn fail_waits_if_stale(&mut self, node: &mut Context<'_>) -> bool {
         if node.replica.is_leading() {
             return false;

@@ -32,13 +32,14 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// are remembered.
 const ASKED_MAX: usize = 8;
 
-/// How long a call of another cluster counts as a problem: several times the longest pause between its dials.
+/// How long a connection attempt from another cluster is reported as a problem: several times the longest
+/// pause between its attempts.
 const CALL_MEMORY: Duration = Duration::from_secs(30);
 
 /// Election timeouts without a leader after which a recovered copy is admitted. A working cluster elects one within two.
 const COPY_WAIT_TIMEOUTS: u32 = 4;
 
-/// What the directory knows of its cluster beside the log.
+/// Cluster state that the data directory stores outside the log.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterFiles {
     pub identity: Option<ClusterIdentity>,
@@ -46,12 +47,13 @@ pub struct ClusterFiles {
     pub expected_archives: Option<String>,
 }
 
-/// What other threads find out for admission.
+/// Results of other threads' requests that affect admission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityEvent {
-    /// Another member lists this node as a member.
+    /// Another member lists the node with this ID as a member.
     Confirmed(NodeId),
-    /// The leader of this node's cluster has reported this identity. Spares get no messages that would tell it.
+    /// The leader of this node's cluster has reported this identity. Spares get no messages that would carry
+    /// it.
     Reported(ClusterIdentity),
 }
 
@@ -61,7 +63,7 @@ pub(super) struct ClusterAdmission {
     identity: Option<ClusterIdentity>,
     /// The origin of the identity that this node makes if it leads without one.
     new_origin: Option<Origin>,
-    /// The last entry but for barriers, when this node started.
+    /// The last entry other than a barrier at the time when this node started.
     started_after: Index,
     confirmed: VecDeque<NodeId>,
     /// The peers about which the members were asked in the last interval.
@@ -73,7 +75,7 @@ pub(super) struct ClusterAdmission {
 }
 
 impl ClusterAdmission {
-    /// Begins with what the directory has. `founds`: an only member makes an identity at once.
+    /// Starts from the stored identity. With `founds`, a sole member creates an identity at once.
     pub fn new(files: &ClusterFiles, founds: bool, node: NodeStatus<'_>) -> Self {
         let id = node.config.id();
         let members = node.consensus.configuration();
@@ -159,7 +161,8 @@ impl ClusterAdmission {
         is_due.then(|| ClusterIdentity::new(ClusterId(node.config.run()), origin))
     }
 
-    /// A leader's identity with the nodes that were added after a recovery, so that they may exchange their earlier one.
+    /// A leader's identity with the nodes that were added after a recovery, so that they may replace their
+    /// earlier identity.
     pub fn include_members(&self, node: NodeStatus<'_>) -> Option<ClusterIdentity> {
         if !node.replica.is_leading() {
             return None;
@@ -233,8 +236,8 @@ impl ClusterAdmission {
         }
     }
 
-    /// Notes the call of a recovered copy. Returns whether this node has been without a leader for longer than a restart or
-    /// an election explains.
+    /// Records a connection attempt by a recovered copy. Returns whether this node has been without a leader
+    /// for longer than a restart or an election explains.
     fn has_copy_waited(&mut self, node: NodeStatus<'_>) -> bool {
         let now = node.now;
         let wait = COPY_WAIT_TIMEOUTS * node.config.consensus.election_timeout;
@@ -267,7 +270,7 @@ impl ClusterAdmission {
         ((from_leader || from_follower) && self.identity() != Some(theirs)).then(|| theirs.clone())
     }
 
-    /// Takes this identity. Returns whether the node had another one, or none.
+    /// Adopts this identity. Returns whether the node had another one, or none.
     pub fn adopt(&mut self, identity: ClusterIdentity, outbox: &mut Outbox) -> bool {
         if self.identity() == Some(&identity) {
             return false;
@@ -281,7 +284,7 @@ impl ClusterAdmission {
     }
 
     fn ask_members_about(&mut self, peer: NodeId, node: NodeStatus<'_>, outbox: &mut Outbox) {
-        // A leader knows the members best.
+        // A leader has the newest configuration, so it need not ask.
         if node.replica.is_leading() {
             return;
         }

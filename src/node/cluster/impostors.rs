@@ -1,8 +1,8 @@
 //! Identity checks: whether servers use their own ids. This covers this node at its start, and others that
 //! connect.
 //!
-//! No file names its server, and not every peer names its cluster (see `admission`). And members may
-//! know a server by another address than it sends. So most contradictions are only logged, as in the C
+//! No file records the ID of its node, and not every peer names its cluster (see `admission`). And members
+//! may know a server by another address than it sends. So most contradictions are only logged, as in the C
 //! library. One is an error: an id that two servers use at the same time. A node of another cluster, or one
 //! with a wrong id, would acknowledge entries that the real member does not have.
 
@@ -17,13 +17,14 @@ const IMPOSTORS_MAX: usize = 16;
 /// A server that uses a member's id.
 #[derive(Debug)]
 struct Impostor {
-    /// The member has sent messages since this server connected.
+    /// The real member has sent messages since this server connected, which proves that there are two.
     is_confirmed: bool,
     /// When this server was refused last.
     refused: Time,
 }
 
-/// A warning for the log when this node starts as `id` at `address`, and its directory has other data for it.
+/// A warning for the log when this node starts as `id` at `address`, and its directory lists another ID or
+/// address for it.
 pub(super) fn identity_warning(id: NodeId, address: &str, members: &Configuration) -> Option<String> {
     let own = members.get(id);
     // The only member corrects its address itself.

@@ -40,7 +40,7 @@ pub(in crate::node) struct LeaderMonitor {
     contacts: BTreeMap<NodeId, Contact>,
     /// The leader that was logged last.
     last_logged: Option<(Term, NodeId)>,
-    /// Since when there is no leader.
+    /// When this node began to be without a leader.
     missing_since: Option<Time>,
     next: Option<Time>,
     members: MemberLog,
@@ -117,7 +117,8 @@ impl LeaderMonitor {
         self.contact(id).error = Some((now, text.to_owned()));
     }
 
-    /// The configuration has changed. A server that is added under the id of a removed one is another one.
+    /// The configuration has changed. A server that is added under the id of a removed one is a different
+    /// server.
     pub fn forget_removed(&mut self, members: &Configuration) {
         self.contacts.retain(|id, _| members.get(*id).is_some());
     }
@@ -135,8 +136,8 @@ impl LeaderMonitor {
         self.next
     }
 
-    /// The next line for the log, if any: information or a warning. A leader may be missing for `timeout`,
-    /// the time of a usual election, before this is logged.
+    /// The next line for the log, if any: `Ok` for information, `Err` for a warning. A leader may be missing
+    /// for `timeout`, the time of a usual election, before this is logged.
     pub fn poll_line(
         &mut self,
         view: View<'_>,

@@ -19,7 +19,7 @@ use crate::node::effect::{Effect, HandoverStep, Outbox};
 use crate::node::replica::DataReplica;
 use crate::roles::{Manager, NodeMetadata, OwnLead, Targets, TransferCause};
 
-/// See the module's description.
+/// The membership changes and leadership transfers that are queued or in progress.
 pub(in crate::node) struct Membership {
     id: NodeId,
     /// Changes that have begun, in order.
@@ -29,7 +29,7 @@ pub(in crate::node) struct Membership {
     /// Clients that wait to begin a change, each with its deadline.
     queued: VecDeque<(ConnectionId, Time)>,
     manager: Manager,
-    /// The configuration whose servers got role management's current requests.
+    /// The configuration at the start of role management's current round of requests.
     asked: Configuration,
     /// What this node tells a leader's role management.
     metadata: NodeMetadata,
@@ -268,16 +268,18 @@ impl Membership {
     }
 }
 
-/// For how long a node looks down: longer than a stop takes. Its program may let it go on instead.
+/// How long a stopping node reports itself as offline: longer than a stop takes. The time is limited because
+/// the host may keep the node running after all.
 const STOP_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// What a node that is about to stop shows to others, and knows of them.
+/// Whether this node is about to stop, and which voters it knows to be staying.
 ///
-/// It looks down from before it asks who is up. So of two voters that stop together, at least one misses the other.
+/// The node reports itself as offline before it asks which voters are online. So if two voters stop together,
+/// at least one of them sees the other as offline.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Departure {
     stopping_until: Time,
-    /// Voters that were up after this node began to look down.
+    /// Voters that were up after this node began to report itself as offline.
     staying: Vec<NodeId>,
 }
 

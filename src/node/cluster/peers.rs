@@ -21,19 +21,19 @@ use crate::node::logged::Logged;
 use crate::node::stats::MessageCounts;
 use crate::node::status::NodeStatus;
 
-/// See the module's description.
+/// The inbound connections from other servers.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Peers {
     /// Each of these connections began as a client's.
     inbound: BTreeMap<ConnectionId, Inbound>,
     impostors: Impostors,
     admission: ClusterAdmission,
-    /// Only of members: any client may claim any id.
+    /// Message counts, kept only for members, since any client may claim any id.
     received: BTreeMap<NodeId, MessageCounts>,
     logged: Logged,
 }
 
-/// What a server says of itself when it connects.
+/// What a server claims about itself when it connects.
 pub(in crate::node) struct Opening {
     pub id: NodeId,
     pub address: Vec<u8>,
@@ -147,7 +147,7 @@ impl Peers {
         true
     }
 
-    /// Checks what a server says of itself, and returns its address.
+    /// Checks what a server claims about itself, and returns its address.
     ///
     /// # Errors
     /// The server is refused; the text is for the log.
@@ -298,7 +298,7 @@ impl Peers {
         self.inbound.remove(&conn).map(|inbound| inbound.id)
     }
 
-    /// The configuration has changed: what is known of removed members ends with them.
+    /// The configuration has changed: forgets the state of removed members.
     pub fn forget_removed(&mut self, members: &Configuration) {
         self.impostors.forget_removed(members);
         self.received.retain(|id, _| members.get(*id).is_some());
@@ -342,7 +342,7 @@ impl Peers {
         }
     }
 
-    /// Takes this identity, and closes the connections of nodes that it makes foreign.
+    /// Adopts this identity, and closes the connections of nodes that now belong to another cluster.
     fn adopt(&mut self, identity: ClusterIdentity, node: NodeStatus<'_>, outbox: &mut Outbox) {
         if !self.admission.adopt(identity, outbox) {
             return;
@@ -356,8 +356,8 @@ impl Peers {
     }
 }
 
-/// Whether the reply would be a rejection of index 0, which a leader of this `term` takes for a success. An
-/// unread message of an earlier term, on a replaced connection, may be from that leader.
+/// Whether the reply would be a rejection of index 0, which a leader of this `term` mistakes for a success.
+/// An unread message of an earlier term, on a replaced connection, may be from that leader.
 fn is_refused_like_success(message: &Message, term: Term) -> bool {
     matches!(message, Message::AppendEntries(append) if append.prev_index.0 == 0 && append.term < term)
 }

@@ -22,8 +22,8 @@ impl Core {
         self.clients.lock_ages(&self.databases, now)
     }
 
-    /// Until a call with `false`, reads are collected for one read index. They go on with the next `handle_*`
-    /// after that call.
+    /// While `gathers` is set, reads are batched to share one read index. They proceed with the first
+    /// `handle_*` call after it is cleared.
     pub fn gather_reads(&mut self, gathers: bool) {
         self.consensus.gather_reads(gathers);
     }
@@ -172,15 +172,16 @@ impl Core {
         self.clients.has_work_after_replies(self.replica.applied_index(), now)
     }
 
-    /// All effects are carried out: clients that wait or follow have their turn. `wall_us` is the time since 1970, read
-    /// just now; it becomes the time of the entries that were applied since the last call.
+    /// Serves `PRAGMA dqlite_wait` and FOLLOW clients, once all effects have been carried out. `wall_us` is
+    /// the time since 1970, read just now; it becomes the time of the entries that were applied since the
+    /// last call.
     pub fn handle_replies_sent(&mut self, wall_us: u64, now: Time) {
         if self.with_clients(now, |clients, node| clients.serve_watchers(wall_us, node)) {
             self.run_until_idle(now);
         }
     }
 
-    /// Lets the clients act, then routes what they have left to other owners.
+    /// Runs `act` on the clients, then routes the events that they have raised for other parts of the node.
     pub(super) fn with_clients<R>(
         &mut self,
         now: Time,
@@ -224,7 +225,7 @@ impl Core {
             SessionEvent::Describe { .. } if self.membership.is_stopping(now) => {
                 self.reply(conn, Reply::Failure(failure::STOPPING), now);
             }
-            // Role managers take a member that answers for a working one.
+            // Fail the request, since role managers assume that a member that answers is healthy.
             SessionEvent::Describe { .. } if self.unavailable().is_some() => {
                 self.reply(conn, Reply::Failure(Failure::new(1, "this node is unavailable")), now);
             }
@@ -281,8 +282,9 @@ impl Core {
         }
     }
 
-    /// A thread has used the database. If a thread panicked while it changed the pages, these may be damaged, and so
-    /// may all replies from them: the node serves nobody any more. SQLite may have made an error of the panic.
+    /// Called after a thread has used the database. If a thread panicked while changing pages, the pages and
+    /// all replies based on them may be corrupt, so the node becomes unavailable. SQLite may have turned the
+    /// panic into an ordinary error.
     fn check_pages_whole(&mut self, db: DatabaseId, now: Time) {
         if self.databases.get(db).is_some_and(|state| state.database.is_broken()) {
             self.consensus.fail("a thread panicked while it changed a database's pages");

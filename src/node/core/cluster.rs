@@ -22,11 +22,12 @@ use crate::roles::{Manager, NodeMetadata, Targets, VoterReport};
 use crate::session::{Reply, SessionEvent};
 
 impl Core {
-    /// Takes what the directory has; call this before any connection. Without the call the node never makes an
-    /// identity.
+    /// Passes in the cluster state from the data directory; call this before any connection. Without the call
+    /// the node never makes an identity.
     ///
-    /// `founds`: an only member takes an identity at once. Otherwise it waits for a write or a member, since programs
-    /// empty the directory of their first node and expect it to follow the others again, as it does with the C library.
+    /// `founds`: a sole member creates an identity at once. Otherwise it waits for a write or a member, since
+    /// programs empty the directory of their first node and expect it to follow the others again, as it does
+    /// with the C library.
     pub fn set_cluster_files(&mut self, files: ClusterFiles, founds: bool, now: Time) {
         self.with_peers(now, |peers, node, _| peers.set_cluster_files(&files, founds, node));
         self.consensus.set_moves(files.moves);
@@ -53,7 +54,8 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// The node is about to stop. A leader frees its followers from their promises, and a follower asks to be freed.
+    /// The node is about to stop. A leader frees its followers from their promises not to vote, and a
+    /// follower asks to be freed.
     pub fn handle_stop(&mut self, now: Time) {
         self.consensus.handle_stop(now);
         self.run_until_idle(now);
@@ -105,7 +107,8 @@ impl Core {
         self.membership.roles_mut().handle_reports(round, reports);
     }
 
-    /// The node is about to stop, and looks down to those that assign roles. Returns the first step of its handover.
+    /// The node is about to stop, and reports itself as offline to role managers. Returns the first step of
+    /// its handover.
     pub fn announce_stop(&mut self, now: Time) -> HandoverStep {
         self.membership.departure_mut().announce(now);
         HandoverStep::Begun(self.consensus.configuration().clone())
@@ -126,7 +129,7 @@ impl Core {
         }
     }
 
-    /// The handover has failed, so the node may go on: role management goes on too.
+    /// The handover has failed, so the node may continue: role management continues too.
     pub fn handle_handover_failed(&mut self, now: Time) {
         self.membership.roles_mut().switch_on(self.replica.is_ready(), now);
         self.run_until_idle(now);
@@ -195,7 +198,7 @@ impl Core {
         }
     }
 
-    /// The configuration has changed: what is known of removed members ends with them.
+    /// The configuration has changed: forgets the state of removed members.
     pub(super) fn forget_removed_members(&mut self) {
         self.peers.forget_removed(self.consensus.configuration());
         self.leader_monitor.forget_removed(self.consensus.configuration());
@@ -266,7 +269,7 @@ impl Core {
         }
     }
 
-    /// Tells requesters of the changes that have ended.
+    /// Sends the outcomes of finished changes to their requesters.
     pub(super) fn report_changes(&mut self, now: Time) {
         while let Some((conn, outcome)) = self.membership.poll_ended(&self.consensus, &mut self.outbox, now) {
             self.reply(conn, outcome.map_or_else(Reply::Failure, |()| Reply::Empty), now);
@@ -288,8 +291,8 @@ impl Core {
         self.with_clients(now, |clients, node| clients.defers_transfer(transfer, node))
     }
 
-    /// Begins transfers when programs' transactions have ended, and lets programs go on after the transfers. Returns
-    /// whether either happened.
+    /// Begins transfers when programs' transactions have ended, and lets programs continue after the
+    /// transfers. Returns whether either happened.
     pub(super) fn advance_drain(&mut self, now: Time) -> bool {
         match self.with_clients(now, |clients, node| clients.advance_drain(node)) {
             None => return false,

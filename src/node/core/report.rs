@@ -1,4 +1,5 @@
-//! What the core tells of itself: its state, health, statistics, and the report for clients that look after the cluster.
+//! What the core reports about itself: its state, health, statistics, and the report for administrative
+//! clients.
 
 use std::sync::Arc;
 
@@ -120,7 +121,8 @@ impl Core {
         self.outbox.recorder()
     }
 
-    /// The verdict on this node and, if it leads, on its members. `listed` is as for [`Readiness::check`].
+    /// The health of this node and, if it leads, of the other members. `listed` is as for
+    /// [`Readiness::check`].
     pub fn health(&self, listed: Option<&Listed>, now: Time) -> Health {
         Health { own: self.own_problems(listed, now), members: self.member_problems(), is_checking: false }
     }
@@ -293,7 +295,7 @@ impl Core {
         }
     }
 
-    /// The findings of verifications, which reports and statistics have from this call on.
+    /// The stored findings of verifications. After the first call, reports and statistics include them.
     pub fn verdict_mut(&mut self) -> &mut StoredVerdict {
         self.replica.verification_mut().verdict_mut()
     }

@@ -16,7 +16,8 @@ impl Core {
     /// The work of this ticket is durable.
     pub fn handle_persisted(&mut self, ticket: u64, now: Time) {
         self.outbox.note(now, Event::Persisted, [ticket, 0]);
-        // Holders of read leases are judged from the moment at which a majority has an entry.
+        // Update the time first: the delay of read lease holders is measured from the moment at which a
+        // majority has an entry.
         self.consensus.note_time(now);
         self.consensus.handle_persisted(ticket);
         self.run_until_idle(now);
@@ -37,7 +38,7 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// The requested copy of the log is durable, or why there is none.
+    /// Handles the result of [`Effect::KeepCopy`]: the copy of the log is durable, or has failed.
     pub fn handle_copied(&mut self, result: Result<(), String>, now: Time) {
         if let Err(error) = &result
             && self.consensus.copy_failure(now).is_none()
@@ -58,14 +59,15 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// The log writer has freed what it was asked to, and measured.
+    /// The log writer has freed the requested space, and reports the disk usage.
     pub fn handle_file_usage(&mut self, files: FileUsage, now: Time) {
         self.snapshots.handle_file_usage(files, &self.replica, self.databases.size(), now);
         let followed = self.clients.followed_entries();
         self.snapshots.shorten_log(files, &mut self.consensus, followed, self.databases.size(), now);
-        // Databases that are ahead of a full log allow no snapshot, which may be the only way to free space.
+        // No snapshot can be written while the databases are ahead of a full log, yet a snapshot may be the
+        // only way to free space.
         self.consensus.allow_running_ahead(self.snapshots.space().is_ample(self.databases.size()));
-        // At once: a snapshot may begin now, but perhaps not after the next entry.
+        // Act at once: a snapshot may begin now, but perhaps not after the next entry.
         self.follow_disk_space();
         self.resume_replay(now);
         self.run_until_idle(now);
@@ -82,7 +84,7 @@ impl Core {
         self.databases.page_store()
     }
 
-    /// The page file has news.
+    /// Handles an event from the page file's thread.
     pub fn handle_page_event(&mut self, event: PageEvent, now: Time) {
         match event {
             PageEvent::Spilled => {
@@ -154,7 +156,7 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// A verification or a repair has news.
+    /// Handles a result of a verification or a repair.
     pub fn handle_damage(&mut self, event: DamageEvent, now: Time) {
         self.consensus.note_time(now);
         self.update_quarantine(event, now);
@@ -163,7 +165,8 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// Whether the data differs from a majority that is gone. A comparison with itself must not clear that.
+    /// Whether this replica was found to differ from the majority, and is now the only one left. Comparing it
+    /// with itself must not clear that finding.
     pub fn is_outvoted_and_alone(&self) -> bool {
         self.replica.quarantine().is_outvoted_and_alone(&self.consensus)
     }
@@ -190,8 +193,8 @@ impl Core {
         }
     }
 
-    /// The node stops: snapshots that are being written or received end with it, which is no failure. None
-    /// begins any more: its thread would keep the directory locked after the stop.
+    /// The node stops: snapshots that are being written or received end with it, which is no failure. No new
+    /// one begins: its thread would keep the directory locked after the stop.
     pub fn end_snapshots(&mut self) {
         self.snapshots.handle_stop();
         self.intake.handle_stop();

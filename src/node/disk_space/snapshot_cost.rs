@@ -7,8 +7,8 @@ use crate::format::page_table::ADDRESS_BYTES;
 use crate::node::effect::SnapshotForm;
 use crate::pages::{MemoryBudget, PageUsage};
 
-/// A snapshot is worth its writes if it frees this fraction of them. It never is for less than this fraction of a
-/// segment.
+/// A snapshot is worthwhile if it frees at least `1 / GAIN_DIVISOR` of the bytes that it writes. It is never
+/// worthwhile if it frees less than that fraction of a segment.
 const GAIN_DIVISOR: u64 = 8;
 
 /// The size of a page table: an address for each page, and the first page of each database.
@@ -28,8 +28,8 @@ pub(super) struct DiskUsage {
 }
 
 impl DiskUsage {
-    /// The form of the C library where that fits, and leaves space for a page table afterwards. Else a page table, where
-    /// that fits or takes less.
+    /// Chooses the form of the next snapshot: the C library's, if that fits and leaves space for a page table
+    /// afterwards. Otherwise a page table, if that fits or is smaller.
     pub(super) fn form(&self) -> SnapshotForm {
         let pages = self.cost(SnapshotForm::Pages);
         let table = self.cost(SnapshotForm::Table);
@@ -49,7 +49,7 @@ impl DiskUsage {
         self.budget.is_some_and(|budget| budget.wants_table(self.data.bytes))
     }
 
-    /// The free space for a snapshot in this form, and for the log to go on.
+    /// The free space that is needed for a snapshot in this form, plus spare segments for the log.
     fn ample(&self, form: SnapshotForm) -> u64 {
         self.need(form).saturating_add(SPARE_SEGMENTS * self.files.segment)
     }
@@ -81,15 +81,16 @@ impl DiskUsage {
         is_short && self.gain(form) >= (self.cost(form) / GAIN_DIVISOR).min(slack).max(self.gain_min())
     }
 
-    /// The snapshot to try after a write was refused, whether it seems to fit or not. `failed`: the form that was
-    /// tried last, in vain. `is_unexplained`: the refusal may have had another cause.
+    /// The snapshot to try after a write was refused, whether it seems to fit or not. `failed`: the form of
+    /// the last attempt, if that failed. `is_unexplained`: the refusal may have had another cause.
     pub(super) fn last_resort(
         &self,
         failed: Option<SnapshotForm>,
         is_unexplained: bool,
     ) -> Option<SnapshotForm> {
         let has_choice = self.budget.is_some() && !self.needs_table();
-        // An attempt in vain with a page table leaves its pages in the file, and the other form less space.
+        // Try a full snapshot first: a failed page table leaves its pages in the page file, and so less space
+        // for the other form.
         let first = if has_choice && !self.fits(self.form()) { SnapshotForm::Pages } else { self.form() };
         let form = match failed.filter(|form| has_choice && *form == first) {
             Some(SnapshotForm::Pages) => SnapshotForm::Table,
@@ -97,7 +98,8 @@ impl DiskUsage {
             None => first,
         };
         let worthwhile = if is_unexplained { self.cost(form) / GAIN_DIVISOR } else { 0 };
-        // A page table frees the whole snapshot before it, which the other form would replace by one as large.
+        // Fall back to a page table: it frees the whole previous snapshot, which a full snapshot would only
+        // replace by one as large.
         let forms = [form].into_iter().chain((has_choice && !is_unexplained).then_some(SnapshotForm::Table));
         forms.into_iter().find(|form| self.gain(*form) >= worthwhile.max(self.gain_min()))
     }
@@ -122,7 +124,8 @@ impl DiskUsage {
         self.cost(form) <= self.usable()
     }
 
-    /// Whether noticeably more is left beside a snapshot than beside one of this cost in so much space.
+    /// Whether a snapshot now has noticeably more headroom than an earlier attempt, which needed `cost` of
+    /// `usable` bytes.
     pub(super) fn fits_better(&self, form: SnapshotForm, usable: u64, cost: u64) -> bool {
         let now = self.usable().saturating_add(cost);
         let then = usable.saturating_add(self.cost(form));
@@ -150,7 +153,7 @@ impl DiskUsage {
         }
     }
 
-    /// The same together with the spills that are to come.
+    /// [`Self::cost`], plus the space for pages that have yet to be spilled.
     fn need(&self, form: SnapshotForm) -> u64 {
         match form {
             SnapshotForm::Pages => self.cost(form).saturating_add(self.unwritten()),

@@ -14,12 +14,12 @@ const LAST_RESORT_TIMEOUTS: u32 = 5;
 /// Limit for the growing pause between transfers. One that fails holds up all writes for an election timeout.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// See the module's description.
+/// Moves leadership away from a node with a damaged database.
 #[derive(Debug)]
 pub(super) struct Succession {
     /// When the cluster was last known to have a leader.
     led_at: Time,
-    /// The transfers of this leadership, and the time of the next.
+    /// The number of transfers tried since this node became the leader.
     attempts: u32,
     transfer_at: Time,
     /// The voters that have had their turn in this round.
@@ -31,7 +31,8 @@ impl Succession {
         Self { led_at: now, attempts: 0, transfer_at: now, tried: Vec::new() }
     }
 
-    /// Needs no timer, since a node with other voters has ticks.
+    /// Hands leadership over, or decides whether this node may campaign. This needs no timer, since a node
+    /// with other voters has ticks.
     pub fn advance(&mut self, consensus: &mut Consensus, election_timeout: Duration, now: Time) {
         if consensus.is_leader() {
             self.led_at = now;

@@ -19,15 +19,15 @@ use crate::node::replica::DataReplica;
 use crate::node::stats::Snapshots;
 use crate::pages::{MemoryBudget, View};
 
-/// See the module's description.
+/// Starts this node's snapshots, and compacts the log after them.
 pub(in crate::node) struct Snapshotter {
     schedule: SnapshotSchedule,
     retention: Retention,
     space: DiskSpace,
     watch: SpaceWatch,
-    /// The number of entries before the snapshot to which the next request for disk space shortens the log.
+    /// If set, the next request for disk space trims the log to this many entries before the snapshot.
     shortened: Option<u64>,
-    /// The snapshot that is being written, and the number of entries that stay before it.
+    /// The snapshot that is being written, and the number of entries that are retained before it.
     in_flight: Option<(SnapshotMeta, u64)>,
     /// The size of its databases.
     data_bytes: u64,
@@ -100,8 +100,8 @@ impl Snapshotter {
         self.may_begin(replica) && self.schedule.is_wanted(index, term, again, now)
     }
 
-    /// False within a transaction: a node that starts from such a snapshot would apply the transaction's end without
-    /// its beginning.
+    /// Whether a snapshot may begin. It may not within a transaction: a node that starts from such a snapshot
+    /// would apply the transaction's end without its beginning.
     fn may_begin(&self, replica: &DataReplica) -> bool {
         !self.stops && !self.lacks_applied && !replica.is_within_transaction()
     }
@@ -112,7 +112,7 @@ impl Snapshotter {
         self.space.handle_applied(entry.payload.len() as u64);
     }
 
-    /// The log writer has freed what it was asked to, and measured.
+    /// The log writer has freed the requested space, and reports the disk usage.
     pub fn handle_file_usage(&mut self, files: FileUsage, replica: &DataReplica, data: DataSize, now: Time) {
         let (index, term) = replica.applied();
         let may_snapshot = self.may_begin(replica) && self.schedule.is_useful(index, term, true);
@@ -131,7 +131,7 @@ impl Snapshotter {
         }
     }
 
-    /// Gives back the log that exceeds its share of the disk, as the next snapshot would. Follows
+    /// Compacts the part of the log that exceeds its share of the disk, as the next snapshot would. Follows
     /// [`Self::handle_file_usage`]. `followed`: as for [`Self::choose_trailing`].
     pub fn shorten_log(
         &mut self,
@@ -214,7 +214,8 @@ impl Snapshotter {
         self.retention.trailing(at, |index| consensus.entry_shape(index).map(|(_, bytes)| bytes as u64))
     }
 
-    /// Has the waiting snapshot written once the log on disk reaches it, or gives it up if that write has failed.
+    /// Starts writing the pending snapshot once its last entry is durable, or abandons it if the log write
+    /// has failed.
     pub fn follow_log(&mut self, consensus: &mut Consensus, outbox: &mut Outbox, now: Time) {
         self.write_if_durable(consensus, outbox);
         self.lacks_applied = consensus.may_lack_applied();
@@ -234,9 +235,9 @@ impl Snapshotter {
         }
     }
 
-    /// Number of log entries that must stay before the snapshot that is being written. `followed` has the next
-    /// entry of each client that follows. Those since the last snapshot stay while disk space is ample: else a
-    /// transaction that causes a snapshot would be deleted before anybody could read it.
+    /// Number of log entries that must stay before the snapshot that is being written. `followed` has the
+    /// next entry of each FOLLOW client. Those since the last snapshot stay while disk space is ample:
+    /// otherwisea transaction that causes a snapshot would be deleted before anybody could read it.
     pub fn choose_trailing(
         &mut self,
         consensus: &Consensus,
@@ -309,7 +310,7 @@ impl Snapshotter {
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// With no more to give back than this, an idle node does not wake up.
+/// An idle node wakes up to check the disk only if it could free more log than this.
 const WATCHED_BYTES_MIN: u64 = 16 << 20;
 
 /// Periodic check of the disk space while old log is kept. Other programs may fill the disk, and a quiet node has no other

@@ -154,7 +154,7 @@ impl Intake {
         (std::mem::take(&mut self.stage) != Stage::None).then_some(self.place)
     }
 
-    /// The node stops: only an installation that has begun goes on.
+    /// The node stops: only an installation that has begun continues.
     pub fn handle_stop(&mut self) {
         if !self.is_installing() {
             self.stage = Stage::None;

@@ -1,8 +1,9 @@
 //! Snapshot policy: when a snapshot is due.
 //!
 //! By default that depends on bytes, so that an unchanged database is not written again and again. Numbers
-//! that the program set through the C API take precedence. They count exactly, as in C, while snapshots are
-//! small. Programs choose a small threshold to bound C's memory; with much data it would only wear out the disk.
+//! that the program set through the C API take precedence. They are followed exactly, as in C, while
+//! snapshots are small. Programs choose a small threshold to bound C's memory; with much data it would only
+//! wear out the disk.
 
 use crate::base::{Index, Term, Time};
 use crate::consensus::snapshot_pause;
@@ -19,9 +20,9 @@ const SMALL_SNAPSHOT_BYTES: u64 = 16 << 20;
 /// Settings of `dqlite_node_set_snapshot_params` and `_v2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotPolicy {
-    /// Not called: snapshots depend on bytes.
+    /// Neither function was called: snapshots depend on bytes.
     Default,
-    /// Called: snapshots depend on numbers of entries.
+    /// One of the functions was called: snapshots depend on exact numbers of entries.
     Given {
         /// Applied entries between two snapshots.
         threshold: u32,
@@ -89,12 +90,12 @@ impl SnapshotSchedule {
         self.budget = Some(budget);
     }
 
-    /// Whether a snapshot of so much data is a page table, where the disk has the space.
+    /// Whether a snapshot of so much data is a page table, assuming that disk space is not short.
     pub fn has_table(&self, database_bytes: u64) -> bool {
         self.budget.is_some_and(|budget| budget.wants_table(database_bytes))
     }
 
-    /// The size of a snapshot's file before compression, where the disk has the space.
+    /// The size of a snapshot's file before compression, assuming that disk space is not short.
     pub fn snapshot_bytes(&self, data: DataSize) -> u64 {
         if self.has_table(data.bytes) { table_bytes(data) } else { data.bytes }
     }
@@ -137,18 +138,19 @@ impl SnapshotSchedule {
     }
 
     /// Whether a snapshot at `index` of `term` should start now because a peer needs it, although none is
-    /// due, and apart from the pause after a failure. `again`: the newest one cannot be read, so another one of the same entry helps.
+    /// due. This ignores the backoff after a failure. `again`: the newest one cannot be read, so another one
+    /// of the same entry helps.
     pub fn is_useful(&self, index: Index, term: Term, again: bool) -> bool {
         let better = index > self.covered || (again && index == self.covered && index > Index(0));
         better && !self.running && term >= self.term_min
     }
 
-    /// The same, and the pause is over.
+    /// Like [`Self::is_useful`], but false during the backoff after a failure.
     pub fn is_wanted(&self, index: Index, term: Term, again: bool, now: Time) -> bool {
         self.is_useful(index, term, again) && !self.is_backing_off(now)
     }
 
-    /// Whether the pause after a failed snapshot lasts.
+    /// Whether the backoff after a failed snapshot is still in effect.
     pub fn is_backing_off(&self, now: Time) -> bool {
         self.failures > 0 && now < self.backoff_until
     }
@@ -190,7 +192,8 @@ impl SnapshotSchedule {
         self.running = false;
     }
 
-    /// A leader's snapshot at `index` has replaced log and databases. Earlier failures were about those.
+    /// A leader's snapshot at `index` has replaced log and databases. Earlier failures concerned the old
+    /// state, and are forgotten.
     pub fn handle_restored(&mut self, index: Index, term: Term) {
         self.failures = 0;
         self.backoff_until = Time::default();

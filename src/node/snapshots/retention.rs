@@ -1,8 +1,8 @@
 //! Log retention: how many entries stay before a snapshot.
 //!
-//! A peer that lags can take the snapshot instead, so for peers about as much log stays as the snapshot is large. A feed
-//! or an archiver needs every entry. For these more stays, but only in disk space that nothing else needs. Sizes come from
-//! the log's index, so they also count for entries from before a restart.
+//! A peer that lags can take the snapshot instead, so the log retained for peers is about the size of the
+//! snapshot. A feed or an archiver needs every entry. For these more is retained, but only in disk space that
+//! nothing else needs. Sizes come from the log's index, so they also count for entries from before a restart.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,24 +10,26 @@ use std::time::Duration;
 use super::policy::SnapshotPolicy;
 use crate::base::{Index, Time};
 
-/// Entries that stay by default: C's number.
+/// The number of entries retained by default, the same as in the C library.
 const TRAILING: u64 = 8192;
 
-/// Bytes of those that stay for peers, however small the snapshot is.
+/// Up to this many bytes of those entries are retained for peers, however small the snapshot is.
 const PEER_BYTES_MIN: u64 = 16 << 20;
 
-/// Limits for the entries that stay for peers before a page table. Those are taken often, so the log behind the newest one
-/// is too short for a peer that restarts. A start reads the head of each entry.
+/// Limits for the entries that are retained for peers before a page table. Those are taken often, so the log
+/// behind the newest one is too short for a peer that restarts. The limits bound startup, which reads the
+/// header of each entry.
 const TABLE_TRAILING_MAX: u64 = 65_536;
 const TABLE_TRAILING_BYTES_MAX: u64 = 1 << 30;
 
-/// Limit for entries that stay because of their size or age. The log's index has eight bytes for each.
+/// Limit for entries that are retained because of their size or age. The log's index has eight bytes for
+/// each.
 const ENTRIES_MAX: u64 = 1 << 20;
 
 /// The age of entries is known to this fraction of [`KeepLog::time`].
 const PERIODS: u32 = 64;
 
-/// How much log stays for clients that follow.
+/// How much log is retained for FOLLOW clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeepLog {
     /// Limit for the bytes of the default number of entries.
@@ -42,11 +44,11 @@ pub(super) struct Compaction {
     pub index: Index,
     pub data_bytes: u64,
     pub is_table: bool,
-    /// The disk space that the log may take for clients that follow.
+    /// The disk space that the log may take for FOLLOW clients.
     pub spare_bytes: u64,
 }
 
-/// See the module's description.
+/// Decides how many entries are retained before a snapshot.
 #[derive(Debug)]
 pub(super) struct Retention {
     policy: SnapshotPolicy,
@@ -79,7 +81,7 @@ impl Retention {
         }
     }
 
-    /// The number of entries that stay. `size` gives the bytes of each entry that the log has.
+    /// The number of entries that are retained. `size` returns the bytes of each entry that the log has.
     pub fn trailing(&self, at: Compaction, size: impl Fn(Index) -> Option<u64>) -> u64 {
         let fitting = |entries: u64, mut left: u64| {
             let indexes = (0..entries.min(ENTRIES_MAX).min(at.index.0)).map(|back| Index(at.index.0 - back));

@@ -16,7 +16,7 @@ pub struct Counts {
 }
 
 impl Cluster {
-    /// A life in which the disks of leaders stall, and then recover or not.
+    /// A run in which the disks of leaders stall, and then recover or not.
     pub fn run_with_stalling_leaders(&mut self, counts: &mut Counts) -> Result<(), String> {
         self.begin()?;
         for _ in 0..5 {

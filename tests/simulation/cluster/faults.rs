@@ -18,7 +18,7 @@ pub enum Attack {
     Transfer,
     /// The leader is paused, and hears of its successor last.
     Pause,
-    /// The followers take a running leader for dead.
+    /// The followers believe that a running leader is dead.
     Refusal,
 }
 
@@ -27,7 +27,7 @@ impl Attack {
 }
 
 impl Cluster {
-    /// Mostly nothing; else a fault of this node, or a repair.
+    /// Usually does nothing; otherwise injects a fault on this node, or repairs one.
     pub(super) fn fault(&mut self, place: usize) -> Result<(), String> {
         match self.below(600) {
             0..2 => self.kill(place)?,
@@ -137,8 +137,8 @@ impl Cluster {
         }
     }
 
-    /// A paused process goes on. It may read requests before it handles its timers, and even with the time that it had
-    /// taken before the pause.
+    /// A paused process continues. It may read requests before it handles its timers, and even with the time
+    /// that it had taken before the pause.
     pub(super) fn resume(&mut self, place: usize) -> Result<(), String> {
         if !std::mem::take(&mut self.places[place].paused) {
             return Ok(());

@@ -1,7 +1,7 @@
 //! A cluster whose disks fill: those of all nodes, or of all but the leader.
 //!
-//! Checked: every read and write is answered in time; a leader with disk space goes on serving reads; with more space
-//! writes work again, acknowledged rows are there and refused ones are not.
+//! Checked: every read and write is answered in time; a leader with disk space keeps serving reads; with more
+//! space writes work again, acknowledged rows are there and refused ones are not.
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ const READ_PATIENCE: Duration = Duration::from_secs(12);
 /// Snapshots that have failed for long are sent every 32 seconds, and the network loses a quarter of them.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(400);
 
-/// After so many writes that fail, the disks grow.
+/// After this many failed writes, the disks grow.
 const FAILURES: usize = 12;
 
-/// What the runs have met.
+/// Counts of the situations that the runs have covered.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Writes that a leader could not commit for its followers.
+    /// Writes that a leader could not commit because its followers' disks were full.
     pub undecided: u64,
     /// Reads that a new leader refused because it could not commit its first entry.
     pub refused_reads: u64,

@@ -12,7 +12,8 @@ use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage};
 use crate::node::effect::Effect;
 use crate::session::Reply;
 
-/// Drivers retry after "locked" and "not leader", but not after the code of an interrupt.
+/// The failure for a cancelled request. Drivers retry after "locked" and "not leader", but not after the code
+/// of an interrupt.
 fn cancelled() -> Failure {
     Failure::new(failure::INTERRUPTED.code, "interrupted: cancelled by an administrator")
 }
@@ -57,7 +58,8 @@ impl ActiveClient<'_, '_> {
         let statements = &mut self.client.statements;
         let Some(mut it) = statements.cancellation.take_if(|it| it.phase == Phase::Stopping) else { return };
         it.outcome.reached_commit |= statements.changed_from.is_some();
-        // After a failed COMMIT or ROLLBACK a pool would reuse a connection that refuses statements.
+        // Do not interrupt COMMIT or ROLLBACK: after their failure a pool would reuse a connection that
+        // refuses statements.
         let ends_by_itself = statements.running.is_some_and(StatementClass::only_bounds);
         match self.client.sql {
             SqlState::Running if !ends_by_itself => {
@@ -73,7 +75,7 @@ impl ActiveClient<'_, '_> {
                 return self.fail_and_roll_back(cancelled());
             }
             SqlState::Idle => it.phase = self.cancel_idle(&mut it.outcome),
-            // The state changes by itself.
+            // These states are transient, and the cancellation continues afterwards.
             _ => {}
         }
         self.client.statements.cancellation = Some(it);

@@ -55,7 +55,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         event
     }
 
-    /// Replies to the current request and goes on with the next.
+    /// Replies to the current request and continues with the next.
     pub fn reply(&mut self, reply: Reply) {
         self.end_request(reply);
         self.needs_poll = true;
@@ -90,7 +90,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         self.node.outbox.push(Effect::Flush { conn: self.conn });
     }
 
-    /// Replies to the question for the leader.
+    /// Replies to a LEADER request, and remembers whether this node has named itself.
     pub fn name_leader(&mut self, reply: Reply) {
         self.client.confirmation.handle_leader_named(self.node.replica.is_leading());
         self.reply(reply);
@@ -188,8 +188,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         }
     }
 
-    /// Refuses what a connection that was opened in a quarantine may not do. Once that has ended, the client must open the
-    /// database again, as after a change of leader.
+    /// Restricts a connection that was opened during a quarantine to replacing or deleting the database. Once
+    /// the quarantine has ended, the client must open the database again, as after a change of leader.
     pub(super) fn check_quarantine(&mut self, db: DatabaseId, request: &Sql) -> Result<(), Failure> {
         if !self.client.only_replaces() || is_for_replacement(request) {
             return Ok(());
@@ -238,7 +238,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         self.client.database = None;
     }
 
-    /// An OPEN that has waited for the end of the last connection goes on, unless a new leader does not serve yet.
+    /// Resumes an OPEN that was waiting for the previous SQLite connection to close, unless this node is a
+    /// new leader that does not serve yet.
     pub fn resume_after_close(&mut self) {
         let is_decided = self.node.replica.is_ready() || !self.node.replica.is_leading();
         match self.client.take_queued(|queued| is_decided && matches!(queued, Queued::Open(_))) {

@@ -25,7 +25,7 @@ impl ActiveClient<'_, '_> {
                 self.leave_queue();
                 self.fail_waiting(failure::INTERRUPTED);
             }
-            // Too late, or the reply comes soon.
+            // There is nothing left to interrupt, or the reply is about to be sent.
             SqlState::None
             | SqlState::Opening
             | SqlState::Idle
@@ -84,15 +84,15 @@ impl ActiveClient<'_, '_> {
         if changed_from.is_some_and(logged) { failure::LEADERSHIP_LOST } else { failure::NOT_LEADER }
     }
 
-    /// The version that the reply waited for is lost: the disk is full. A transaction or query that saw the version
-    /// must not go on.
+    /// The version that the reply waited for is lost: the disk is full. A transaction or query that saw the
+    /// version must not continue.
     pub fn fail_held(&mut self) {
         if self.client.holds_reply() {
             self.fail_and_roll_back(self.node.full());
         }
     }
 
-    /// The version that the reply waits for is not committed until the followers have disk space.
+    /// Fails a held reply whose version cannot be committed until the followers have disk space.
     pub fn fail_uncommitted(&mut self) {
         if self.client.statements.changed_from.is_none() {
             self.fail_held();
@@ -115,7 +115,7 @@ impl ActiveClient<'_, '_> {
         }
     }
 
-    /// The transaction has idled with the write lock while others wait.
+    /// Rolls back a transaction that has idled with the write lock while others wait.
     pub fn roll_back_idle(&mut self) {
         let text = "database is locked: this connection's transaction idled while others waited to write";
         let failure = Failure::new(failure::LOCKED.code, text);
@@ -130,7 +130,7 @@ impl ActiveClient<'_, '_> {
         log::warn!("a transaction idled while others waited to write: rolled back");
     }
 
-    /// The client keeps too many replaced pages. Returns whether it is being stopped from now on.
+    /// Stops a reader that keeps too many replaced pages. Returns whether this call has begun to stop it.
     pub fn stop_reader(&mut self) -> bool {
         match self.client.sql {
             _ if self.client.transaction.is_stopping => return false,
@@ -148,7 +148,7 @@ impl ActiveClient<'_, '_> {
                     "interrupted: this connection's transaction kept too many replaced pages for too long";
                 self.roll_back(Failure::new(failure::INTERRUPTED.code, text));
             }
-            // The state changes soon by itself.
+            // These states are transient, so the next check tries again.
             _ => return false,
         }
         self.client.transaction.is_stopping = true;
@@ -179,7 +179,7 @@ impl ActiveClient<'_, '_> {
         });
     }
 
-    /// Runs a request of this node on the connection.
+    /// Runs an internal request, which has no reply, on the connection.
     pub fn clean_up(&mut self, request: SqlRequest) {
         self.trace_wait();
         self.client.sql = SqlState::CleaningUp;

@@ -1,4 +1,4 @@
-//! The requests that a leader takes for a quarantined database: those that replace or delete it.
+//! The requests that a leader accepts for a quarantined database: those that replace or delete it.
 
 use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::pages::PagesRequest;
@@ -14,7 +14,7 @@ pub(super) fn is_for_replacement(request: &Sql) -> bool {
         Sql::Prepare { sql, .. } | Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
             is_for_deletion(sql)
         }
-        // Their texts have passed.
+        // The statement's text was checked when it was prepared.
         Sql::Exec { .. } | Sql::Query { .. } | Sql::Finalize { .. } => true,
     }
 }

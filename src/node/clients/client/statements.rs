@@ -1,4 +1,5 @@
-//! The way of a statement: write lock, SQL thread, commit of the version that the reply depends on.
+//! The life of a statement: it waits for the write lock, runs on an SQL thread, and then waits for the commit
+//! of the version that its reply depends on.
 
 use super::{ActiveClient, SqlState};
 use crate::codec::client::{Failure, failure};
@@ -50,7 +51,7 @@ impl ActiveClient<'_, '_> {
         (call != CallKind::Prepare).then_some(class)
     }
 
-    /// The request no longer waits for the write lock or for its client, if it did.
+    /// Records in the trace that the request's wait, if any, for the write lock or for its client has ended.
     pub(super) fn trace_wait(&mut self) {
         let trace = &mut self.client.trace;
         let log = &mut self.counters.activity.slow_log;
@@ -165,7 +166,8 @@ impl ActiveClient<'_, '_> {
         if matches!(state, SqlState::Running)
             && let Err(failure) = self.check_still_fresh(&progress)
         {
-            // The client knows of no transaction that the statement began, and would go on reading its version.
+            // The client knows of no transaction that the statement began, and would keep reading its
+            // version.
             return self.fail_and_roll_back(failure);
         }
         match progress {
@@ -184,7 +186,8 @@ impl ActiveClient<'_, '_> {
         if replies && is_follower_read { check_follower_reads(true, self.node) } else { Ok(()) }
     }
 
-    /// The write lock was taken: the queue notes its holder, and this client waits.
+    /// Queues the request again after it has failed to take the write lock, and reports the lock's holder to
+    /// the queue.
     fn queue_again(
         &mut self,
         db: DatabaseId,

@@ -1,5 +1,5 @@
-//! Explicit transactions: which version one reads first, and which of its replies may leave before that version is
-//! committed.
+//! Explicit transactions: which version one reads first, and which of its replies may be sent before that
+//! version is committed.
 //!
 //! | Transaction | Reads | Its replies wait for the version |
 //! |---|---|---|
@@ -76,7 +76,8 @@ impl ActiveClient<'_, '_> {
         true
     }
 
-    /// The client's reply begins or ceases to wait for the cluster.
+    /// Stops the clock of the client's reservation while its reply `waits` for the cluster, and restarts it
+    /// afterwards.
     pub(super) fn note_reply_waits(&mut self, waits: bool) {
         let state = self.client.database.and_then(|db| self.node.databases.get(db));
         if state.is_some_and(|state| state.queue.is_reserved_by(self.conn)) {
@@ -90,7 +91,7 @@ impl ActiveClient<'_, '_> {
         }
     }
 
-    /// A request has ended: forecasts learn what became of the transaction.
+    /// Updates the transaction's stage after a request, and reports its reads and its end to the forecasts.
     pub(super) fn follow_transaction(&mut self, db: DatabaseId, outcome: &Outcome) {
         let conn = self.conn;
         let now = self.node.now;
@@ -117,8 +118,9 @@ impl ActiveClient<'_, '_> {
         state.queue.end_reservation(conn);
     }
 
-    /// The version that a reply must wait for, of those that it has `read` and made. `keeps_lock`: the connection had
-    /// or took the write lock, and has kept the lock. A version that is lost goes first: the reply fails then.
+    /// The version that a reply must wait for, among those that the request has `read` and `published`.
+    /// `keeps_lock`: the connection had or took the write lock, and has kept the lock. A discarded version
+    /// takes precedence, so that the reply fails.
     pub(super) fn version_to_await(
         &mut self,
         db: DatabaseId,

@@ -29,7 +29,7 @@ struct PageRun {
     pages: Option<Result<Vec<(PageNo, Page)>, PageError>>,
 }
 
-/// See the module's description.
+/// The progress of the copy with which a stream starts.
 pub(super) struct InitialCopy {
     conn: ConnectionId,
     /// The databases that existed at the start. Later ones reach the client through their entries.
@@ -38,8 +38,8 @@ pub(super) struct InitialCopy {
     taken: u32,
     run: Option<PageRun>,
     blanks: bool,
-    /// The name of the first database, and its free pages when its copy began. Until they are read, runs have the pages
-    /// of this list, and are not sent.
+    /// The name of the first database, and its free pages when its copy began. Until the freelist is
+    /// completely read, each `run` holds one of its pages, and is not sent.
     free: Option<(Vec<u8>, Freelist)>,
 }
 
@@ -66,7 +66,7 @@ impl InitialCopy {
         }
     }
 
-    /// The client is about to get this entry.
+    /// Notes the pages of an entry that is about to be sent, so that they are no longer blanked as free.
     pub fn handle_entry(&mut self, entry: &OutgoingEntry) {
         if let Some((name, free)) = &mut self.free {
             entry.pages_of(name).for_each(|no| free.note_written(PageNo(no)));

@@ -62,7 +62,7 @@ fn fingerprint_of(bytes: &EntryBytes, length: usize) -> u32 {
     page_checksum(&start).max(1)
 }
 
-/// An entry whose records are being sent. It has no page images.
+/// An entry whose records are being sent. This holds only the offsets of its page images.
 pub(super) struct OutgoingEntry {
     index: Index,
     fingerprint: u32,
@@ -75,7 +75,7 @@ pub(super) struct OutgoingEntry {
 }
 
 impl OutgoingEntry {
-    /// `None` if the entry changes no selected database.
+    /// Reads the entry's header. The result is `None` if the entry changes no selected database.
     pub fn open(
         index: Index,
         selection: &Selection,
@@ -83,7 +83,7 @@ impl OutgoingEntry {
         node: &mut Context<'_>,
     ) -> Result<Loaded<Option<Self>>, Failure> {
         let Some(length) = command_length(index, node)? else { return Ok(Loaded::Ready(None)) };
-        // The list of page numbers has 8 bytes for at least 512.
+        // Read enough for the list of page numbers, which has 8 bytes for each page of at least 512 bytes.
         let end = length.min(CHUNK_BYTES.max(length / 64 + FINGERPRINT_BYTES));
         let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end }, node)? else {
             return Ok(Loaded::Reading);
@@ -112,7 +112,7 @@ impl OutgoingEntry {
         self.fingerprint
     }
 
-    /// The pages that the entry writes in this database. Ask before any record is sent.
+    /// The pages that the entry writes in this database. Call this before any record is sent.
     pub fn pages_of(&self, name: &[u8]) -> impl Iterator<Item = u32> {
         let pages = if self.name.as_deref() == Some(name) { self.pages.as_slice() } else { &[] };
         pages.iter().map(|(no, _)| *no)
@@ -161,7 +161,8 @@ impl OutgoingEntry {
         end.unwrap_or_default()
     }
 
-    /// Only page 1 tells the size of the database, or that it is deleted.
+    /// Appends the database's record. Its size, or its deletion, is known only if the entry has page 1, which
+    /// is `first`.
     fn write_database(&mut self, name: &[u8], first: Option<&[u8]>, out: &mut Vec<u8>) {
         if first.is_some_and(page1::is_marker) {
             self.pages.clear();

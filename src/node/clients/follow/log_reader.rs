@@ -17,7 +17,7 @@ pub(super) const CHUNK_BYTES: usize = 2 << 20;
 /// Entries that are read from disk at a time.
 const CHUNK_ENTRIES: usize = 1024;
 
-/// How often a read is tried. The log writer renames and cuts segments meanwhile.
+/// How often a read is tried. The log writer may rename or truncate a segment during a read.
 const TRIES: u32 = 5;
 
 /// Bytes of one entry, from `start` on: contiguous, or a command's head followed by single pages.
@@ -62,11 +62,11 @@ impl EntryBytes {
 pub(super) struct Wanted {
     pub index: Index,
     pub bytes: Range<usize>,
-    /// A read from disk goes on to here.
+    /// If the bytes come from disk, read ahead to this offset.
     pub read_to: usize,
 }
 
-/// See the module's description.
+/// Reads and buffers log entries for one stream.
 pub(super) struct LogReader {
     conn: ConnectionId,
     held: VecDeque<EntryBytes>,

@@ -22,7 +22,8 @@ pub(super) const BATCH_BYTES: usize = 192 << 10;
 /// Entries that one batch looks at, so that those of other databases do not block the event loop either.
 const BATCH_ENTRIES: usize = 256;
 
-/// Also the time after which a client that does not read loses its chunk of the log.
+/// The heartbeat interval. A client that reads nothing for this long also loses its buffered chunk of the
+/// log.
 const HEARTBEAT: Duration = Duration::from_millis(HEARTBEAT_MS);
 
 /// The databases that a client follows: all, if it has named none.
@@ -51,7 +52,7 @@ enum Phase {
     Ended(Failure),
 }
 
-/// See the module's description.
+/// The state of one FOLLOW client.
 pub(super) struct Stream {
     conn: ConnectionId,
     selection: Selection,
@@ -156,7 +157,7 @@ impl Stream {
         }
         match self.write(&mut out, times, wall_us, node) {
             Err(failure) if out.is_empty() => return Err(failure),
-            // The client gets what is good first. The next batch meets the same failure.
+            // Send the records from before the failure first. The next batch runs into the same failure.
             Err(_) | Ok(()) => {}
         }
         let has_begun = !matches!(self.phase, Phase::Resuming | Phase::BeforeCopy);

@@ -11,7 +11,7 @@ use crate::codec::client::follow::CommitTime;
 /// Spans in the table: at most 512 KiB, and enough for each entry of the default log.
 const SPANS_MAX: usize = 16_384;
 
-/// The entries of a longer span have only an upper bound.
+/// Entries in a span that is longer than this have only an upper bound for their time.
 const PRECISE_US: u64 = 1_000_000;
 
 /// The length of a span until the table is full.
@@ -41,7 +41,7 @@ impl Span {
     }
 }
 
-/// See the module's description.
+/// A bounded table of the times at which recent entries were applied.
 #[derive(Debug, Default)]
 pub(super) struct CommitTimes {
     spans: VecDeque<Span>,
@@ -85,7 +85,7 @@ impl CommitTimes {
         self.complete_until_us = 0;
     }
 
-    /// The bounds of an applied entry.
+    /// The earliest and latest possible commit time of an applied entry.
     pub fn of(&self, index: Index) -> CommitTime {
         let span = self.spans.get(self.spans.partition_point(|span| span.last < index));
         span.map_or(CommitTime { earliest_us: 0, latest_us: u64::MAX }, |span| span.time)

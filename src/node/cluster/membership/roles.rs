@@ -41,7 +41,8 @@ impl Membership {
         self.manager.handle_leading(true, now);
     }
 
-    /// The voter for [`Self::move_lead`], which has to wait for programs' transactions.
+    /// Takes the voter that role management prefers as the leader. Pass it to [`Self::move_lead`] once
+    /// programs' transactions have drained.
     pub fn take_better_leader(&mut self) -> Option<NodeId> {
         self.better_leader.take()
     }
@@ -79,7 +80,8 @@ impl Membership {
             online: if server.id == self.id { Some(self.metadata) } else { answers.get(&server.id).copied() },
         });
         let servers: Vec<roles::NodeView> = servers.collect();
-        // A server without a request must not count as offline.
+        // Ignore the round if the members have changed: a server that was never asked must not count as
+        // offline.
         self.manager.handle_answers(round, (self.asked == *members).then_some(&servers), now);
     }
 
@@ -130,7 +132,8 @@ impl Membership {
         self.asked.get(id).map_or("an unknown address", |server| &server.address)
     }
 
-    /// The promotion before a demotion may have failed, or a client may have removed a voter meanwhile.
+    /// Whether demoting this voter would leave too few. The promotion before a demotion may have failed, or a
+    /// client may have removed a voter meanwhile.
     fn is_needed_voter(&self, id: NodeId, consensus: &Consensus) -> bool {
         let members = consensus.configuration();
         is_voter(members, id) && members.voters().count() <= self.targets().map_or(0, |it| it.of(Role::Voter))
