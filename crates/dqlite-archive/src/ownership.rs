@@ -123,18 +123,26 @@ fn without_tables(
         ensure!(!has_tables, "the owner, {owner:016x}, has no tables, but {other:016x} has: {CHOOSE}");
     }
     // A cluster that began empty beside the older tables could not claim the location.
-    is_intended.then(|| Archive::open(Arc::clone(store), keys.cloned(), Some(owner))).transpose()
+    if is_intended {
+        Archive::open(Arc::clone(store), keys.cloned(), Some(owner)).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Whether the object exists that is most likely to change who owns the location. S3 bills a listing like twelve reads.
 pub(crate) fn has_changed(store: &Arc<dyn Store>, known: &Ownership, own: u64) -> anyhow::Result<bool> {
     let record = |(timeline, number)| Log { store: Arc::clone(store), timeline }.record_name(number);
-    let names = [
-        Some(claim_name(known.claim_number() + 1)),
-        known.sign_of_life().filter(|_| known.dispute(own, own).is_none()).map(record),
-        known.is_unconfirmed(own).then(|| format!("{own:016x}/{CONFIRMED}")),
-    ];
-    for name in names.into_iter().flatten() {
+    let mut names = vec![claim_name(known.claim_number() + 1)];
+    if let Some(next) = known.sign_of_life()
+        && known.dispute(own, own).is_none()
+    {
+        names.push(record(next));
+    }
+    if known.is_unconfirmed(own) {
+        names.push(format!("{own:016x}/{CONFIRMED}"));
+    }
+    for name in names {
         if store.read(&name, OBJECT_BYTES_MAX)?.is_some() {
             return Ok(true);
         }

@@ -54,14 +54,20 @@ pub fn parse(text: &str, now: &ZonedDateTime) -> anyhow::Result<u64> {
 
 fn unix(seconds: &str) -> Option<Timestamp> {
     let is_number = seconds.chars().all(|it| it.is_ascii_digit() || it == '.');
-    let since = format!("{seconds}s").parse::<SignedDuration>().ok().filter(|_| is_number)?;
+    if !is_number {
+        return None;
+    }
+    let since = format!("{seconds}s").parse::<SignedDuration>().ok()?;
     Timestamp::UNIX_EPOCH.checked_add(since).ok()
 }
 
 fn iso_8601(text: &str) -> Option<Timestamp> {
     // The standard reads `14-02` as two o'clock, two hours west of Greenwich.
     let is_mistyped = matches!(text.as_bytes(), [.., b' ' | b't', _, _, b'-', _, _]);
-    text.replace(" +", "+").replace(" -", "-").parse().ok().filter(|_| !is_mistyped)
+    if is_mistyped {
+        return None;
+    }
+    text.replace(" +", "+").replace(" -", "-").parse().ok()
 }
 
 #[cfg(test)]

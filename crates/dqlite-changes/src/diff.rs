@@ -82,10 +82,12 @@ pub fn rows(
                 (Some(old), Some(new))
                     if table.indexed_key().iter().all(|at| old.get(*at) == new.get(*at)) =>
                 {
-                    (old != new && is_due(Pass::Updates)).then_some((old, new)).unzip()
+                    if old != new && is_due(Pass::Updates) { (Some(old), Some(new)) } else { (None, None) }
                 }
                 (old, new) => {
-                    (old.filter(|_| is_due(Pass::Deletions)), new.filter(|_| is_due(Pass::Insertions)))
+                    let deleted = if old.is_some() && is_due(Pass::Deletions) { old } else { None };
+                    let inserted = if new.is_some() && is_due(Pass::Insertions) { new } else { None };
+                    (deleted, inserted)
                 }
             };
             if old.is_none() && new.is_none() {
@@ -154,7 +156,11 @@ impl<'a> Merge<'a> {
                 (Item::Row(a), Item::Row(b)) if self.is_untouched(a, b)? => Ordering::Equal,
                 (Item::Row(a), Item::Row(b)) => {
                     let order = self.compare(a, b)?;
-                    visit(Some(a).filter(|_| order.is_le()), Some(b).filter(|_| order.is_ge()))?;
+                    match order {
+                        Ordering::Less => visit(Some(a), None)?,
+                        Ordering::Equal => visit(Some(a), Some(b))?,
+                        Ordering::Greater => visit(None, Some(b))?,
+                    }
                     order
                 }
                 (Item::Row(a), _) => visit(Some(a), None).map(|()| Ordering::Less)?,

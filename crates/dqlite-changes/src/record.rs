@@ -37,7 +37,10 @@ pub fn fields(record: &[u8], count: usize) -> Checked<Vec<Value>> {
     let mut read = 0;
     let header = usize::try_from(next_varint(&mut kinds, &mut read)?).unwrap_or(usize::MAX);
     let wrong = || format!("a record of {} bytes expected, found a header for another length", record.len());
-    let mut body = record.get(header..).filter(|_| header <= HEADER_BYTES_MAX).ok_or_else(wrong)?;
+    if header > HEADER_BYTES_MAX {
+        return Err(wrong());
+    }
+    let mut body = record.get(header..).ok_or_else(wrong)?;
     let mut fields = Vec::with_capacity(count.min(header));
     while read < header {
         let kind = next_varint(&mut kinds, &mut read)?;

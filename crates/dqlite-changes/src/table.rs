@@ -107,7 +107,8 @@ impl Table {
         });
         let sortings: Vec<_> = sortings.collect();
         let needs_probe = declared.iter().any(|column| column.has_default || column.is_virtual);
-        let probe = needs_probe.then(|| Probe::new(&definition, stored.len(), sortings.len())).transpose()?;
+        let probe =
+            if needs_probe { Some(Probe::new(&definition, stored.len(), sortings.len())?) } else { None };
         let can_select = |name: &str| probe.as_ref().is_some_and(|probe| probe.select(name).is_ok());
 
         let defaults = vec![Value::Null; stored.len()];
@@ -141,7 +142,9 @@ impl Table {
         table.key = key.iter().filter_map(|key| kept.iter().position(|number| number == key)).collect();
         if let Some(probe) = probe {
             table.read_defaults(&probe)?;
-            table.probe = Some(probe).filter(|_| table.has_computed_columns());
+            if table.has_computed_columns() {
+                table.probe = Some(probe);
+            }
         }
         Ok(table)
     }

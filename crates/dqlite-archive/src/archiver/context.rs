@@ -294,13 +294,18 @@ impl Context {
 
     /// Whether a stop may wait for upkeep. A node that has acknowledged no commit leaves that to the others.
     pub fn has_time_for_upkeep(&self) -> bool {
-        let stop = self.state().stop.filter(|_| !seeded::has(ArchiveBug::StopSkipsUpkeep));
+        if seeded::has(ArchiveBug::StopSkipsUpkeep) {
+            return false;
+        }
+        let stop = self.state().stop;
         stop.is_some_and(|stop| stop.index > 0 && self.world.now() + FINISH_RESERVE < stop.deadline)
     }
 
     /// Notes whether the archive has all that a stop must store.
     pub fn note_all_stored(&self, is_stored: bool) {
-        self.state().stop.iter_mut().for_each(|stop| stop.is_stored = is_stored);
+        if let Some(stop) = &mut self.state().stop {
+            stop.is_stored = is_stored;
+        }
     }
 
     pub fn is_all_stored(&self) -> bool {
@@ -328,7 +333,8 @@ impl Context {
 
     /// The result of a stop that has stored all.
     pub fn verdict(&self) -> Result<(), ArchiverFault> {
-        match self.health(|it| it.loss()).filter(|_| !self.is_finished_at(0)) {
+        match self.health(|it| it.loss()) {
+            Some(_) if self.is_finished_at(0) => Ok(()),
             // Scripts empty a location and archive to it again, and rely on the exit status 0.
             Some(reason) if self.host == Host::Command => {
                 self.warn(format_args!("the last commits may not be in the archive yet: {reason}"));

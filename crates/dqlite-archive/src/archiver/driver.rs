@@ -127,7 +127,9 @@ impl Driver {
             }
             Reaction::Retry(activity, pause) => {
                 context.enter(Phase::Preparing);
-                activity.into_iter().for_each(|activity| context.fail(activity, &fault));
+                if let Some(activity) = activity {
+                    context.fail(activity, &fault);
+                }
                 DriverStep::Wait(pause)
             }
             Reaction::GiveUp => DriverStep::End(Err(fault)),
@@ -227,8 +229,10 @@ impl Driver {
         let log = context.log(self.branch);
         let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
         let last = appender.last();
-        let found = last.is_none().then(|| self.survey()).transpose()?;
-        if let Some((reader, mut check)) = found.as_ref().map_or(Ok(None), |found| self.reader_for(found))? {
+        let found = if last.is_none() { Some(self.survey()?) } else { None };
+        if let Some(found) = &found
+            && let Some((reader, mut check)) = self.reader_for(found)?
+        {
             if seeded::has(ArchiveBug::CommitsWaitForChecks) {
                 check.step();
             }
@@ -268,7 +272,7 @@ impl Driver {
             }
             _ => {}
         }
-        let continued = last.filter(|_| copy.is_none());
+        let continued = if copy.is_none() { last } else { None };
         let has_foreign_keys = continued.map_or(Ok(false), |last| self.mixes_keys(&log, &last))?;
         context.health(|it| it.handle_end(last, has_foreign_keys));
         let found = match copy {

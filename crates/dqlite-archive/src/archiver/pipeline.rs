@@ -130,8 +130,8 @@ impl Pipeline {
 
     /// Waits for a full chunk or the first entry. If there are entries, it waits at most until they are due.
     pub fn wait_for_chunk(&self, due_in: Duration) {
-        let (state, waits) =
-            (self.state(), |state: &mut State| !state.is_closed && state.batcher.chunks() == 0);
+        let state = self.state();
+        let waits = |state: &mut State| !state.is_closed && state.batcher.chunks() == 0;
         if state.batcher.has_entries() {
             drop(self.changed.wait_timeout_while(state, due_in, waits));
         } else {

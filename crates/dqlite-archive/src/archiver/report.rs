@@ -92,10 +92,9 @@ pub fn run(context: &Context, cluster: &Cluster) {
                 members.is_empty(),
             ));
             if news != told || context.world.now() >= told_at + INTERVAL {
-                applied_index
-                    .take()
-                    .into_iter()
-                    .for_each(|index| context.health(|it| it.handle_committed(index, told_at)));
+                if let Some(index) = applied_index.take() {
+                    context.health(|it| it.handle_committed(index, told_at));
+                }
                 (told, told_at, listed) = (news, context.world.now(), BTreeSet::new());
                 links.retain(|address, _| members.contains(address) || given.contains(address));
                 // Without a working connection, nobody would tell that a member is back.
@@ -127,7 +126,10 @@ pub fn run(context: &Context, cluster: &Cluster) {
 /// Has a leading node expect its archiver's location and branch. A short run may end before the first regular report.
 pub fn introduce(context: &Context, cluster: &Cluster) {
     let state = context.health(|it| it.state(context.world.now(), context.world.wall()));
-    let Some((times, health)) = state.filter(|_| context.leads()) else { return };
+    let Some((times, health)) = state else { return };
+    if !context.leads() {
+        return;
+    }
     let known = context.world.report().unwrap_or_default().archives();
     let name = ArchiveHealth::clean(&health.location);
     if !known.iter().any(|it| it.location == name && (health.branch.is_none() || it.branch == health.branch))
@@ -206,8 +208,8 @@ fn tell(
         Err(error) => return Err(error),
     }
 
-    let (applied_index, heard) =
-        (report.get(item::APPLIED_INDEX), report.get(item::IN_CONTACT).unwrap_or_default());
+    let applied_index = report.get(item::APPLIED_INDEX);
+    let heard = report.get(item::IN_CONTACT).unwrap_or_default();
     let verification = LastVerification {
         time: report.get(item::VERIFY_TIME).unwrap_or(0),
         has_findings: report.get(item::findings(Check::Archive)).is_some(),

@@ -34,7 +34,7 @@ impl WriterSession {
         found: Option<Ownership>,
     ) -> Self {
         let cache = context.temporary_file().map(|file| PageCache::new(file, context.options.cache_bytes));
-        let continued = appender.last().filter(|_| !matches!(first, FollowEvent::CopyBegin { .. }));
+        let continued = if matches!(first, FollowEvent::CopyBegin { .. }) { None } else { appender.last() };
         let batcher = Batcher::new(cache.unwrap_or_default(), continued.map_or(0, |last| last.to.time_us));
         let pipeline = Arc::new(Pipeline::new(batcher, continued));
         context.enter(if continued.is_some() { Phase::Writing } else { Phase::Copying });
@@ -160,7 +160,7 @@ impl Uploader {
             written => written?,
         }
         self.context.succeed(Activity::Store);
-        let record = self.appender.last().filter(|_| !matches!(chunk, Chunk::Part(_)));
+        let record = if matches!(chunk, Chunk::Part(_)) { None } else { self.appender.last() };
         if let Some(record) = record {
             self.context.health(|it| it.handle_stored(record));
             if std::mem::take(&mut self.is_first) {

@@ -112,7 +112,11 @@ impl StandBy {
         let mut step = 1;
         while step > 0 {
             match log.intact_header(*next + step - 1)? {
-                Some(header) => (newest, *next, step) = (Some(header.to.position), *next + step, step * 2),
+                Some(header) => {
+                    newest = Some(header.to.position);
+                    *next += step;
+                    step *= 2;
+                }
                 None => step = u64::from(step > 1),
             }
         }

@@ -191,7 +191,8 @@ impl Upkeep {
         ownership.handle_record(timeline, last.number);
         let conflict = ownership::conflict(&log.store, &ownership, timeline, self.branch.history);
         let has_stored_commits = self.pipeline.is_own(last) && !last.repeats_state();
-        let claimant = ownership.claimant_without(timeline, last.number).filter(|_| has_stored_commits);
+        let claimant =
+            if has_stored_commits { ownership.claimant_without(timeline, last.number) } else { None };
         self.schedule.handle_watch(conflict.is_some(), self.now());
         if ownership.sign_of_life().is_some() {
             self.schedule.handle_predecessor(self.now());
@@ -262,7 +263,10 @@ impl Upkeep {
         self.read_back = None;
         self.schedule.handle_pass(objects, bytes, self.now());
         // After damage the pass stays due there, in case this run ends before the repair.
-        let pause = self.schedule.read_back_in(self.now()).filter(|_| is_done).unwrap_or_default();
+        let pause = match self.schedule.read_back_in(self.now()) {
+            Some(pause) if is_done => pause,
+            _ => Duration::ZERO,
+        };
         self.record(|journal, wall| {
             journal.cursor = if is_done { ReadCursor::default() } else { cursor };
             journal.read_back_due = wall + pause.as_secs();

@@ -119,7 +119,8 @@ impl Ownership {
     /// The claimant, or the previous owner while the claimant has never had a record.
     fn written_claimant(&self, claim: &Claim) -> Option<u64> {
         let was_empty = claim.end_of(claim.timeline) == Some(0);
-        let mut owners = [claim.timeline].into_iter().chain(claim.previous.filter(|_| was_empty));
+        let previous = if was_empty { claim.previous } else { None };
+        let mut owners = [claim.timeline].into_iter().chain(previous);
         owners.find(|id| self.end(*id).next_record > 0)
     }
 
@@ -176,7 +177,7 @@ impl Ownership {
 
     /// The steps to try in order, until one changes the store. `remembered` is what the nodes know as archived here.
     pub(crate) fn steps(&self, own: Branch, remembered: Option<Branch>) -> Vec<ClaimStep> {
-        let remembered = remembered.filter(|_| !seeded::has(ArchiveBug::ClaimIsForgotten));
+        let remembered = if seeded::has(ArchiveBug::ClaimIsForgotten) { None } else { remembered };
         let end = self.end(own.timeline());
         let claim = self.intact_claim();
         if claim.is_some_and(|claim| claim.end_of(own.timeline()).is_some()) {
@@ -195,15 +196,17 @@ impl Ownership {
         }
         if remembered.is_some_and(|known| known.history == own.history || self.claim.is_none()) {
             // What it remembers may be the mount point that this volume now covers.
-            return Vec::from_iter(is_undecided.then_some(ClaimStep::MarkIfEmpty));
+            return if is_undecided { vec![ClaimStep::MarkIfEmpty] } else { Vec::new() };
         }
         let is_new = claim.is_some() || end.next_record == 0;
-        let steps = [
-            (self.claim.is_none() && self.written().next().is_some()).then_some(ClaimStep::Adopt),
-            (is_new && own.number == 0 && end.confirmation != Confirmation::Missing)
-                .then_some(ClaimStep::Claim),
-        ];
-        steps.into_iter().flatten().collect()
+        let mut steps = Vec::new();
+        if self.claim.is_none() && self.written().next().is_some() {
+            steps.push(ClaimStep::Adopt);
+        }
+        if is_new && own.number == 0 && end.confirmation != Confirmation::Missing {
+            steps.push(ClaimStep::Claim);
+        }
+        steps
     }
 
     /// The next claim, for this timeline.
@@ -220,8 +223,10 @@ impl Ownership {
     /// accepts no commit that the cluster lacks.
     pub(crate) fn claim_after(&self, timeline: u64, source: u64, end: u64) -> Claim {
         let mut claim = self.claim_for(timeline, false);
-        let Some(before) = self.intact_claim().filter(|_| !seeded::has(ArchiveBug::ClaimRecordsTheEnd))
-        else {
+        if seeded::has(ArchiveBug::ClaimRecordsTheEnd) {
+            return claim;
+        }
+        let Some(before) = self.intact_claim() else {
             return claim;
         };
         let successor = self.successor_of(source);
@@ -271,9 +276,10 @@ impl Ownership {
     /// This claim was stored as the next one.
     pub(crate) fn handle_claim(&mut self, claim: Claim) {
         self.claim = Some((self.claim_number() + 1, Ok(claim)));
-        self.timelines
-            .values_mut()
-            .for_each(|end| (end.has_only_new_bases, end.is_marked_late) = (false, false));
+        for end in self.timelines.values_mut() {
+            end.has_only_new_bases = false;
+            end.is_marked_late = false;
+        }
     }
 
     pub(crate) fn handle_record(&mut self, timeline: u64, number: u64) {

@@ -198,7 +198,7 @@ impl ArchiverHealth {
             },
         };
         let since = found.whole_since.unwrap_or_default();
-        let last = found.last.filter(|_| self.phase == Phase::Writing);
+        let last = if self.phase == Phase::Writing { found.last } else { None };
         let health = ArchiveHealth {
             writer,
             is_storing: is_working && self.failing_since(Activity::Store).is_none(),
@@ -297,7 +297,7 @@ impl ArchiverHealth {
 
     /// Takes the end of the archive, as a new session finds it.
     pub fn handle_end(&mut self, last: Option<RecordHeader>, has_foreign_keys: bool) {
-        let foreign_keys = last.filter(|_| has_foreign_keys).map(|last| last.base.number);
+        let foreign_keys = if has_foreign_keys { last.map(|last| last.base.number) } else { None };
         self.found = Findings { last, foreign_keys, ..Findings::default() };
         // The session may have no reason to repeat this work.
         let upkeep =
@@ -327,7 +327,9 @@ impl ArchiverHealth {
     pub fn handle_ownership(&mut self, branch: Branch, conflict: Option<Conflict>) {
         self.found.ownership = Some(conflict.clone().map_or(Ok(()), Err));
         let before = self.archived.replace((branch, conflict));
-        if let Some(problem) = self.dispute().filter(|_| before != self.archived) {
+        if before != self.archived
+            && let Some(problem) = self.dispute()
+        {
             self.warn(problem);
         }
     }
@@ -353,7 +355,10 @@ impl ArchiverHealth {
         let text = error.to_owned();
         match self.failing.iter_mut().find(|known| known.activity == activity) {
             Some(known) if now.saturating_sub(known.logged) < LOG_INTERVAL => return,
-            Some(known) => (known.text, known.logged) = (text, now),
+            Some(known) => {
+                known.text = text;
+                known.logged = now;
+            }
             None => self.failing.push(Failure { activity, text, since: now, logged: now }),
         }
         if activity == Activity::Repair {
@@ -424,7 +429,10 @@ impl ArchiverHealth {
 
     fn settle_samples(&mut self) {
         // Before a session, the end may be that of a copy of this cluster, or lack its base.
-        let Some(last) = self.found.last.filter(|_| self.phase == Phase::Writing) else { return };
+        if self.phase != Phase::Writing {
+            return;
+        }
+        let Some(last) = self.found.last else { return };
         let reached = self.samples.iter().filter(|(index, _)| *index <= last.to.position.index);
         self.complete_at = self.complete_at.max(reached.map(|(_, at)| *at).max());
         self.samples.retain(|(_, at)| Some(*at) > self.complete_at);

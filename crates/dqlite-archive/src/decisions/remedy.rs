@@ -64,8 +64,12 @@ impl Commands<'_> {
 
     fn confirm(self, timeline: u64, name: &str, given_up: &[Export]) -> String {
         let location = shell_word(self.location);
-        let identity = self.identity.filter(|_| given_up.iter().any(|it| it.is_encrypted));
-        let identity = identity.map(|file| format!(" --identity {}", shell_word(file))).unwrap_or_default();
+        let identity = match self.identity {
+            Some(file) if given_up.iter().any(|it| it.is_encrypted) => {
+                format!(" --identity {}", shell_word(file))
+            }
+            _ => String::new(),
+        };
         format!(
             "to have restores take {name}, run dqlite-node confirm --timeline {timeline:016x} {location}{identity}"
         )

@@ -165,7 +165,7 @@ impl Schedule {
             },
             idle: after(1, IDLE_INTERVALS),
             // Only the first step checks the newest state.
-            audited: self.audits.audited.filter(|_| self.audits.is_paused).or(Some(record)),
+            audited: if self.audits.is_paused { self.audits.audited.or(Some(record)) } else { Some(record) },
             is_paused: audit.is_paused,
         };
     }

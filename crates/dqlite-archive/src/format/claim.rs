@@ -30,7 +30,10 @@ impl Claim {
 
     /// The end of a timeline that was replaced before the previous owner, and is not expected to grow.
     pub fn final_end_of(&self, timeline: u64) -> Option<u64> {
-        self.end_of(timeline).filter(|_| timeline != self.timeline && Some(timeline) != self.previous)
+        if timeline == self.timeline || Some(timeline) == self.previous {
+            return None;
+        }
+        self.end_of(timeline)
     }
 
     pub fn encode(&self) -> Vec<u8> {

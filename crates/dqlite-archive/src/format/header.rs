@@ -155,8 +155,9 @@ pub(super) fn begin(magic: [u8; 8]) -> Vec<u8> {
 
 pub(super) fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Reader<'_>, Flaw> {
     let mut fields = Reader::new(object);
-    let (found, version, inverted) =
-        (fields.array::<8>("magic")?, fields.u32("version")?, fields.u32("inverted version")?);
+    let found = fields.array::<8>("magic")?;
+    let version = fields.u32("version")?;
+    let inverted = fields.u32("inverted version")?;
     if found != magic || version != !inverted {
         return Err(Flaw::Damaged("it does not begin as such an object does"));
     }

@@ -161,10 +161,9 @@ impl Item<'_> {
                 StoredPage::Patch(stated, ranges) => {
                     previous(*number, image)?;
                     for (start, bytes) in ranges {
-                        image
-                            .get_mut(*start..start + bytes.len())
-                            .into_iter()
-                            .for_each(|to| to.copy_from_slice(bytes));
+                        if let Some(to) = image.get_mut(*start..start + bytes.len()) {
+                            to.copy_from_slice(bytes);
+                        }
                     }
                     if short_checksum(image) != *stated {
                         return Ok(Err(Flaw::Damaged("it changes a page that has other content")));

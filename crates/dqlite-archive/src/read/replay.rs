@@ -251,8 +251,9 @@ impl Replay {
         let Some((number, record)) = records.next()? else {
             self.stage = Stage::Done;
             let end = self.plan.span.end();
-            if let Some(next) =
-                self.plan.after.filter(|_| !self.plan.until.ends_at(end) && self.plan.until.includes(end))
+            if let Some(next) = self.plan.after
+                && !self.plan.until.ends_at(end)
+                && self.plan.until.includes(end)
             {
                 bail!(NotKept(format!("the archive has a gap from {end} to {next}")));
             }

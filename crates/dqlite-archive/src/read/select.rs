@@ -225,7 +225,7 @@ impl Archive {
         // A cluster that began empty has no claim, but ends a feed all the same.
         let is_later =
             |it: &&Timeline| it.spans().first().is_some_and(|span| span.start().time_us >= end.time_us);
-        let claimant = owner.filter(|_| !is_owner && self.ownership.has_replaced(timeline));
+        let claimant = if !is_owner && self.ownership.has_replaced(timeline) { owner } else { None };
         self.timelines.iter().filter(may_follow).find(is_later).or(claimant)
     }
 
@@ -319,7 +319,7 @@ impl Archive {
     fn candidates(&self, target: Target) -> impl Iterator<Item = &Timeline> {
         let history = target.position().map(|position| position.history);
         let is_claimed = target == Target::Newest && !seeded::has(ArchiveBug::ClocksChooseTheTimeline);
-        let owner = self.ownership.owner().ok().flatten().filter(|_| is_claimed);
+        let owner = if is_claimed { self.ownership.owner().ok().flatten() } else { None };
         self.default_timelines().filter(move |timeline| {
             history.is_none_or(|it| it == timeline.history()) && owner.is_none_or(|it| it == timeline.id())
         })
@@ -338,9 +338,13 @@ impl Archive {
             match target {
                 Target::Newest if timeline.damaged_end().is_some() => return Err(self.not_found(target)),
                 // Only an archive without claims has several candidates.
-                Target::Newest => found.extend(
-                    spans.next_back().filter(|_| newest.is_none_or(|it| !unclaimed::precedes(timeline, it))),
-                ),
+                Target::Newest => {
+                    if let Some(span) = spans.next_back()
+                        && newest.is_none_or(|it| !unclaimed::precedes(timeline, it))
+                    {
+                        found.push(span);
+                    }
+                }
                 Target::Time(time_us) => {
                     found.extend(timeline.dates().anchor(time_us).and_then(|it| spans.nth(it.span)))
                 }

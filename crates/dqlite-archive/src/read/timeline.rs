@@ -137,6 +137,6 @@ impl Timeline {
 
     /// The damage that hides the newest entries.
     pub fn damaged_end(&self) -> Option<&Damage> {
-        self.damage.first().filter(|_| self.is_end_damaged)
+        if self.is_end_damaged { self.damage.first() } else { None }
     }
 }

@@ -221,7 +221,8 @@ impl Replica {
             return Ok(Err(if is_ahead { Rewind::Ahead } else { Rewind::Foreign }));
         }
         while found.index > position.index {
-            let end = (offset > self.journal.start()).then(|| self.journal.end_before(offset)).transpose()?;
+            let end =
+                if offset > self.journal.start() { Some(self.journal.end_before(offset)?) } else { None };
             // The oldest entry is never undone: the next start needs one complete entry to find the state.
             let Some(end) = end.filter(|end| end.start > self.journal.start()) else {
                 let is_old = is_own(found) || position.history == 0;
@@ -398,8 +399,10 @@ fn decode_heartbeat(bytes: &[u8]) -> Option<(Position, Position)> {
 /// Gives the entry's database the pages and the size of one side of the entry.
 fn set_pages(files: &mut DatabaseFiles, journal: &Journal, entry: &Entry, side: Side) -> io::Result<()> {
     let Some(number) = entry.database else { return Ok(()) };
-    let after = entry.end.filter(|_| side == Side::After);
-    let page_count = after.map_or(entry.page_count_before, |end| end.page_count);
+    let page_count = match entry.end {
+        Some(end) if side == Side::After => end.page_count,
+        _ => entry.page_count_before,
+    };
     let mut image = vec![0; files.page_size(number) as usize];
     files.resize(number, page_count)?;
     for patch in entry.patches.iter().filter(|patch| patch.page <= page_count) {

@@ -38,8 +38,11 @@ impl<'a> Snapshot<'a> {
 
     /// The image of a page, counted from 1.
     pub fn read(&self, page: u32) -> io::Result<Arc<[u8]>> {
-        let Some(number) = self.database.filter(|_| (1..=self.page_count).contains(&page)) else {
-            return Err(invalid(&format!("a page from 1 to {} expected, found {page}", self.page_count)));
+        let number = match self.database {
+            Some(number) if (1..=self.page_count).contains(&page) => number,
+            _ => {
+                return Err(invalid(&format!("a page from 1 to {} expected, found {page}", self.page_count)));
+            }
         };
         let mut image = vec![0; self.page_size() as usize];
         self.files.read(number, page, &mut image)?;

@@ -129,7 +129,10 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Creates a directory and those above it.
 fn make(directory: &Path) -> io::Result<()> {
-    let Some(parent) = directory.parent().filter(|_| !directory.is_dir()) else { return Ok(()) };
+    let Some(parent) = directory.parent() else { return Ok(()) };
+    if directory.is_dir() {
+        return Ok(());
+    }
     make(parent)?;
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     // Before objects in it count as stored: else a crash can take them with the directory.

@@ -105,7 +105,9 @@ impl S3 {
     }
 
     fn once<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> Result<T, Failure> {
-        self.bad_setting.clone().map_or(Ok(()), Err)?;
+        if let Some(failure) = &self.bad_setting {
+            return Err(failure.clone());
+        }
         self.runtime.block_on(request).map_err(|error| Failure::of(&error))
     }
 
@@ -192,7 +194,9 @@ impl Store for S3 {
     fn read(&self, name: &str, limit: usize) -> anyhow::Result<Option<Vec<u8>>> {
         let found = self.download(&self.path(name), limit);
         let mut found = found.with_context(|| format!("cannot read {}", self.describe(name)))?;
-        found.iter_mut().for_each(|bytes| bytes.truncate(limit));
+        if let Some(bytes) = &mut found {
+            bytes.truncate(limit);
+        }
         Ok(found)
     }
 

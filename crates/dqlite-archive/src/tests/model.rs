@@ -47,7 +47,8 @@ impl Store for Memory {
 
     fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
         *self.lookups.lock().unwrap() += 1;
-        let (objects, prefix) = (self.objects.lock().unwrap(), format!("{folder}/"));
+        let objects = self.objects.lock().unwrap();
+        let prefix = format!("{folder}/");
         let prefix = prefix.trim_start_matches('/');
         let inside = objects.range(prefix.to_owned()..).map_while(|(name, _)| name.strip_prefix(prefix));
         let mut names: Vec<String> = inside.map(|name| name.split('/').next().unwrap().to_owned()).collect();
@@ -173,7 +174,7 @@ impl Writer {
             PageCache::new(tempfile::tempfile().unwrap(), 16 * SIZE as u64),
             appender.last().map_or(0, |last| last.to.time_us),
         );
-        let stored = appender.last().map(|last| last.to.position.index).filter(|_| !has_gap);
+        let stored = if has_gap { None } else { appender.last().map(|last| last.to.position.index) };
         if stored.is_none() {
             model.copy().iter().for_each(|event| batcher.handle_event(event));
         }
@@ -204,7 +205,9 @@ impl Writer {
                 }
             }
             self.has_written |= !matches!(chunk, Chunk::Part(_));
-            self.base_begun = self.base_begun.filter(|_| !matches!(chunk, Chunk::Base(_)));
+            if matches!(chunk, Chunk::Base(_)) {
+                self.base_begun = None;
+            }
         }
         true
     }

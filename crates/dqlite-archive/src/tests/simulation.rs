@@ -184,7 +184,8 @@ fn inject(site: &mut Site, fault: Fault, is_first: bool) -> anyhow::Result<()> {
 /// Mostly among the newest objects, which the newest state needs.
 fn damage(site: &mut Site, location: usize, is_lost: bool) {
     let store = Arc::clone(&site.volumes[location].get().store);
-    let (mut objects, mut names) = (store.objects.lock().unwrap(), store.created.lock().unwrap().clone());
+    let mut objects = store.objects.lock().unwrap();
+    let mut names = store.created.lock().unwrap().clone();
     names.retain(|name| objects.get(name).is_some_and(|bytes| is_lost || !bytes.is_empty()));
     let reach = if site.random.u8(..4) == 0 { names.len() } else { names.len().min(6) };
     let Some(name) = site.random.choice(&names[names.len() - reach..]) else { return };

@@ -161,7 +161,10 @@ impl Appender {
         }
         let next = Upload::new(number + 1)?;
         match self.append(header, &packed) {
-            Ok(stored) => (self.last, self.upload) = (Some(stored), next),
+            Ok(stored) => {
+                self.last = Some(stored);
+                self.upload = next;
+            }
             Err(error) => {
                 if matches!(error, ArchiverFault::Overtaken) {
                     upload.discard(&self.log);

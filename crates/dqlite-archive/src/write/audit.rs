@@ -82,7 +82,8 @@ impl Auditor {
         let mut inventory = Inventory::new(&self.log)?;
         inventory.expect(&self.uploads);
         self.uploads = inventory.uploads().to_vec();
-        let (mut pass, mut hole) = match self.paused.take_if(|_| depth == Depth::Retention) {
+        let paused = if depth == Depth::Retention { self.paused.take() } else { None };
+        let (mut pass, mut hole) = match paused {
             Some(pass) => (pass, None),
             None => self.begin(&mut inventory, last)?,
         };
@@ -99,7 +100,9 @@ impl Auditor {
             match self.log.header(base.number - 1) {
                 Ok(before) => {
                     hole = self.find_hole(&mut inventory, &before)?;
-                    pass.whole.extend(hole.is_none().then_some(before.base));
+                    if hole.is_none() {
+                        pass.whole.push(before.base);
+                    }
                 }
                 Err(error) => hole = Some(error.downcast()?),
             }
@@ -121,7 +124,7 @@ impl Auditor {
     ) -> anyhow::Result<(Pass, Option<Damage>)> {
         let hole = self.find_hole(inventory, last)?;
         let pass = Pass {
-            whole: Vec::from_iter(hole.is_none().then_some(last.base)),
+            whole: if hole.is_none() { vec![last.base] } else { Vec::new() },
             newest: last.base.number,
             requests: 0,
             newest_requests: inventory.requests() + 1,

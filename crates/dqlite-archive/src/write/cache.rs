@@ -87,7 +87,10 @@ impl PageCache {
 
     /// Stores the new image of a page of the selected database, and returns the previous one if it is known.
     pub fn replace(&mut self, page: u32, image: &[u8], origin: Origin) -> Option<&[u8]> {
-        let file = self.file.as_ref().filter(|_| image.len() == SLOT_BYTES)?;
+        if image.len() != SLOT_BYTES {
+            return None;
+        }
+        let file = self.file.as_ref()?;
         let database = self.databases.get_mut(&self.selected)?;
         let number = slot_of(database.id, page, self.slots.len());
         let slot = self.slots.get_mut(number)?;

@@ -80,7 +80,7 @@ impl Mirror {
             assert_eq!(rows.insert(key(new), new.to_vec()), None, "a new key in {}", table.name());
         }
         let row = (table.name().to_owned(), key(old.or(new).unwrap()));
-        let earlier = self.changed.insert(row, old.filter(|_| new.is_none()).map(<[Value]>::to_vec));
+        let earlier = self.changed.insert(row, if new.is_none() { old.map(<[Value]>::to_vec) } else { None });
         let is_reused = matches!(earlier, Some(Some(_))) && rowid.is_some();
         assert!(earlier.is_none() || is_reused, "one change a row in {}: {old:?} {new:?}", table.name());
         if let (Some(before), Some(new), Some(_)) = (earlier.flatten().as_deref().or(old), new, rowid) {
@@ -159,7 +159,8 @@ fn select_rows(database: &Connection, table: &str, definition: &str) -> (Rows, V
             if column.get::<_, u32>("pk")? > 0 {
                 key_columns.push(rows.columns.len());
             }
-            let (name, is_virtual): (String, _) = (column.get("name")?, column.get::<_, u32>("hidden")? == 2);
+            let name: String = column.get("name")?;
+            let is_virtual = column.get::<_, u32>("hidden")? == 2;
             if !(is_virtual && (name == "opaque" || definition.contains("backwards"))) {
                 rows.columns.push(name);
             }

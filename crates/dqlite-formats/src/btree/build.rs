@@ -164,7 +164,7 @@ impl Builder {
     /// Appends a row with its rowid, or an entry of an index.
     pub fn add(&mut self, out: &mut Output<'_, '_>, rowid: Option<i64>, record: &[u8]) -> Checked<()> {
         let (local, rest) = record.split_at(out.layout.local_bytes(record.len(), rowid.is_some()));
-        let overflow = (!rest.is_empty()).then(|| out.write_overflow(rest)).transpose()?;
+        let overflow = if rest.is_empty() { None } else { Some(out.write_overflow(rest)?) };
         let mut body = Vec::with_capacity(local.len() + 22);
         put_varint(&mut body, record.len() as u64);
         if let Some(rowid) = rowid {
@@ -189,14 +189,14 @@ impl Builder {
             return Ok(());
         }
         let mut cells = std::mem::replace(level, Level { cells: vec![cell], bytes }).cells;
-        let divider = match self.last_rowid.filter(|_| height == 0) {
-            Some(rowid) => {
+        let divider = match self.last_rowid {
+            Some(rowid) if height == 0 => {
                 let mut body = Vec::new();
                 put_varint(&mut body, rowid.cast_unsigned());
                 Cell { child: None, body, overflow: None }
             }
             // All other pages hold several cells. The last one moves up, and leaves its child as the right one.
-            None => cells.pop().ok_or("a cell that fits a page expected")?,
+            _ => cells.pop().ok_or("a cell that fits a page expected")?,
         };
         let full = out.write_node(self.last_rowid.is_some(), &cells, divider.child)?;
         self.push(out, height + 1, Cell { child: Some(full), ..divider })

@@ -86,7 +86,7 @@ impl Node {
             free = next;
         }
         Self::covered_once(layout, no, content, spans, page.byte(begin + 7)?.into())?;
-        let right = (!is_leaf).then(|| page.u32(begin + 8)).transpose()?;
+        let right = if is_leaf { None } else { Some(page.u32(begin + 8)?) };
         Ok(Self { is_table, cells, right, page, layout })
     }
 
@@ -102,7 +102,7 @@ impl Node {
     pub fn payload(&self, cell: &Cell) -> Checked<Option<Payload<'_>>> {
         let Some((at, len)) = cell.record else { return Ok(None) };
         let local = self.page.part(at, self.layout.local_bytes(len, self.is_table))?;
-        let overflow = (local.len() < len).then(|| self.page.u32(at + local.len())).transpose()?;
+        let overflow = if local.len() < len { Some(self.page.u32(at + local.len())?) } else { None };
         Ok(Some(Payload { len, local, overflow }))
     }
 
@@ -114,10 +114,10 @@ impl Node {
         is_leaf: bool,
         is_table: bool,
     ) -> Checked<(Cell, usize)> {
-        let child = (!is_leaf).then(|| page.u32(at)).transpose()?;
+        let child = if is_leaf { None } else { Some(page.u32(at)?) };
         at += if is_leaf { 0 } else { 4 };
-        let len = (is_leaf || !is_table).then(|| page.varint(&mut at)).transpose()?;
-        let rowid = is_table.then(|| page.varint(&mut at)).transpose()?.map(u64::cast_signed);
+        let len = if is_leaf || !is_table { Some(page.varint(&mut at)?) } else { None };
+        let rowid = if is_table { Some(page.varint(&mut at)?.cast_signed()) } else { None };
         let Some(found) = len else { return Ok((Cell { child, rowid, record: None }, at)) };
         let len = usize::try_from(found).ok().filter(|len| *len <= RECORD_BYTES_MAX);
         let len =

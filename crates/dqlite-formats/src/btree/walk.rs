@@ -99,7 +99,8 @@ impl<'a> Walk<'a> {
                 self.take(page.u32(8 + 4 * at)?, trunk, FREE)?;
             }
             found += 1 + leaves;
-            (trunk, before) = (page.u32(0)?, trunk);
+            before = trunk;
+            trunk = page.u32(0)?;
         }
         if found == expected { Ok(()) } else { Err(unlike(1, &format!("{expected} free pages"), found)) }
     }

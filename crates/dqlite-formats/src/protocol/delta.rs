@@ -61,7 +61,9 @@ pub(crate) fn encode(deltas: &[Delta], w: &mut Writer) {
 pub(crate) fn decode(r: &mut Reader<'_>, page_size: u32) -> Result<Vec<Delta>, DecodeError> {
     let count = if r.rest().is_empty() { 0 } else { r.count("deltas", u64::MAX, 16)? };
     let delta = |_| {
-        let (page, _, mask) = (PageNo(r.u32("page")?), r.u32("padding")?, r.u64("mask")?);
+        let page = PageNo(r.u32("page")?);
+        r.u32("padding")?;
+        let mask = r.u64("mask")?;
         let length = blocks(mask, page_size as usize).map(|block| block.len()).sum();
         Ok(Delta { page, mask, bytes: r.take("blocks", length)?.to_vec() })
     };

@@ -57,7 +57,7 @@ impl LoadRequest {
         if found != expected {
             return Err(invalid(format_args!("{expected} bytes of pages expected, found {found}")));
         }
-        let file = (!is_dry).then(|| memory::concat(&[r.rest()]).ok_or(NO_MEMORY)).transpose()?;
+        let file = if is_dry { None } else { Some(memory::concat(&[r.rest()]).ok_or(NO_MEMORY)?) };
         Ok(Self { id, replace: flags & REPLACE != 0, bytes, file })
     }
 
@@ -70,9 +70,12 @@ impl LoadRequest {
     /// The message up to the pages, for a client that streams them instead of giving `file`. `None` unless the pages
     /// are whole words below 32 GiB.
     pub fn encode_head(&self) -> Option<Vec<u8>> {
+        if !self.bytes.is_multiple_of(8) {
+            return None;
+        }
         let mut w = begin();
         self.encode_fields(&mut w, false);
-        finish_head(w, LOAD, 0, self.bytes).filter(|_| self.bytes.is_multiple_of(8))
+        finish_head(w, LOAD, 0, self.bytes)
     }
 
     fn encode_fields(&self, w: &mut Writer, is_dry: bool) {

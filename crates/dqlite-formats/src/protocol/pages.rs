@@ -244,7 +244,7 @@ impl PagesRequest {
             OUTCOME => {
                 let id = decode_id(&mut r)?;
                 let entry = r.u64("entry")?;
-                let leader = (!r.rest().is_empty()).then(|| Leadership::decode(&mut r)).transpose()?;
+                let leader = if r.is_empty() { None } else { Some(Leadership::decode(&mut r)?) };
                 Self::Outcome { id, entry, leader }
             }
             operation => return Err(PagesError::Operation(operation)),
@@ -413,7 +413,7 @@ impl PageSet {
         }
         let changed = r.u32("changed")?;
         let images = r.u32("images")?;
-        let changed = (changed != ALL_CHANGED).then(|| decode_listed(&mut r, changed)).transpose()?;
+        let changed = if changed == ALL_CHANGED { None } else { Some(decode_listed(&mut r, changed)?) };
         let images = decode_listed(&mut r, images)?;
         let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?;
         let (digest, leader) =

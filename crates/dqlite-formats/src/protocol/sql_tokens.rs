@@ -140,7 +140,10 @@ impl<'a> Tokens<'a> {
                 Some([b'(', ..]) if has_name => {
                     return self.behind(self.end_of(end, |byte| byte != b')' && !is_blank(byte)), b')');
                 }
-                Some([byte, ..]) if is_of_word(*byte) => (end, has_name) = (end + 1, true),
+                Some([byte, ..]) if is_of_word(*byte) => {
+                    end += 1;
+                    has_name = true;
+                }
                 _ => return end,
             }
         }

@@ -33,7 +33,9 @@ pub struct Outvoted {
 
 impl Outvoted {
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (index, _, database) = (r.u64("index")?, r.u64("unused")?, r.text("database")?);
+        let index = r.u64("index")?;
+        r.u64("unused")?;
+        let database = r.text("database")?;
         let max = DATABASE_NAME_BYTES_MAX as u64;
         let found = database.len() as u64;
         if found > max {
@@ -135,8 +137,7 @@ impl VerifyRequest {
                 let check = check.ok_or(DecodeError::Range { field: "check", max: 2, found })?;
                 let count = r.count("findings", FINDINGS_MAX as u64, 8)?;
                 let findings = (0..count).map(|_| read_stored_finding(&mut r)).collect::<Result<_, _>>()?;
-                let rest = Some(r.rest()).filter(|rest| !rest.is_empty());
-                let outvoted = rest.map(|rest| Outvoted::decode(&mut Reader::new(rest))).transpose()?;
+                let outvoted = if r.is_empty() { None } else { Some(Outvoted::decode(&mut r)?) };
                 Self::Record { check, findings, outvoted }
             }
             4 => {
@@ -292,7 +293,9 @@ fn read_text(r: &mut Reader<'_>) -> Result<String, DecodeError> {
 }
 
 fn read_page(r: &mut Reader<'_>) -> Result<(u32, Vec<u8>), DecodeError> {
-    let (number, _, len) = (r.u32("page")?, r.u32("padding")?, r.count("page size", 1 << 16, 1)?);
+    let number = r.u32("page")?;
+    r.u32("padding")?;
+    let len = r.count("page size", 1 << 16, 1)?;
     Ok((number, r.take("image", len)?.to_vec()))
 }
 

@@ -87,9 +87,10 @@ impl Unit {
         }
         while !rest.is_empty() {
             let (number, after) = rest.split_at_checked(rest.find(|found| !is_numeric(found))?)?;
-            let end = after.find(is_numeric).filter(|_| !self.is_size()).unwrap_or(after.len());
-            let suffix;
-            (suffix, rest) = after.split_at_checked(end)?;
+            let end =
+                if self.is_size() { after.len() } else { after.find(is_numeric).unwrap_or(after.len()) };
+            let (suffix, tail) = after.split_at_checked(end)?;
+            rest = tail;
             sum = sum.checked_add(scale(number, self.factor_of(suffix.trim())?)?)?;
         }
         Some(sum)

@@ -83,11 +83,11 @@ impl Failure {
             _ => Kind::Refused,
         };
         let region = header("x-amz-bucket-region").or(element(body, "Region"));
-        let advice =
-            match region.filter(|_| matches!(status, 301 | 307) || code == "AuthorizationHeaderMalformed") {
-                Some(region) => format!("set AWS_REGION={}", quote(region)),
-                None => advice(status, code).to_owned(),
-            };
+        let is_wrong_region = matches!(status, 301 | 307) || code == "AuthorizationHeaderMalformed";
+        let advice = match region {
+            Some(region) if is_wrong_region => format!("set AWS_REGION={}", quote(region)),
+            _ => advice(status, code).to_owned(),
+        };
         let message = element(body, "Message").unwrap_or_default().trim_end_matches('.');
         let mut parts =
             vec![format!("{server} answers {}", head.status), quote(code), quote(message), advice];

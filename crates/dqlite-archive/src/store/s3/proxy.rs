@@ -69,8 +69,10 @@ impl Proxies {
     /// The usual route, and those through the proxy of the other scheme, if only that one is set.
     pub fn routes(&self, uri: &Uri) -> (Route<'_>, Vec<Route<'_>>) {
         let is_direct = self.exceptions.split([',', ' ']).any(|entry| is_excepted(entry, uri));
-        let [http, https] = [&self.http, &self.https].map(|proxy| proxy.as_ref().filter(|_| !is_direct));
-        match (uri.scheme_str() == Some("https"), http, https) {
+        if is_direct {
+            return (Route::Direct, Vec::new());
+        }
+        match (uri.scheme_str() == Some("https"), &self.http, &self.https) {
             (_, None, None) => (Route::Direct, Vec::new()),
             (true, _, Some(own)) => (Route::Tunnel(own), Vec::new()),
             (false, Some(own), _) => (Route::Forward(own), Vec::new()),

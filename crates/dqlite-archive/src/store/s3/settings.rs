@@ -156,7 +156,9 @@ impl Environment {
         self.0.remove("AWS_SESSION_TOKEN");
         for (key, variable) in PROFILE_KEYS {
             let is_given = variable.to_ascii_lowercase().parse().is_ok_and(|key| self.has(&key));
-            if let Some(value) = profile.remove(key).filter(|_| !is_given) {
+            if let Some(value) = profile.remove(key)
+                && !is_given
+            {
                 self.0.entry(variable.to_owned()).or_insert(value);
             }
         }
@@ -188,7 +190,7 @@ fn section(text: &str, title: &str) -> Values {
     for line in text.lines().filter(|line| !trim(line).starts_with(['#', ';'])) {
         if let Some((found, _)) = trim(line).strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             (is_inside, parent) = (found.split_whitespace().eq(title.split_whitespace()), None);
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| is_inside) {
+        } else if is_inside && let Some((key, value)) = line.split_once('=') {
             let indent = key.len() - key.trim_start().len();
             let key = trim(key).to_ascii_lowercase();
             let value = trim(value).to_owned();

@@ -85,7 +85,9 @@ impl Process {
                 DriverStep::End(outcome) => Stage::Ended(outcome.is_ok()),
             };
         }
-        if let Some((times, health)) = self.context.report().filter(|_| !self.context.is_finishing()) {
+        if let Some((times, health)) = self.context.report()
+            && !self.context.is_finishing()
+        {
             self.context.health(|it| it.handle_committed(index, now));
             let nodes = &mut *nodes.get();
             if let Some(mut other) = nodes.stranger.as_ref().map(Shared::get)

@@ -193,7 +193,7 @@ impl Site {
         let (moment, state) = self.restore(location)?;
         let nodes = self.clusters[cluster].nodes.get();
         let unchanged =
-            nodes.lineage.as_ref().filter(|_| nodes.model.commits.len() == 1).map(|it| it.position);
+            if nodes.model.commits.len() == 1 { nodes.lineage.as_ref().map(|it| it.position) } else { None };
         let is_right = (moment.position == nodes.position() || Some(moment.position) == unchanged)
             && state == nodes.model.last().state;
         ensure!(is_right, "a restore gives {}, not {}", moment.position, nodes.position());

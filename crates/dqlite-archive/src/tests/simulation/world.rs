@@ -201,7 +201,8 @@ impl Stream {
             (Some(_), Some(at)) => {
                 match commits.get(at + 1) {
                     Some(next) => {
-                        (self.events, self.after) = (next.events.clone().into(), Some(next.moment.position))
+                        self.events = next.events.clone().into();
+                        self.after = Some(next.moment.position);
                     }
                     None => {
                         self.events.push_back(FollowEvent::Heartbeat { position, now_us: 0, is_newest: true })
