@@ -143,7 +143,8 @@ impl Driver {
         if context.is_finishing() {
             // A node without a leader sends no copy, and the archive may need none.
             let identity = context.world.report().and_then(|report| report.get(item::CLUSTER_RECORD));
-            (self.branch, self.role) = (Branch::first(identity.map_or(0, |it| it.id.0)), Role::Write);
+            self.branch = Branch::first(identity.map_or(0, |it| it.id.0));
+            self.role = Role::Write;
             return Ok(AT_ONCE);
         }
         let first = context.first_event(context.world.follow(None).as_mut(), u64::MAX)?;

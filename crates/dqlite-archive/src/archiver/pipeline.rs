@@ -142,7 +142,8 @@ impl Pipeline {
     /// The chunk that was taken is stored, as this record unless it was a part.
     pub fn note_stored(&self, record: Option<RecordHeader>) {
         let mut state = self.state();
-        (state.is_storing, state.last) = (false, record.or(state.last));
+        state.is_storing = false;
+        state.last = record.or(state.last);
         state.first_written = state.first_written.or(record.map(|it| it.number));
         state.uploads.extend(record.filter(|it| it.parts > 0).map(|it| it.upload_id()));
         self.changed.notify_all();

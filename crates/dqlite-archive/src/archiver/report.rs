@@ -95,7 +95,9 @@ pub fn run(context: &Context, cluster: &Cluster) {
                 if let Some(index) = applied_index.take() {
                     context.health(|it| it.handle_committed(index, told_at));
                 }
-                (told, told_at, listed) = (news, context.world.now(), BTreeSet::new());
+                told = news;
+                told_at = context.world.now();
+                listed = BTreeSet::new();
                 links.retain(|address, _| members.contains(address) || given.contains(address));
                 // Without a working connection, nobody would tell that a member is back.
                 if links.values().all(|link| matches!(link, Link::Failed(_))) {

@@ -197,7 +197,8 @@ impl Upkeep {
         if ownership.sign_of_life().is_some() {
             self.schedule.handle_predecessor(self.now());
         }
-        (self.ownership, self.watched) = (Some(ownership), Some(last.number));
+        self.ownership = Some(ownership);
+        self.watched = Some(last.number);
         self.tell(|health| {
             health.handle_ownership(self.branch, conflict);
             health.handle_replacement(claimant);

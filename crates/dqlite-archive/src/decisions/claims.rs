@@ -284,7 +284,8 @@ impl Ownership {
 
     pub(crate) fn handle_record(&mut self, timeline: u64, number: u64) {
         let end = self.timelines.entry(timeline).or_default();
-        (end.next_record, end.has_only_new_bases) = (number + 1, false);
+        end.next_record = number + 1;
+        end.has_only_new_bases = false;
     }
 
     /// The timelines that wait for `confirm`. An unconfirmed cluster from before the newest claim was given up.

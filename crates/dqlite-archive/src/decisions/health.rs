@@ -276,7 +276,8 @@ impl ArchiverHealth {
         conflict: Option<Conflict>,
     ) {
         let before = self.dispute();
-        (self.found.last, self.found.ownership) = (last, Some(conflict.map_or(Ok(()), Err)));
+        self.found.last = last;
+        self.found.ownership = Some(conflict.map_or(Ok(()), Err));
         self.archived = source.map(|source| (source, None));
         if let Some(problem) = self.dispute().filter(|new| Some(new) != before.as_ref()) {
             self.warn(problem);
@@ -306,7 +307,8 @@ impl ArchiverHealth {
     }
 
     pub fn handle_stored(&mut self, record: RecordHeader) {
-        (self.found.last, self.phase) = (Some(record), Phase::Writing);
+        self.found.last = Some(record);
+        self.phase = Phase::Writing;
         self.settle_samples();
     }
 

@@ -75,7 +75,8 @@ impl Journal {
     /// A clock that was set back discredits the earlier readings.
     pub fn handle_reading(&mut self, wall: u64) {
         if wall < self.started {
-            (self.started, self.trusted) = (wall, 0);
+            self.started = wall;
+            self.trusted = 0;
         }
     }
 }

@@ -114,7 +114,8 @@ pub struct Divergence {
 impl Divergence {
     /// The cluster has all commits of this branch.
     pub fn handle_agreement(&mut self, branch: Branch) {
-        (self.suspected_since, self.own) = (None, Some(branch));
+        self.suspected_since = None;
+        self.own = Some(branch);
     }
 
     /// The cluster denies the last commit of this branch. Returns where to continue, once that is certain.

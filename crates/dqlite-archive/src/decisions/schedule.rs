@@ -190,7 +190,9 @@ impl Schedule {
 
     /// `verify` has run, and `status` must not lag behind what it found.
     pub fn handle_verification(&mut self, has_findings: bool, now: Duration) {
-        (self.survey, self.audits.newest, self.audits.idle) = (now, now, now);
+        self.survey = now;
+        self.audits.newest = now;
+        self.audits.idle = now;
         self.read_back = if has_findings { Some(now) } else { self.read_back };
     }
 

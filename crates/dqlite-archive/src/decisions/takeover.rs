@@ -73,7 +73,10 @@ impl Takeover {
 
     /// The archiver begins to stand by.
     pub fn handle_start(&mut self, now: Duration) {
-        (self.begun, self.asked, self.heard, self.trusted) = (now, now, now, None);
+        self.begun = now;
+        self.asked = now;
+        self.heard = now;
+        self.trusted = None;
     }
 
     /// Another archiver wrote to this store at that time, or made its first copy.

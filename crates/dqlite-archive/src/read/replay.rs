@@ -93,7 +93,8 @@ impl Replay {
             && (new.keep_from..new.number).contains(&old.number)
         {
             self.stage = Stage::Entries(self.records_from(old.number + 1)?, None, false);
-            (self.moment, self.covered) = (done.moment, done.covered);
+            self.moment = done.moment;
+            self.covered = done.covered;
         }
         Ok(self)
     }
@@ -198,7 +199,8 @@ impl Replay {
                     }
                     until.check(position)?;
                     let records = self.records_from(base.replay_from)?;
-                    (self.stage, self.read_bytes) = (Stage::Entries(records, None, false), base.bytes);
+                    self.stage = Stage::Entries(records, None, false);
+                    self.read_bytes = base.bytes;
                     self.reach((position, time));
                     return Ok(Some(FollowEvent::CopyEnd { position, time }));
                 }
@@ -243,7 +245,8 @@ impl Replay {
     }
 
     fn reach(&mut self, end: EntryEnd) {
-        (self.moment, self.covered) = (Some(moment_of(end)), self.covered.max(end.0.index));
+        self.moment = Some(moment_of(end));
+        self.covered = self.covered.max(end.0.index);
     }
 
     fn next_record(&mut self) -> anyhow::Result<()> {

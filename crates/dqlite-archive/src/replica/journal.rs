@@ -145,7 +145,8 @@ impl Journal {
         });
         self.flush()?;
         entry.patches.sort_unstable_by_key(|patch| patch.page);
-        (entry.end, entry.next) = (Some(end), self.end);
+        entry.end = Some(end);
+        entry.next = self.end;
         Ok(())
     }
 

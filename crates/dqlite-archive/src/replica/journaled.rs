@@ -228,7 +228,9 @@ impl Replica {
                 let is_old = is_own(found) || position.history == 0;
                 return Ok(Err(if is_old { Rewind::TooOld { oldest: found } } else { Rewind::Foreign }));
             };
-            (offset, found, later) = (end.start, end.previous, end.position);
+            offset = end.start;
+            found = end.previous;
+            later = end.position;
         }
         let is_between = [found.history, later.history].contains(&position.history)
             && (found.term..=later.term).contains(&position.term);

@@ -35,8 +35,8 @@ fn sample(seed: u64) -> (Arc<Memory>, Model) {
 fn any_damage_to_any_object_is_found_and_named() {
     let (store, model) = sample(1);
     let mut random = random();
-    let (intact, foreign) =
-        (store.objects.lock().unwrap().clone(), sample(2).0.objects.lock().unwrap().clone());
+    let intact = store.objects.lock().unwrap().clone();
+    let foreign = sample(2).0.objects.lock().unwrap().clone();
     let log = Log { store: store.clone(), timeline: 7 };
     let newest = log.record_name(log.newest_below(u64::MAX).unwrap().unwrap());
     assert!(intact.keys().any(|name| name.contains("parts")));

@@ -99,7 +99,8 @@ impl Model {
     pub fn commit_at(&mut self, time_us: u64) {
         let mut state = self.last().state.clone();
         let mut moment = self.last().moment;
-        (moment.position.index, moment.time_us) = (moment.position.index + 2, time_us);
+        moment.position.index += 2;
+        moment.time_us = time_us;
         moment.position.check = self.check;
         let random = &mut self.random;
         let name = NAMES[random.usize(..NAMES.len())].to_vec();

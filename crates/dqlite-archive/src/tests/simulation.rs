@@ -149,8 +149,8 @@ fn inject(site: &mut Site, fault: Fault, is_first: bool) -> anyhow::Result<()> {
         }
         Fault::KilledCommand if is_first => site.clusters[cluster].archivers[COMMAND] = None,
         Fault::UnusableLocation if is_first => {
-            (volume.get().refused, nodes.get().expected) =
-                (vec![0, 1, 2, COMMAND], ExpectedArchives::default());
+            volume.get().refused = vec![0, 1, 2, COMMAND];
+            nodes.get().expected = ExpectedArchives::default();
             site.reboot(cluster);
         }
         Fault::RefusedNode => {

@@ -44,7 +44,8 @@ impl Upload {
         // An attempt that seemed to fail may have made it. S3 also refuses while that attempt still runs.
         let is_stored = log.store.create(&name, &object)? || log.store.read(&name, 1)?.is_some();
         ensure!(is_stored, "cannot write {}: the store reports a conflict", log.store.describe(&name));
-        (self.parts, self.bytes) = (self.parts + 1, self.bytes + object.len() as u64);
+        self.parts += 1;
+        self.bytes += object.len() as u64;
         Ok(())
     }
 

@@ -126,7 +126,9 @@ impl Batcher {
             Chunk::Entries(payload, last)
         });
         self.ends.clear();
-        (self.complete_bytes, self.is_copying, self.has_parts) = (0, false, false);
+        self.complete_bytes = 0;
+        self.is_copying = false;
+        self.has_parts = false;
     }
 
     pub fn poll_chunk(&mut self) -> Option<Chunk> {

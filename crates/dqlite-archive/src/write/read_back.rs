@@ -85,7 +85,8 @@ impl ReadBack {
                 bytes
             }
         };
-        (self.objects, self.bytes) = (self.objects + 1, self.bytes + bytes as u64);
+        self.objects += 1;
+        self.bytes += bytes as u64;
         Ok(ReadOutcome::More)
     }
 }

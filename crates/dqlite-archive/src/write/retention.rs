@@ -121,7 +121,8 @@ impl Retention {
                 self.log.delete_upload(upload)?;
             }
         }
-        (self.swept, self.checked) = (Some((limit, last.base.number)), last.number + 1);
+        self.swept = Some((limit, last.base.number));
+        self.checked = last.number + 1;
         Ok(())
     }
 

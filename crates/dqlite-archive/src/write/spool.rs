@@ -48,7 +48,8 @@ impl Spool {
         match &event {
             FollowEvent::Database { name, page_size, page_count } => {
                 let database = self.databases.entry(name.clone()).or_default();
-                (database.page_size, database.page_count) = (*page_size, database.page_count.or(*page_count));
+                database.page_size = *page_size;
+                database.page_count = database.page_count.or(*page_count);
                 if let Some(beyond) = page_count.and_then(|count| count.checked_add(1)) {
                     drop(database.held.split_off(&beyond));
                 }

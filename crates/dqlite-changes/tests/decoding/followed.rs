@@ -55,7 +55,8 @@ impl Followed {
 
     /// Takes over the database of another, as `load` does.
     pub fn replace_with(&mut self, other: Self) -> Vec<String> {
-        (self.database, self.folder) = (other.database, other.folder);
+        self.database = other.database;
+        self.folder = other.folder;
         self.run("")
     }
 
@@ -76,7 +77,8 @@ impl Followed {
         });
         decoded.unwrap_or_else(|error| panic!("{error}: {context}"));
         self.mirror.commit(&select_all(&self.database, &self.tables), context);
-        (self.image, self.reads) = (image, reads.get());
+        self.image = image;
+        self.reads = reads.get();
     }
 
     /// Starts a new decoder on the current state, with a new consumer or for the same one.

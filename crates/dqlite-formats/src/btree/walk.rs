@@ -163,7 +163,9 @@ impl<'a> Walk<'a> {
             let page = self.take(next, before, kind)?;
             let here = page.part(4, left.min(self.layout.usable - 4))?.len();
             left -= here;
-            (before, kind, next) = (next, OVERFLOW, page.u32(0)?);
+            before = next;
+            kind = OVERFLOW;
+            next = page.u32(0)?;
             record.overflow.push((page, 4..4 + here));
         }
         if next == 0 {

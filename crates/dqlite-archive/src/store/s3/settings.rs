@@ -189,7 +189,8 @@ fn section(text: &str, title: &str) -> Values {
     let mut parent = None::<(usize, String)>;
     for line in text.lines().filter(|line| !trim(line).starts_with(['#', ';'])) {
         if let Some((found, _)) = trim(line).strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            (is_inside, parent) = (found.split_whitespace().eq(title.split_whitespace()), None);
+            is_inside = found.split_whitespace().eq(title.split_whitespace());
+            parent = None;
         } else if is_inside && let Some((key, value)) = line.split_once('=') {
             let indent = key.len() - key.trim_start().len();
             let key = trim(key).to_ascii_lowercase();

@@ -211,7 +211,8 @@ impl Stream {
                 return;
             }
         };
-        (self.events, self.after) = (nodes.model.copy().into(), Some(position));
+        self.events = nodes.model.copy().into();
+        self.after = Some(position);
         self.events[0] = FollowEvent::CopyBegin { reason, history: position.history, bytes: 0 };
     }
 }

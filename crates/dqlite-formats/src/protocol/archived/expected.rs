@@ -122,7 +122,8 @@ impl ExpectedArchives {
             return;
         }
         if self.locations.len() >= LOCATIONS_MAX && !self.locations.contains_key(&name) {
-            (name, branch) = (String::new(), None);
+            name = String::new();
+            branch = None;
         }
         let expected = self.locations.entry(name).or_default();
         expected.branch = branch.map(|new| new.or_later(expected.branch)).or(expected.branch);
