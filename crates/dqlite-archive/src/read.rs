@@ -4,7 +4,6 @@
 //! `record` decodes one record of it. `dates` relates times to the log, and `inventory` finds missing objects. `catch_up`
 //! finds what was archived during a replay.
 
-mod catch_up;
 mod dates;
 mod inventory;
 mod prefetch;

@@ -3,15 +3,16 @@
 mod directory;
 #[cfg(feature = "s3")]
 mod s3;
-mod yielding;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
+
+use anyhow::ensure;
 
 pub use directory::Directory;
 #[cfg(feature = "s3")]
 pub use s3::S3;
-pub(crate) use yielding::Yielding;
 
 /// Objects that are written once. An error means that the store does not work now, and names the object.
 pub trait Store: Send + Sync {
@@ -68,5 +69,44 @@ impl fmt::Display for Unconditional {
             "{}: a store with conditional writes (If-None-Match) expected, found one that refuses them",
             self.0
         )
+    }
+}
+
+/// Fails each request while its condition holds. The caller asks that condition whether an error counts.
+pub(crate) struct Yielding<F> {
+    store: Arc<dyn Store>,
+    must_yield: F,
+}
+
+impl<F: Fn() -> bool + Send + Sync + 'static> Yielding<F> {
+    pub fn wrap(store: &Arc<dyn Store>, must_yield: F) -> Arc<dyn Store> {
+        Arc::new(Self { store: Arc::clone(store), must_yield })
+    }
+
+    fn store(&self) -> anyhow::Result<&dyn Store> {
+        ensure!(!(self.must_yield)(), "the check was interrupted");
+        Ok(self.store.as_ref())
+    }
+}
+
+impl<F: Fn() -> bool + Send + Sync + 'static> Store for Yielding<F> {
+    fn create(&self, name: &str, bytes: &[u8]) -> anyhow::Result<bool> {
+        self.store()?.create(name, bytes)
+    }
+
+    fn read(&self, name: &str, limit: usize) -> anyhow::Result<Option<Vec<u8>>> {
+        self.store()?.read(name, limit)
+    }
+
+    fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
+        self.store()?.list(folder)
+    }
+
+    fn delete(&self, names: &[String]) -> anyhow::Result<()> {
+        self.store()?.delete(names)
+    }
+
+    fn describe(&self, name: &str) -> String {
+        self.store.describe(name)
     }
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::cursor::{Cursor, Item};
-use crate::escape::escape;
 use crate::owners::Owners;
-use crate::record::Value;
+use crate::record::{Value, escape};
 use crate::scratch::Definition;
 use crate::state::{State, Tree};
 use crate::table::{Table, decode_text};

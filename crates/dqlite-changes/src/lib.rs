@@ -26,7 +26,6 @@ mod catalog;
 mod cursor;
 mod decoder;
 mod diff;
-mod escape;
 mod order;
 mod owners;
 mod pairing;

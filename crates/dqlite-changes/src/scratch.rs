@@ -10,8 +10,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, Result, Statement, params_from_iter};
 
-use crate::escape::unescape;
-use crate::record::{Encoding, Value};
+use crate::record::{Encoding, Value, unescape};
 
 /// The root pages of the two empty trees in a scratch database.
 const ROWID_ROOT: u32 = 2;
@@ -22,7 +21,7 @@ const WITHOUT_ROWID_ROOT: u32 = 3;
 pub struct Definition {
     pub name: String,
     pub sql: String,
-    /// The stored statement is not UTF-8: see [`crate::escape`].
+    /// The stored statement is not UTF-8: see [`crate::record::escape`].
     pub is_escaped: bool,
     pub encoding: Encoding,
 }

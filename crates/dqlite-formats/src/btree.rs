@@ -5,7 +5,6 @@
 //! function, in time linear in the size of the database. There is no I/O here: the caller reads and writes pages.
 
 mod build;
-mod check;
 pub mod header;
 mod layout;
 mod node;
@@ -16,12 +15,12 @@ mod walk;
 
 use std::sync::Arc;
 
-pub use check::{check, has_wrong_root};
 pub use layout::Layout;
 pub use node::{Cell, DEPTH_MAX, Node, Payload};
 pub use page::next_varint;
 pub use record::value_bytes;
 pub use repack::repack;
+pub use walk::{check, has_wrong_root};
 
 /// A result, or the first damage: the page, what was expected there, and what was found.
 pub type Checked<T> = Result<T, String>;

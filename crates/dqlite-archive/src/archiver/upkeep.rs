@@ -1,16 +1,15 @@
 //! Checks, bases and retention beside the stream of entries, as `decisions::schedule` makes them due.
 
 mod closing;
-mod priority;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dqlite_formats::protocol::archived::Branch;
 
 use self::closing::Closing;
 pub use self::closing::is_check_due;
-use self::priority::Priority;
 use super::base::BaseCopy;
 use super::context::{Context, LastVerification};
 use super::pipeline::Pipeline;
@@ -24,6 +23,7 @@ use crate::format::header::RecordHeader;
 use crate::log::Log;
 use crate::ownership::{self, Ownership, Scope};
 use crate::seeded::{self, ArchiveBug};
+use crate::store::Yielding;
 use crate::write::{Auditor, Depth, ReadBack, ReadOutcome, Retention, check_end, is_base_due};
 
 /// The read-back saves its cursor after so many objects.
@@ -353,4 +353,49 @@ impl Upkeep {
 
 fn microseconds(time: Duration) -> u64 {
     time.as_micros().try_into().unwrap_or(u64::MAX)
+}
+
+/// Interrupts regular upkeep when the session ends, or when a stop begins, which has tasks of its own.
+struct Priority {
+    state: Arc<PriorityState>,
+    log: Log,
+}
+
+struct PriorityState {
+    context: Arc<Context>,
+    pipeline: Arc<Pipeline>,
+    is_closing: AtomicBool,
+}
+
+impl PriorityState {
+    fn must_yield(&self) -> bool {
+        self.pipeline.is_closed() || (self.context.is_finishing() && !self.is_closing.load(Ordering::Relaxed))
+    }
+}
+
+impl Priority {
+    pub fn new(context: &Arc<Context>, pipeline: &Arc<Pipeline>, branch: Branch) -> Self {
+        let state = Arc::new(PriorityState {
+            context: Arc::clone(context),
+            pipeline: Arc::clone(pipeline),
+            is_closing: AtomicBool::new(false),
+        });
+        let shared = Arc::clone(&state);
+        let store = Yielding::wrap(&context.store, move || shared.must_yield());
+        Self { state, log: Log { store, timeline: branch.timeline() } }
+    }
+
+    /// The timeline, for tasks that take many requests. Those fail while [`Self::must_yield`].
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
+    pub fn must_yield(&self) -> bool {
+        self.state.must_yield()
+    }
+
+    /// From now on, all tasks are those of the stop.
+    pub fn handle_closing(&self) {
+        self.state.is_closing.store(true, Ordering::Relaxed);
+    }
 }

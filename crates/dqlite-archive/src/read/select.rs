@@ -13,7 +13,7 @@ use super::replay::{DamagedReplay, Plan};
 use super::{Replay, Span, Timeline};
 use crate::format::header::Base;
 use crate::log::{self, Log};
-use crate::ownership::{self, Conflict, Ownership, unclaimed};
+use crate::ownership::{self, Conflict, Ownership, Scope, unclaimed};
 use crate::seeded::{self, ArchiveBug};
 use crate::{Decrypt, Moment, Store, time};
 
@@ -402,5 +402,25 @@ impl Archive {
             None if before.is_some() && after.is_none() => anyhow!(text),
             None => NotKept(text).into(),
         }
+    }
+
+    /// Takes a finished replay of the newest state. Returns one that brings its files up to date, unless they are.
+    pub fn catch_up(&self, done: &Replay) -> anyhow::Result<Option<Replay>> {
+        let Plan { log, keys, last_record, database, .. } = done.plan();
+        let known = self.ownership();
+        let mut owner = log.timeline;
+        // A claimant that was passed over may have got its first record.
+        if self.is_plain(Target::Newest)
+            && (!known.passed_over().is_empty() || ownership::has_changed(&log.store, known, owner)?)
+        {
+            let found = ownership::survey_of(&log.store, Scope::Recent(None))?.owner();
+            let refusal = |ambiguity| anyhow!("{ambiguity}: choose with dqlite-node restore --timeline");
+            owner = found.map_err(refusal)?.unwrap_or(owner);
+        }
+        if owner == log.timeline && !log.has_record(last_record + 1)? {
+            return Ok(None);
+        }
+        let newer = Self::open(Arc::clone(&log.store), keys.clone(), Some(owner))?;
+        newer.replay(Target::Newest, database.as_deref())?.after(done).map(Some)
     }
 }

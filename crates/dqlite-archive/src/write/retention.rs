@@ -4,6 +4,8 @@
 //! expired from one that is lost. An announcement alone deletes nothing: the archiver that made it may have had a wrong
 //! option or clock.
 
+use std::time::Duration;
+
 use crate::format::header::{Base, RecordHeader, UploadId};
 use crate::format::is_step_back;
 use crate::log::Log;
@@ -144,5 +146,56 @@ impl Retention {
             }
         }
         Ok(false)
+    }
+}
+
+/// Time services correct a wrong clock sooner.
+const PROBATION_MAX: Duration = Duration::from_secs(3600);
+
+/// A smaller correction does not begin a new probation.
+const STEP_MIN: Duration = Duration::from_secs(60);
+
+/// Decides whether objects may expire by the wall clock. They may only after that clock has kept pace with the
+/// monotonic one for a probation period.
+pub struct SteadyClock {
+    probation: Duration,
+    /// The last reading of the wall clock, and the uptime then.
+    last: (Duration, Duration),
+    /// The uptime at which the last step was seen.
+    steady_since: Duration,
+}
+
+impl SteadyClock {
+    /// `wall` is the time since 1970 at an uptime of zero.
+    pub fn new(keep_for: Duration, wall: Duration) -> Self {
+        Self {
+            probation: keep_for.min(PROBATION_MAX),
+            last: (wall, Duration::ZERO),
+            steady_since: Duration::ZERO,
+        }
+    }
+
+    /// Takes a reading of both clocks, and returns whether the wall clock can be trusted.
+    pub fn handle_reading(&mut self, wall: Duration, uptime: Duration) -> bool {
+        let expected = self.last.0.saturating_add(uptime.saturating_sub(self.last.1));
+        if wall.abs_diff(expected) >= STEP_MIN.min(self.probation) {
+            self.steady_since = uptime;
+        }
+        self.last = (wall, uptime);
+        uptime.saturating_sub(self.steady_since) >= self.probation
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, SteadyClock};
+
+    #[test]
+    fn a_clock_is_trusted_an_hour_after_the_start_and_after_each_step() {
+        let minutes = |count: u64| Duration::from_secs(count * 60);
+        let mut clock = SteadyClock::new(minutes(10_000), minutes(500));
+        let readings = [(559, 59), (560, 60), (9061, 61), (9120, 120), (621, 121), (680, 180), (681, 181)];
+        let trusted = readings.map(|(wall, uptime)| clock.handle_reading(minutes(wall), minutes(uptime)));
+        assert_eq!(trusted, [false, true, false, false, false, false, true]);
     }
 }

@@ -2,11 +2,10 @@
 //! keep their order under any collation, and rows keep their rowids.
 
 use crate::btree::build::{Builder, Output};
-use crate::btree::check::{page_number, read_schema};
 use crate::btree::header::{self, put};
 use crate::btree::layout::Layout;
 use crate::btree::record::Root;
-use crate::btree::walk::Walk;
+use crate::btree::walk::{Walk, page_number, read_schema};
 use crate::btree::{Checked, Pages, WritePage};
 
 /// Writes the database with pages of `page_size` bytes, none of them reserved, and without free pages. It is checked
