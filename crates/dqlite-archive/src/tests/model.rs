@@ -220,8 +220,10 @@ impl Writer {
 
     /// Uploads a copy of the newest state beside the stream.
     pub fn add_base(&mut self, model: &Model) {
-        let Some(last) = self.appender.last().filter(|_| self.has_written && self.base_begun.is_none())
-        else {
+        if !self.has_written || self.base_begun.is_some() {
+            return;
+        }
+        let Some(last) = self.appender.last() else {
             return;
         };
         self.batcher.begin_base();
@@ -243,8 +245,10 @@ impl Writer {
     }
 
     pub fn expire(&mut self, now_us: u64, keep_us: u64) {
-        let Some(last) = self.appender.last().filter(|_| self.has_written && self.base_begun.is_none())
-        else {
+        if !self.has_written || self.base_begun.is_some() {
+            return;
+        }
+        let Some(last) = self.appender.last() else {
             return;
         };
         let mut retention = Retention::load(self.log.clone()).unwrap();
