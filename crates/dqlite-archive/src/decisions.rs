@@ -1,17 +1,17 @@
 //! What an archiver decides, without I/O, clocks or threads. `now` is the time since its start.
 //!
-//! `claims` says who owns a location, `health` what the nodes are told, `takeover` when a stand-by writes, `resume` how a
+//! `claims` says who owns a location, `health` what the nodes are told, `failover` when a stand-by writes, `resume` how a
 //! timeline continues, and `schedule` which upkeep is due. `dispute` and `remedy` have the texts about ownership,
 //! and `journal` what the schedule keeps across restarts.
 
 pub mod claims;
 pub mod dispute;
+pub mod failover;
 pub mod health;
 pub mod journal;
 pub mod remedy;
 pub mod resume;
 pub mod schedule;
-pub mod takeover;
 
 use std::time::Duration;
 
@@ -23,4 +23,4 @@ pub const RETRY: Duration = Duration::from_secs(1);
 pub const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// How much longer than the interval another archiver may take, before one that stands by takes over.
-const TAKEOVER: Duration = Duration::from_secs(4);
+const FAILOVER_GRACE: Duration = Duration::from_secs(4);

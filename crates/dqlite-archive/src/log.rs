@@ -210,7 +210,7 @@ impl Log {
     }
 
     /// The first record below `limit` with a commit that a cluster lacks. `has` says whether it has all of one record.
-    pub fn first_lacked(
+    pub fn first_with_missing_commit(
         &self,
         limit: u64,
         has: impl Fn(&RecordHeader) -> anyhow::Result<bool>,

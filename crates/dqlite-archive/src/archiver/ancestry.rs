@@ -37,7 +37,7 @@ impl Claimant for Context {
     fn ancestry(&self, own: Branch, found: &Ownership) -> anyhow::Result<Ancestry> {
         let continues = |source, has: &dyn Fn(&RecordHeader) -> anyhow::Result<bool>| {
             let next = found.end(source).next_record;
-            let lacked = self.log(Branch::first(source)).first_lacked(next, has)?;
+            let lacked = self.log(Branch::first(source)).first_with_missing_commit(next, has)?;
             Ok(Ancestry::Continues { source, end: lacked.unwrap_or(next) })
         };
         let restored =

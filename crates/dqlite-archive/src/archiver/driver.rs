@@ -280,7 +280,7 @@ impl Driver {
             Some(_) => Some(self.claim(found)?),
             // A machine that returns marks itself before it writes. If that fails, upkeep tries again and reports it.
             None if self.is_new && !context.is_finishing() => self.claim(None).ok(),
-            // Upkeep reads the claims, which would delay a takeover or the last commits here.
+            // Upkeep reads the claims, which would delay a failover or the last commits here.
             None => None,
         };
         self.is_new = false;

@@ -155,7 +155,7 @@ impl Pipeline {
     }
 
     /// Waits so long for another record or stage than the `known` ones.
-    pub fn wait_for_news(&self, known: (Option<RecordHeader>, Stage), time: Duration) {
+    pub fn wait_for_change(&self, known: (Option<RecordHeader>, Stage), time: Duration) {
         if !time.is_zero() {
             drop(self.changed.wait_timeout_while(self.state(), time, |state| {
                 !state.is_closed && (state.last, state.stage) == known

@@ -65,7 +65,7 @@ pub fn run(context: &Context, cluster: &Cluster) {
     let mut absent = BTreeSet::new();
     let mut links = BTreeMap::<String, Link>::new();
     let mut told = None;
-    let mut told_at = Duration::ZERO;
+    let mut reported_at = Duration::ZERO;
     let mut applied_index = None;
     // The lists of members since the last report. That of a spare alone is old or empty.
     let mut listed = BTreeSet::new();
@@ -91,12 +91,12 @@ pub fn run(context: &Context, cluster: &Cluster) {
                 health.branch,
                 members.is_empty(),
             ));
-            if news != told || context.world.now() >= told_at + INTERVAL {
+            if news != told || context.world.now() >= reported_at + INTERVAL {
                 if let Some(index) = applied_index.take() {
-                    context.health(|it| it.handle_committed(index, told_at));
+                    context.health(|it| it.handle_committed(index, reported_at));
                 }
                 told = news;
-                told_at = context.world.now();
+                reported_at = context.world.now();
                 listed = BTreeSet::new();
                 links.retain(|address, _| members.contains(address) || given.contains(address));
                 // Without a working connection, nobody would tell that a member is back.
@@ -154,10 +154,10 @@ fn start(
     let address = address.to_owned();
     let call = thread::Builder::new().spawn(move || {
         let begun = Instant::now();
-        match kept.map(|connection| tell(connection, history, times, Some(&health))) {
+        match kept.map(|connection| send_report(connection, history, times, Some(&health))) {
             // A member that has restarted fails at once, and a silent one is not worth a dial.
             Some(told) if told.is_ok() || begun.elapsed() >= INTERVAL => told,
-            _ => tell(cluster.connect(&address)?, history, times, Some(&health)),
+            _ => send_report(cluster.connect(&address)?, history, times, Some(&health)),
         }
     });
     call.map_or_else(|_| Link::Failed(Instant::now()), Link::Busy)
@@ -176,7 +176,7 @@ pub fn forget_archive(cluster: &Cluster, location: Option<String>) -> Vec<Error>
         let mut round = std::mem::take(&mut waiting);
         round.retain(|address| told.len() < MEMBERS_MAX && told.insert(address.clone()));
         for outcome in dqlite_wire::together(round, |address| {
-            tell(cluster.connect(&address)?, history, Archived::default(), only.as_ref())
+            send_report(cluster.connect(&address)?, history, Archived::default(), only.as_ref())
         }) {
             match outcome {
                 Ok((_, answer)) => waiting.extend(answer.members.into_iter().map(|server| server.address)),
@@ -192,7 +192,7 @@ fn history_in(report: &Report) -> Option<u64> {
 }
 
 /// Tells a node, if it is one of the cluster `history`.
-fn tell(
+fn send_report(
     mut connection: Connection,
     history: Option<u64>,
     times: Archived,

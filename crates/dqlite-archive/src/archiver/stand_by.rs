@@ -1,4 +1,4 @@
-//! An archiver that does not write: it finds out for `decisions::takeover` whether another one does.
+//! An archiver that does not write: it finds out for `decisions::failover` whether another one does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use dqlite_wire::follow::{CopyReason, FollowEvent};
 use super::Host;
 use super::context::Context;
 use crate::decisions::POLL;
+use crate::decisions::failover::{Failover, FailoverStep, active_writer};
 use crate::decisions::health::{Activity, Phase};
 use crate::decisions::resume::ArchiverFault;
-use crate::decisions::takeover::{Takeover, TakeoverStep, active_writer};
 use crate::log::Log;
 
 /// Whether a new archiver writes without standing by first. A command may replace one that was just killed, so it waits
@@ -29,37 +29,37 @@ pub fn starts_at_once(context: &Context) -> bool {
 
 pub struct StandBy {
     context: Arc<Context>,
-    takeover: Takeover,
+    failover: Failover,
     /// The first record that is not known to exist. `None` unless it stands by.
     next: Option<u64>,
 }
 
 impl StandBy {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { takeover: Takeover::new(context.options.interval), context, next: None }
+        Self { failover: Failover::new(context.options.interval), context, next: None }
     }
 
     /// Returns the time until the next step, or `None` if this archiver is to write.
     pub fn step(&mut self, branch: &mut Branch) -> Result<Option<Duration>, ArchiverFault> {
         let mut next = self.next.take().map_or_else(|| self.begin(*branch), Ok)?;
-        let step = self.takeover.poll_step(self.context.leads(), self.context.world.now());
+        let step = self.failover.poll_step(self.context.leads(), self.context.world.now());
         match step {
-            TakeoverStep::Wait => {}
-            TakeoverStep::AskNodes => self.ask_nodes(branch, &mut next)?,
-            TakeoverStep::CheckGrowth if self.has_grown(&self.context.log(*branch), &mut next)? => {
-                self.takeover.handle_growth(self.context.world.now());
+            FailoverStep::Wait => {}
+            FailoverStep::AskNodes => self.ask_nodes(branch, &mut next)?,
+            FailoverStep::CheckGrowth if self.has_grown(&self.context.log(*branch), &mut next)? => {
+                self.failover.handle_growth(self.context.world.now());
             }
-            TakeoverStep::CheckGrowth | TakeoverStep::Write => return Ok(None),
+            FailoverStep::CheckGrowth | FailoverStep::Write => return Ok(None),
         }
         self.next = Some(next);
-        Ok(Some(if step == TakeoverStep::Wait { POLL } else { Duration::ZERO }))
+        Ok(Some(if step == FailoverStep::Wait { POLL } else { Duration::ZERO }))
     }
 
     fn begin(&mut self, branch: Branch) -> anyhow::Result<u64> {
         let newest = self.context.log(branch).newest_below(u64::MAX)?;
         self.context.succeed(Activity::Store);
         self.context.enter(Phase::StandingBy(None));
-        self.takeover.handle_start(self.context.world.now());
+        self.failover.handle_start(self.context.world.now());
         Ok(newest.map_or(0, |newest| newest + 1))
     }
 
@@ -67,7 +67,7 @@ impl StandBy {
     /// volume may have several paths.
     fn ask_nodes(&mut self, branch: &mut Branch, next: &mut u64) -> anyhow::Result<()> {
         let context = &self.context;
-        let trusted = self.takeover.trusted();
+        let trusted = self.failover.trusted();
         let archives = context.world.report().unwrap_or_default().archives();
         let mut writers: Vec<_> =
             archives.iter().filter_map(|it| Some((it, active_writer(it, context.writer)?))).collect();
@@ -79,20 +79,20 @@ impl StandBy {
             let has_name = has_own_name(context, archive);
             let shares_store = match health.upload {
                 0 => has_name,
-                _ if !self.takeover.needs_proof(health, has_name, context.world.now()) => true,
+                _ if !self.failover.needs_proof(health, has_name, context.world.now()) => true,
                 upload => {
                     let found = context
                         .log(theirs)
                         .intact_header(health.record)?
                         .is_some_and(|it| it.upload == upload);
                     if found {
-                        self.takeover.handle_proof(health, context.world.now());
+                        self.failover.handle_proof(health, context.world.now());
                     }
                     found
                 }
             };
             if shares_store {
-                self.takeover.handle_writer(health, context.world.now().saturating_sub(age));
+                self.failover.handle_writer(health, context.world.now().saturating_sub(age));
                 *branch = theirs;
                 *next = if health.upload == 0 { *next } else { health.record.saturating_add(1) };
                 let repeated =

@@ -120,7 +120,7 @@ fn start_check(context: &Arc<Context>, mut check: SourceCheck) {
 fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, ArchiverFault> {
     let WriterSession { pipeline, mut receiver, mut uploader, mut upkeep } = session;
     let store = || {
-        let _closing = Closing(&pipeline);
+        let _closing = CloseOnDrop(&pipeline);
         loop {
             match uploader.step()? {
                 StoreStep::Stored => {}
@@ -135,11 +135,11 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
         loop {
             let known = (shared.last(), shared.stage());
             let Some(pause) = upkeep.step() else { return };
-            shared.wait_for_news(known, pause);
+            shared.wait_for_change(known, pause);
         }
     };
     thread::scope(|scope| {
-        let closing = Closing(&pipeline);
+        let closing = CloseOnDrop(&pipeline);
         let named = |name: &str| Builder::new().name(name.to_owned());
         let storing = named("archive-store").spawn_scoped(scope, store).map_err(anyhow::Error::from)?;
         // It is not joined: it may be in the middle of a long deletion, which is safe at any time.
@@ -156,9 +156,9 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
 }
 
 /// Ends the session when a thread leaves it, for whatever reason.
-struct Closing<'a>(&'a Pipeline);
+struct CloseOnDrop<'a>(&'a Pipeline);
 
-impl Drop for Closing<'_> {
+impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
         self.0.close();
     }

@@ -144,14 +144,14 @@ impl Upkeep {
             UpkeepTask::Base => self.advance_base(last),
         };
         let now = self.now();
-        let whole_since = self.auditor.whole_since();
+        let restorable_since = self.auditor.restorable_since();
         match outcome {
             Ok(()) if task == UpkeepTask::Base && self.base.is_some() => {}
             Ok(()) => {
                 self.schedule.handle_success(task, now);
-                self.tell(|health| {
+                self.update_health(|health| {
                     health.handle_success(task.activity());
-                    health.handle_whole_since(whole_since);
+                    health.handle_restorable_since(restorable_since);
                 });
             }
             // The next session finds out whose record it is.
@@ -199,7 +199,7 @@ impl Upkeep {
         }
         self.ownership = Some(ownership);
         self.watched = Some(last.number);
-        self.tell(|health| {
+        self.update_health(|health| {
             health.handle_ownership(self.branch, conflict);
             health.handle_replacement(claimant);
         });
@@ -225,17 +225,19 @@ impl Upkeep {
     fn audit(&mut self, last: &RecordHeader, depth: Depth) -> Result<(), ArchiverFault> {
         let audit = self.auditor.check(last, depth)?;
         self.schedule.handle_audit(last.number, depth, &audit, self.now());
-        match (&audit.hole, self.auditor.whole_since()) {
-            (Some(hole), None) => self.tell(|health| health.handle_damage(last.base, hole, self.now())),
+        match (&audit.hole, self.auditor.restorable_since()) {
+            (Some(hole), None) => {
+                self.update_health(|health| health.handle_damage(last.base, hole, self.now()))
+            }
             (Some(hole), Some(since)) if audit.hole != self.hole => {
                 self.context.warn(format_args!("{hole}: some commits before {since} cannot be restored"));
             }
             _ => {}
         }
         self.hole = audit.hole.or(self.hole.take());
-        self.record(|journal, wall| journal.checked = if self.needs_repair() { 0 } else { wall });
+        self.update_journal(|journal, wall| journal.checked = if self.needs_repair() { 0 } else { wall });
         if !self.needs_repair() {
-            self.tell(ArchiverHealth::handle_restorable);
+            self.update_health(ArchiverHealth::handle_restorable);
         }
         Ok(())
     }
@@ -250,13 +252,13 @@ impl Upkeep {
         match outcome {
             ReadOutcome::More => {
                 if objects.is_multiple_of(CURSOR_OBJECTS) {
-                    self.record(|journal, _| journal.cursor = cursor);
+                    self.update_journal(|journal, _| journal.cursor = cursor);
                 }
                 self.schedule.handle_read(self.now());
                 return Ok(());
             }
             ReadOutcome::Damaged(damage) if !seeded::has(ArchiveBug::CorruptionIsIgnored) => {
-                self.tell(|health| health.handle_damage(last.base, &damage, self.now()));
+                self.update_health(|health| health.handle_damage(last.base, &damage, self.now()));
                 self.auditor.handle_damage(last.base.number, damage);
             }
             ReadOutcome::Damaged(_) | ReadOutcome::Done => {}
@@ -268,7 +270,7 @@ impl Upkeep {
             Some(pause) if is_done => pause,
             _ => Duration::ZERO,
         };
-        self.record(|journal, wall| {
+        self.update_journal(|journal, wall| {
             journal.cursor = if is_done { ReadCursor::default() } else { cursor };
             journal.read_back_due = wall + pause.as_secs();
         });
@@ -300,7 +302,7 @@ impl Upkeep {
                 )?)))
             }
             None => {
-                self.tell(|health| health.handle_success(Activity::BasePart));
+                self.update_health(|health| health.handle_success(Activity::BasePart));
                 None
             }
             Some(NewBase::Copying(mut copy)) => match copy.step().inspect_err(|_| copy.discard())? {
@@ -323,24 +325,24 @@ impl Upkeep {
     }
 
     fn needs_repair(&self) -> bool {
-        self.schedule.has_audited() && self.auditor.whole_since().is_none()
+        self.schedule.has_audited() && self.auditor.restorable_since().is_none()
     }
 
     fn fail(&self, activity: Activity, error: &ArchiverFault) {
-        self.tell(|health| health.handle_failure(activity, &error.to_string(), self.now()));
+        self.update_health(|health| health.handle_failure(activity, &error.to_string(), self.now()));
     }
 
     /// A result that comes after the session would overwrite that of the next.
-    fn tell(&self, news: impl FnOnce(&mut ArchiverHealth)) {
+    fn update_health(&self, update: impl FnOnce(&mut ArchiverHealth)) {
         self.context.health(|health| {
             if !self.pipeline.is_closed() {
-                news(health);
+                update(health);
             }
         });
     }
 
     /// After the session, the directory may belong to the next node.
-    fn record(&self, change: impl FnOnce(&mut Journal, u64)) {
+    fn update_journal(&self, change: impl FnOnce(&mut Journal, u64)) {
         if !self.pipeline.is_closed() {
             self.context.update_journal(change);
         }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use dqlite_formats::cluster::ClusterIdentity;
 use dqlite_formats::protocol::archived::{ArchiveHealth, Archived, Branch};
 
-use super::TAKEOVER;
+use super::FAILOVER_GRACE;
 use super::dispute::Dispute;
 use super::remedy::{Commands, Conflict};
 use crate::format::header::{Base, RecordHeader};
 use crate::seeded::{self, ArchiveBug};
 use crate::{Damage, Moment};
 
-/// How far the archive may lag, beside two intervals, before it counts as stuck. It allows for an election and a takeover.
+/// How far the archive may lag, beside two intervals, before it counts as stuck. It allows for an election and a failover.
 const LAG_MAX: Duration = Duration::from_secs(30);
 
 /// The least time between two lines about a failure that goes on.
@@ -111,7 +111,7 @@ impl Failure {
 #[derive(Default)]
 struct Findings {
     last: Option<RecordHeader>,
-    whole_since: Option<Moment>,
+    restorable_since: Option<Moment>,
     /// While this base is the newest, a restore needs other keys than the current ones.
     foreign_keys: Option<u64>,
     /// `None` until the claims are read.
@@ -197,7 +197,7 @@ impl ArchiverHealth {
                 wall.saturating_sub(LAG_MAX).as_secs().max(1)
             },
         };
-        let since = found.whole_since.unwrap_or_default();
+        let since = found.restorable_since.unwrap_or_default();
         let last = if self.phase == Phase::Writing { found.last } else { None };
         let health = ArchiveHealth {
             writer,
@@ -348,8 +348,8 @@ impl ArchiverHealth {
         self.handle_success(Activity::Repair);
     }
 
-    pub fn handle_whole_since(&mut self, moment: Option<Moment>) {
-        self.found.whole_since = moment;
+    pub fn handle_restorable_since(&mut self, moment: Option<Moment>) {
+        self.found.restorable_since = moment;
     }
 
     /// Notes a failure, and logs it unless that was done just now.
@@ -379,7 +379,7 @@ impl ArchiverHealth {
     }
 
     fn problem(&self, now: Duration) -> Option<String> {
-        let lasts = |it: &Failure| now.saturating_sub(it.since) >= self.config.interval + TAKEOVER;
+        let lasts = |it: &Failure| now.saturating_sub(it.since) >= self.config.interval + FAILOVER_GRACE;
         // A store that takes no commits explains all else.
         let stuck = self.failing.iter().filter(|it| it.activity == Activity::Store);
         let failure = stuck.chain(&self.failing).find_map(|it| it.problem(lasts(it)));

@@ -30,7 +30,7 @@ impl Directory {
     /// Creates the directory if it is missing, and deletes what killed writers have left in it.
     pub fn prepare(root: &Path) -> anyhow::Result<()> {
         let unfinished = std::path::absolute(root)?.join(UNFINISHED);
-        let found = make(&unfinished).and_then(|()| fs::read_dir(&unfinished));
+        let found = create_durably(&unfinished).and_then(|()| fs::read_dir(&unfinished));
         for file in found.with_context(|| format!("{}: cannot write there", root.display()))?.flatten() {
             let age = file.metadata().and_then(|it| it.modified()).ok().and_then(|time| time.elapsed().ok());
             if age.is_some_and(|age| age > ABANDONED) {
@@ -61,17 +61,17 @@ impl Directory {
         let unfinished = std::path::absolute(self.root.join(UNFINISHED))?;
         let folder = path.parent().unwrap_or(&self.root);
         let missing: Vec<&Path> = [&unfinished, folder].into_iter().filter(|it| !it.is_dir()).collect();
-        make(&unfinished)?;
+        create_durably(&unfinished)?;
         let mut file = NamedTempFile::new_in(&unfinished)?;
         file.write_all(bytes)?;
-        make(folder)?;
+        create_durably(folder)?;
         // Root may lack the capability, and a file system may have no owners.
         let _ = self.leave_to_owner(file.as_file(), folder, &missing);
         // Before it gets its name: else a crash can leave that with half of it.
         file.as_file().sync_all()?;
 
         // Retention may have removed it meanwhile.
-        make(folder)?;
+        create_durably(folder)?;
         let is_new = match file.persist_noclobber(path) {
             Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => false,
             named => named.map(|_| true)?,
@@ -128,12 +128,12 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Creates a directory and those above it.
-fn make(directory: &Path) -> io::Result<()> {
+fn create_durably(directory: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent() else { return Ok(()) };
     if directory.is_dir() {
         return Ok(());
     }
-    make(parent)?;
+    create_durably(parent)?;
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     // Before objects in it count as stored: else a crash can take them with the directory.
     File::open(parent)?.sync_all()

@@ -32,7 +32,7 @@ fn whatever_is_lost_all_commits_since_the_reported_moment_are_restored() {
         let mut auditor = Auditor::new(writer.log.clone());
         let last = writer.appender.last().unwrap();
         assert_eq!(auditor.check(&last, Depth::Retention).unwrap().hole, None);
-        assert_eq!(auditor.whole_since(), Some(model.commits[0].moment));
+        assert_eq!(auditor.restorable_since(), Some(model.commits[0].moment));
         let name = store.objects.lock().unwrap().keys().nth(lost).unwrap().clone();
         store.objects.lock().unwrap().remove(&name);
         let audit = auditor.check(&last, Depth::Retention);
@@ -41,12 +41,12 @@ fn whatever_is_lost_all_commits_since_the_reported_moment_are_restored() {
             continue;
         }
         assert!(audit.unwrap().hole.expect(&name).object.ends_with(&name));
-        if auditor.whole_since().is_none() {
+        if auditor.restorable_since().is_none() {
             writer.add_base(&model);
             writer.catch_up(&model);
             auditor.check(&writer.appender.last().unwrap(), Depth::Retention).unwrap();
         }
-        let since = auditor.whole_since().expect(&name);
+        let since = auditor.restorable_since().expect(&name);
         for commit in model.commits.iter().filter(|it| it.moment.position.index >= since.position.index) {
             assert_restores(&store, Target::At(Place::Position(commit.moment.position)), commit);
         }
@@ -98,7 +98,7 @@ fn a_long_audit_pauses_and_goes_on_after_a_new_base() {
         auditor.handle_stored(&last, Vec::new());
         let audit = auditor.check(&last, Depth::Retention).unwrap();
         assert!(audit.hole.is_none() && *store.lookups.lock().unwrap() - before < 60);
-        reached.push(auditor.whole_since().unwrap().position.index);
+        reached.push(auditor.restorable_since().unwrap().position.index);
         if !audit.is_paused {
             break;
         }
@@ -107,5 +107,5 @@ fn a_long_audit_pauses_and_goes_on_after_a_new_base() {
         writer.catch_up(&model);
     }
     assert!(reached.len() > 2 && reached.is_sorted_by(|earlier, later| earlier > later), "{reached:?}");
-    assert_eq!(auditor.whole_since(), Some(model.commits[0].moment));
+    assert_eq!(auditor.restorable_since(), Some(model.commits[0].moment));
 }

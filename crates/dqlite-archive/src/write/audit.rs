@@ -72,7 +72,7 @@ impl Auditor {
     }
 
     /// The moment from which on every commit can be restored. `None` before the first check, or if the newest cannot.
-    pub fn whole_since(&self) -> Option<Moment> {
+    pub fn restorable_since(&self) -> Option<Moment> {
         self.whole.first().map(|base| base.moment)
     }
 

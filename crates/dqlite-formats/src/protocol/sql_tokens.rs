@@ -79,7 +79,7 @@ impl<'a> Tokens<'a> {
             [b'0'..=b'9', ..] => (self.end_of(1, |byte| byte.is_ascii_digit()), Lexeme::Digits),
             [b'?', ..] => (self.end_of(1, |byte| byte.is_ascii_digit()), Lexeme::Parameter),
             [b'$' | b'@' | b':' | b'#', ..] => (self.end_of_parameter(), Lexeme::Parameter),
-            [byte, ..] if is_of_word(byte) => (self.end_of(1, is_of_word), Lexeme::Word),
+            [byte, ..] if is_word_byte(byte) => (self.end_of(1, is_word_byte), Lexeme::Word),
             [byte, ..] => (1, Lexeme::Symbol(byte)),
         };
         let (text, rest) = self.0.split_at_checked(end)?;
@@ -92,7 +92,7 @@ impl<'a> Tokens<'a> {
         loop {
             self.0 = match self.0 {
                 [b'e' | b'E', b'+' | b'-', b'0'..=b'9', rest @ ..] => rest,
-                [byte, rest @ ..] if *byte == b'.' || is_of_word(*byte) => rest,
+                [byte, rest @ ..] if *byte == b'.' || is_word_byte(*byte) => rest,
                 _ => return,
             };
         }
@@ -140,7 +140,7 @@ impl<'a> Tokens<'a> {
                 Some([b'(', ..]) if has_name => {
                     return self.behind(self.end_of(end, |byte| byte != b')' && !is_blank(byte)), b')');
                 }
-                Some([byte, ..]) if is_of_word(*byte) => {
+                Some([byte, ..]) if is_word_byte(*byte) => {
                     end += 1;
                     has_name = true;
                 }
@@ -174,7 +174,7 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-fn is_of_word(byte: u8) -> bool {
+fn is_word_byte(byte: u8) -> bool {
     // One bit for each byte: comparisons would be branches, which are mispredicted in names.
     const LETTERS: u128 = (1 << 26) - 1;
     const ASCII: u128 = (LETTERS << b'a') | (LETTERS << b'A') | (0x3ff << b'0') | (1 << b'_') | (1 << b'$');
@@ -187,7 +187,7 @@ mod tests {
     fn words_have_the_bytes_of_sqlites_identifiers() {
         for byte in 0..=u8::MAX {
             let expected = byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
-            assert_eq!(super::is_of_word(byte), expected, "{byte}");
+            assert_eq!(super::is_word_byte(byte), expected, "{byte}");
         }
     }
 }

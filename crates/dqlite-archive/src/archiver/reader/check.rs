@@ -19,7 +19,7 @@ use crate::write::{Auditor, Depth, ReadBack, ReadOutcome};
 
 /// What a plain restore would give.
 #[derive(Clone, Copy)]
-enum Standing {
+enum SourceStatus {
     /// The cluster's state, from the records up to this one.
     Current(RecordHeader),
     /// Commits of this timeline that the cluster lacks.
@@ -35,7 +35,7 @@ pub struct SourceCheck {
     source: Log,
     reading: Reading,
     ownership: Ownership,
-    standing: Standing,
+    status: SourceStatus,
     schedule: Schedule,
     auditor: Auditor,
     read_back: Option<ReadBack>,
@@ -60,7 +60,7 @@ impl SourceCheck {
             context: Arc::clone(context),
             reading: reading.clone(),
             ownership: found.clone(),
-            standing: Standing::Insufficient,
+            status: SourceStatus::Insufficient,
             schedule: Schedule::new(options.interval, options.reads_back, context.world.now()),
             auditor: Auditor::new(source.clone()),
             read_back: None,
@@ -72,7 +72,7 @@ impl SourceCheck {
 
     /// Whether a plain restore would give the cluster's state.
     pub(super) fn is_current(&self) -> bool {
-        matches!(self.standing, Standing::Current(_))
+        matches!(self.status, SourceStatus::Current(_))
     }
 
     /// Does the checks that are due. Returns the time until the next step; `None` after the reading.
@@ -88,11 +88,11 @@ impl SourceCheck {
                 Ok(ReaderStep::Write) | Err(ArchiverFault::EndLost(_)) => self.reading.end(),
                 Ok(_) => {
                     self.schedule.handle_success(task, now());
-                    self.tell(|it| it.handle_success(task.activity()));
+                    self.update_health(|it| it.handle_success(task.activity()));
                 }
                 Err(fault) => {
                     self.schedule.handle_failure(task, now());
-                    self.tell(|it| it.handle_failure(task.activity(), &format!("{fault:#}"), now()));
+                    self.update_health(|it| it.handle_failure(task.activity(), &format!("{fault:#}"), now()));
                 }
             }
         }
@@ -100,7 +100,7 @@ impl SourceCheck {
     }
 
     fn attempt(&mut self, task: UpkeepTask) -> Result<ReaderStep, ArchiverFault> {
-        let is_whole = match (task, self.standing) {
+        let is_whole = match (task, self.status) {
             (UpkeepTask::Watch, _) if !self.awaits_claimant() && !self.has_changed()? => {
                 self.pause_watch();
                 true
@@ -110,8 +110,8 @@ impl SourceCheck {
                 self.ownership = ownership::survey_of(&self.source.store, scope)?;
                 return Ok(self.assess()?);
             }
-            (UpkeepTask::Audit(depth), Standing::Current(last)) => self.audit(&last, depth)?,
-            (UpkeepTask::ReadBack, Standing::Current(last)) => self.read_back(&last)?,
+            (UpkeepTask::Audit(depth), SourceStatus::Current(last)) => self.audit(&last, depth)?,
+            (UpkeepTask::ReadBack, SourceStatus::Current(last)) => self.read_back(&last)?,
             _ => true,
         };
         // The source's own archiver may have let those objects expire.
@@ -132,43 +132,43 @@ impl SourceCheck {
 
     /// Takes a new survey.
     fn assess(&mut self) -> anyhow::Result<ReaderStep> {
-        let standing = self.standing()?;
-        let (last, conflict) = match standing {
-            Standing::Current(last) => (Some(last), None),
-            Standing::Outdated(other) => (None, Some(self.conflict(other)?)),
-            Standing::Insufficient => return Ok(ReaderStep::Write),
+        let status = self.status()?;
+        let (last, conflict) = match status {
+            SourceStatus::Current(last) => (Some(last), None),
+            SourceStatus::Outdated(other) => (None, Some(self.conflict(other)?)),
+            SourceStatus::Insufficient => return Ok(ReaderStep::Write),
         };
         let source = (self.ownership.claim_number() > 0).then(|| Branch::first(self.lineage.source));
-        self.tell(|it| it.handle_source(source, last, conflict));
-        self.standing = standing;
+        self.update_health(|it| it.handle_source(source, last, conflict));
+        self.status = status;
         self.schedule.handle_survey(self.ownership.timelines().len(), self.context.world.now());
         self.pause_watch();
         Ok(ReaderStep::Read)
     }
 
-    fn standing(&self) -> anyhow::Result<Standing> {
+    fn status(&self) -> anyhow::Result<SourceStatus> {
         let Lineage { cluster, source, position, .. } = &self.lineage;
         let found = &self.ownership;
         match (found.successor_of(*source), found.owner()) {
-            _ if found.knows(*cluster) => return Ok(Standing::Insufficient),
+            _ if found.knows(*cluster) => return Ok(SourceStatus::Insufficient),
             (Some(other), _) | (_, Err(Ambiguity::BothAlive { other, .. })) => {
-                return Ok(Standing::Outdated(other));
+                return Ok(SourceStatus::Outdated(other));
             }
             (_, Ok(Some(owner))) if owner == *source => {}
             (_, Ok(None)) if found.written().eq([*source]) => {}
-            _ => return Ok(Standing::Insufficient),
+            _ => return Ok(SourceStatus::Insufficient),
         }
         let next = found.end(*source).next_record;
         if self.lacks_commits_of_source()? {
-            return Ok(Standing::Outdated(*source));
+            return Ok(SourceStatus::Outdated(*source));
         }
         let last = self.source.intact_header(next.saturating_sub(1))?;
         Ok(
             match last.filter(|last| {
                 last.to.position.index >= position.index && last.base.keys == self.context.keys()
             }) {
-                Some(last) if !self.source.has_mixed_keys(last.base.number)? => Standing::Current(last),
-                _ => Standing::Insufficient,
+                Some(last) if !self.source.has_mixed_keys(last.base.number)? => SourceStatus::Current(last),
+                _ => SourceStatus::Insufficient,
             },
         )
     }
@@ -194,17 +194,17 @@ impl SourceCheck {
     }
 
     /// A result that comes after the reader would overwrite that of the session.
-    fn tell(&self, news: impl FnOnce(&mut ArchiverHealth)) {
+    fn update_health(&self, update: impl FnOnce(&mut ArchiverHealth)) {
         self.context.health(|health| {
             if !self.reading.has_ended() {
-                news(health);
+                update(health);
             }
         });
     }
 
     fn pause_watch(&mut self) {
         let now = self.context.world.now();
-        self.schedule.handle_watch(matches!(self.standing, Standing::Outdated(_)), now);
+        self.schedule.handle_watch(matches!(self.status, SourceStatus::Outdated(_)), now);
         self.schedule.handle_predecessor(now);
     }
 
@@ -212,8 +212,8 @@ impl SourceCheck {
     fn audit(&mut self, last: &RecordHeader, depth: Depth) -> Result<bool, ArchiverFault> {
         let audit = self.auditor.check(last, depth)?;
         self.schedule.handle_audit(0, depth, &audit, self.context.world.now());
-        self.tell(|it| it.handle_whole_since(self.auditor.whole_since()));
-        Ok(self.auditor.whole_since().is_some())
+        self.update_health(|it| it.handle_restorable_since(self.auditor.restorable_since()));
+        Ok(self.auditor.restorable_since().is_some())
     }
 
     /// Returns false if an object is damaged.

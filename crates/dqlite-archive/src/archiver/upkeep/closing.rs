@@ -96,7 +96,7 @@ impl Upkeep {
             return Closing::ReadBack(until);
         }
         if let Some(pass) = &self.read_back {
-            self.record(|journal, _| journal.cursor = pass.cursor());
+            self.update_journal(|journal, _| journal.cursor = pass.cursor());
         }
         Closing::Expire
     }
@@ -111,12 +111,12 @@ impl Upkeep {
         // With only one base there is nothing to expire.
         if makes_base || (last.base.number > 0 && is_due(journal.expired)) {
             self.attempt(UpkeepTask::Expire, last);
-            self.record(|journal, wall| journal.expired = wall);
+            self.update_journal(|journal, wall| journal.expired = wall);
         }
         if !makes_base {
             return Closing::Done;
         }
-        self.record(|journal, wall| journal.base = wall);
+        self.update_journal(|journal, wall| journal.base = wall);
         Closing::Base
     }
 }

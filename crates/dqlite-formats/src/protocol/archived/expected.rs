@@ -56,7 +56,7 @@ impl Expected {
         self.reports.iter().max_by_key(|report| (is_storing(report), report.times.commit > 0))
     }
 
-    fn bad_news(&self) -> impl Iterator<Item = (Archived, &ArchiveHealth)> {
+    fn unhealthy_reports(&self) -> impl Iterator<Item = (Archived, &ArchiveHealth)> {
         let all = self.reports.iter().filter_map(|report| Some((report.times, report.health.as_ref()?)));
         all.filter(|(_, health)| health.seconds_left == 0)
     }
@@ -64,13 +64,17 @@ impl Expected {
     /// Without a report since the start, one has long been due.
     fn times(&self) -> Archived {
         let times = self.writer().map_or(Archived { due: 1, ..Archived::default() }, |report| report.times);
-        Archived { due: self.bad_news().map(|(times, _)| times.due).fold(times.due, u64::min), ..times }
+        Archived {
+            due: self.unhealthy_reports().map(|(times, _)| times.due).fold(times.due, u64::min),
+            ..times
+        }
     }
 
     fn reported(&self, now: Duration) -> Option<(ArchiveHealth, u64)> {
         let (mut health, at) = self.writer().and_then(|report| Some((report.health.clone()?, report.at)))?;
         let age = now.saturating_sub(at).as_secs();
-        let mut problems: Vec<&str> = self.bad_news().map(|(_, health)| health.problem.as_str()).collect();
+        let mut problems: Vec<&str> =
+            self.unhealthy_reports().map(|(_, health)| health.problem.as_str()).collect();
         health.seconds_left = if problems.is_empty() { health.seconds_left.saturating_sub(age) } else { 0 };
         problems.retain(|problem| !problem.is_empty());
         problems.sort_unstable();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dqlite_formats::protocol::archived::{ArchiveHealth, ArchiveSummary};
 
-use super::{POLL, TAKEOVER};
+use super::{FAILOVER_GRACE, POLL};
 use crate::seeded::{self, ArchiveBug};
 
 /// The time between two questions about the writer.
@@ -20,11 +20,11 @@ const BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
 /// What a stand-by does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TakeoverStep {
+pub enum FailoverStep {
     Wait,
-    /// Call [`Takeover::handle_writer`] with what the nodes know.
+    /// Call [`Failover::handle_writer`] with what the nodes know.
     AskNodes,
-    /// Call [`Takeover::handle_growth`] if the archive has grown, else write.
+    /// Call [`Failover::handle_growth`] if the archive has grown, else write.
     CheckGrowth,
     Write,
 }
@@ -32,11 +32,11 @@ pub enum TakeoverStep {
 /// The report of another archiver that stores, if it is news, and its age.
 pub fn active_writer(archive: &ArchiveSummary, own: u64) -> Option<(&ArchiveHealth, Duration)> {
     let (health, age) = archive.reported.as_ref().map(|(health, age)| (health, Duration::from_secs(*age)))?;
-    (age < TAKEOVER && health.writer != own && health.is_storing).then_some((health, age))
+    (age < FAILOVER_GRACE && health.writer != own && health.is_storing).then_some((health, age))
 }
 
 #[derive(Default)]
-pub struct Takeover {
+pub struct Failover {
     interval: Duration,
     begun: Duration,
     asked: Duration,
@@ -50,7 +50,7 @@ pub struct Takeover {
     backoff: Duration,
 }
 
-impl Takeover {
+impl Failover {
     pub fn new(interval: Duration) -> Self {
         Self { interval, ..Self::default() }
     }
@@ -89,24 +89,24 @@ impl Takeover {
         self.heard = now;
     }
 
-    pub fn poll_step(&mut self, leads: bool, now: Duration) -> TakeoverStep {
+    pub fn poll_step(&mut self, leads: bool, now: Duration) -> FailoverStep {
         if !leads {
             self.backoff = Duration::ZERO;
         } else if now.saturating_sub(self.begun) >= self.backoff {
             self.backoff = (self.backoff * 2).clamp(POLL, BACKOFF_MAX);
-            return TakeoverStep::Write;
+            return FailoverStep::Write;
         }
-        let is_silent = self.asked.saturating_sub(self.heard) >= self.interval + TAKEOVER;
+        let is_silent = self.asked.saturating_sub(self.heard) >= self.interval + FAILOVER_GRACE;
         match self.trusted {
             // A writer that has reported until now is gone, whatever it stored after its last report.
-            Some(_) if is_silent => TakeoverStep::Write,
-            None if is_silent => TakeoverStep::CheckGrowth,
-            _ if now < (self.asked + ASK_INTERVAL).min(self.heard + self.interval + TAKEOVER) => {
-                TakeoverStep::Wait
+            Some(_) if is_silent => FailoverStep::Write,
+            None if is_silent => FailoverStep::CheckGrowth,
+            _ if now < (self.asked + ASK_INTERVAL).min(self.heard + self.interval + FAILOVER_GRACE) => {
+                FailoverStep::Wait
             }
             _ => {
                 self.asked = now;
-                TakeoverStep::AskNodes
+                FailoverStep::AskNodes
             }
         }
     }
