@@ -1,13 +1,16 @@
-//! The archiver: follows a cluster and appends to its timeline, until it is stopped.
+//! The archiver: follows a cluster and appends its commits to its timeline, until it is stopped.
 //!
-//! Any number of archivers may share a store: the conditional write of a record is the fence, and one that is overtaken
-//! stands by. Safety depends on nothing else.
+//! Any number of archivers may share a store. The conditional write of a record acts as a fence: an archiver that
+//! loses it stands by. Safety depends on nothing else.
 //!
-//! The modules here carry out what `decisions` decides, in steps that say how long to wait. They reach the world only
-//! through a `Store` and an `Environment`, so the simulation runs them as they are. `driver` finds out whether and where
-//! to write, with `stand_by`. `session` is the time in which this archiver writes: its parts share a `pipeline`, and
-//! `upkeep` checks, expires, and adds a `base`. Only `threads`, `report` and `live` have threads, clocks and sockets.
-//! For a restored cluster, `reader` comes before the first session, and `ancestry` says what its claim may accept.
+//! These modules carry out the rules in `decisions`, in steps that return how long to wait. All their I/O goes
+//! through a `Store` and an `Environment`, so the simulation runs them unchanged. Only `threads`, `report` and
+//! `live` use threads, clocks and sockets.
+//!
+//! `driver` and `stand_by` determine whether and where to write. A `session` is a period in which this archiver
+//! writes, and its threads share a `pipeline`. Meanwhile `upkeep` checks the archive, deletes expired objects, and
+//! adds a new `base`: a copy of all databases. For a restored cluster, `reader` runs before the first session, and
+//! `ancestry` determines which archived commits its claim may cover.
 
 mod ancestry;
 mod base;
@@ -33,9 +36,11 @@ use crate::{Decrypt, Encrypt, Lineage};
 /// Where an archiver runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Host {
-    /// A command of its own. It fails if the cluster refuses from the start or the store overwrites.
+    /// A standalone command. It fails if the cluster refuses it from the start, or the store lacks conditional
+    /// writes.
     Command,
-    /// The node with this ID, which is the cluster's only given server. It writes while that node leads, and never gives up.
+    /// Inside the node with this ID, the only server that the archiver is given. It writes while that node leads,
+    /// and never gives up.
     Node(u64),
 }
 
@@ -50,14 +55,14 @@ pub struct ArchiverOptions {
     pub keys: Option<Arc<dyn Encrypt>>,
     /// Whether a new timeline may be plaintext although the location is encrypted.
     pub allows_plaintext: bool,
-    /// Only to find out whether an earlier cluster had tables.
+    /// Decryption keys, used only to find out whether an earlier cluster had tables.
     pub secret_keys: Option<Arc<dyn Decrypt>>,
-    /// The file that has those, for the commands that health prints.
+    /// The file that contains `secret_keys`. It appears in the commands that health reports suggest.
     pub identity: Option<String>,
     pub lineage: Option<Lineage>,
-    /// The file that keeps upkeep due across restarts.
+    /// The file that records which upkeep is due, so that a restart does not reset the schedule.
     pub journal: Option<PathBuf>,
-    /// Whether to read what the newest state needs from time to time.
+    /// Whether to periodically read back the objects that a restore of the newest state needs.
     pub reads_back: bool,
     /// Where to keep the page cache, in a file without a name.
     pub cache_directory: PathBuf,

@@ -1,8 +1,8 @@
-//! What an archiver decides, without I/O, clocks or threads. `now` is the time since its start.
+//! An archiver's decisions, without I/O, clocks or threads. `now` is the time since the archiver started.
 //!
-//! `claims` says who owns a location, `health` what the nodes are told, `failover` when a stand-by writes, `resume` how a
-//! timeline continues, and `schedule` which upkeep is due. `dispute` and `remedy` have the texts about ownership,
-//! and `journal` what the schedule keeps across restarts.
+//! `claims` decides who owns a location, `health` what is reported to the nodes, `failover` when a stand-by starts
+//! writing, `resume` how a timeline continues, and `schedule` which upkeep is due. `dispute` and `remedy` contain
+//! the messages about ownership. `journal` is the part of the schedule that survives restarts.
 
 pub mod claims;
 pub mod dispute;
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// How long a thread waits for an event before it checks whether to stop.
 pub const POLL: Duration = Duration::from_millis(250);
 
-/// The least and the longest time between two attempts after a failure.
+/// The shortest and the longest pause before a retry.
 pub const RETRY: Duration = Duration::from_secs(1);
 pub const RETRY_MAX: Duration = Duration::from_secs(30);
 

@@ -1,7 +1,7 @@
-//! The bytes of an archive, without I/O. All numbers are little-endian.
+//! The binary format of an archive, without I/O. All numbers are little-endian.
 //!
-//! An object is a header and a body. `header` has the first, `body` compresses, encrypts and checks the second, and
-//! `payload` has what a body holds.
+//! An object consists of a `header` and a `body`. The body is a `payload` that is compressed, optionally encrypted,
+//! and checksummed.
 
 pub mod body;
 pub mod claim;
@@ -17,7 +17,7 @@ pub use self::body::{Decrypt, Encrypt};
 
 const CLOCK_DIFFERENCE_MAX_US: u64 = 60_000_000;
 
-/// A smaller step back is what the clocks of two leaders differ by anyway.
+/// Smaller steps back are ignored: the clocks of two leaders can differ by this much.
 const CLOCK_STEP_MIN_US: u64 = 1_000_000;
 
 /// Whether a clock was set back between two times, which are given in the order of the log.
@@ -34,7 +34,8 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Whether its time must be wrong, since this later state has a much earlier one. The nodes' clocks may differ a little.
+    /// Whether this moment's time must be wrong, because the `later` state has a much earlier time. It allows for
+    /// some clock skew between nodes.
     pub(crate) fn is_misdated(self, later: Self) -> bool {
         self.time_us.saturating_sub(later.time_us) > CLOCK_DIFFERENCE_MAX_US
     }
@@ -49,9 +50,9 @@ impl fmt::Display for Moment {
 /// Why an object cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// What is wrong with its bytes.
+    /// The object is damaged in this way.
     Damaged(&'static str),
-    /// It is intact, and needs a key or a later release.
+    /// The object is intact, but needs a key or a later release.
     Unreadable(String),
 }
 
@@ -63,7 +64,8 @@ impl From<DecodeError> for Flaw {
     }
 }
 
-/// Decodes the bytes at each layer, since a fuzzer does not get past checksums. Returns how many layers took them.
+/// Passes the bytes to each layer's decoder, since a fuzzer does not get past checksums. Returns how many accepted
+/// them.
 pub fn decode_any(bytes: &[u8]) -> usize {
     let checked = [bytes, &body::checksum(bytes).to_le_bytes()].concat();
     let items = |mut rest: Reader<'_>| {

@@ -15,7 +15,7 @@ const RECIPIENTS_MAX: usize = 16;
 /// How every secret key begins.
 const SECRET: &str = "AGE-SECRET-KEY-";
 
-/// Public keys, of which each can read what is written.
+/// Public keys. The secret key of any one of them can decrypt the archive.
 pub struct Recipients {
     keys: Vec<Box<dyn Recipient + Send + Sync>>,
     fingerprint: u64,
@@ -47,7 +47,7 @@ impl Recipients {
         };
         let fingerprint = XxHash3_64::oneshot(texts.join(",").as_bytes()).max(1);
         let recipients = Self { keys: texts.iter().map(parse).collect::<Result<_, _>>()?, fingerprint };
-        // Not all kinds of keys can be combined.
+        // Try them out, since not all kinds of keys can be combined.
         recipients.encrypt(&[]).map(|_| recipients)
     }
 }
@@ -82,12 +82,12 @@ impl Identities {
 
     /// A key has a prefix and a checksum, so it is safe to ignore whatever surrounds it.
     fn parse(mut bytes: Vec<u8>) -> anyhow::Result<Self> {
-        // Keys are ASCII, so this is all that UTF-16 needs.
+        // Keys are ASCII, so dropping NULs is enough to read UTF-16.
         bytes.retain(|byte| *byte != 0);
         let text = String::from_utf8_lossy(&bytes).to_ascii_uppercase();
         let mut keys = Vec::new();
         for (number, line) in (1u32..).zip(text.lines()) {
-            // Comments too: a field for one line joins the key to them.
+            // Search comments too: pasting the file into a single-line field joins the key to them.
             for (start, _) in line.match_indices(SECRET) {
                 let key = line.get(start..).and_then(|rest| words(rest).next()).unwrap_or_default();
                 match IdentityFile::from_buffer(key.as_bytes()) {
@@ -120,7 +120,7 @@ impl Decrypt for Identities {
     }
 }
 
-/// `#` stays part of a word: a recipient that was commented out must not be taken.
+/// Splits a list of keys. `#` stays part of a word, so that a recipient which was commented out is not accepted.
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|it: char| !it.is_ascii_alphanumeric() && !"-#".contains(it)).filter(|word| !word.is_empty())
 }

@@ -9,7 +9,7 @@ use dqlite_wire::follow::Position;
 
 use crate::Store;
 
-/// Limit for its text.
+/// Limit for the length of a stored lineage.
 const BYTES_MAX: usize = 8192;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// Its file in the directory of the restored node.
+    /// The name of the lineage file in the restored node's directory.
     pub const FILE: &str = "archive-lineage";
 
     /// `None` if the node was not restored in this way, or its file cannot be read.
@@ -38,7 +38,8 @@ impl Lineage {
         Ok(found.and_then(|bytes| Self::parse(&bytes)).filter(|it| it.cluster == cluster))
     }
 
-    /// Stores it for the archivers of nodes that have joined, which lack the file, and for a restore that finds no tables.
+    /// Writes the lineage to the store. It is needed by the archivers of nodes that joined later and lack the file,
+    /// and by a restore that finds no tables.
     pub(crate) fn publish(&self, store: &dyn Store) -> anyhow::Result<()> {
         store.create(&object_name(self.cluster), self.to_string().as_bytes()).map(drop)
     }

@@ -16,12 +16,12 @@ use crate::format::header::{RecordHeader, UploadId, check_part_header, part_head
 use crate::format::{Flaw, Moment};
 use crate::store::Unconditional;
 
-/// An empty object that tells an archive from other directories.
+/// An empty object that distinguishes an archive from other directories.
 pub const MARKER: &str = "dqlite-archive";
 
 pub const FOLDER_RECORDS: u64 = 1000;
 
-/// Only so many of the newest clock steps are read: each takes two requests.
+/// Only this many of the newest clock steps are read: each takes two requests.
 const CLOCK_STEPS_MAX: usize = 1000;
 
 pub const MISSING: Flaw = Flaw::Damaged("it is missing");
@@ -103,7 +103,7 @@ impl Log {
         self.decode(&self.record_name(number), RecordHeader::BYTES, |object| self.header_of(number, object))
     }
 
-    /// As [`Self::header`], but `None` if it is missing or damaged.
+    /// Like [`Self::header`], but `None` if it is missing or damaged.
     pub fn intact_header(&self, number: u64) -> anyhow::Result<Option<RecordHeader>> {
         match self.header(number) {
             Err(error) if error.is::<Damage>() => Ok(None),
@@ -111,7 +111,7 @@ impl Log {
         }
     }
 
-    /// As [`Self::header`], but it checks the whole object, and adds its length.
+    /// Like [`Self::header`], but checks the whole object, and also returns its length.
     pub fn check_record(&self, number: u64) -> anyhow::Result<(RecordHeader, usize)> {
         self.decode(&self.record_name(number), OBJECT_BYTES_MAX, |object| {
             self.header_of(number, object)
@@ -131,7 +131,8 @@ impl Log {
         Ok(self.store.read(&self.record_name(number), 1)?.is_some())
     }
 
-    /// Notes that entries after this base may be encrypted for other keys than it. Their headers do not tell.
+    /// Records that entries after this base may be encrypted for other keys than the base. Their headers do not
+    /// show that.
     pub fn mark_mixed_keys(&self, base: u64) -> anyhow::Result<()> {
         self.store.create(&self.mixed_keys_name(base), &[]).map(drop)
     }
@@ -199,7 +200,7 @@ impl Log {
         limit.checked_sub(1).map_or(Ok(None), |number| self.newest_header(number, 0, &mut Vec::new()))
     }
 
-    /// As [`Self::header_below`], but it skips bases that only repeat the state before them.
+    /// Like [`Self::header_below`], but it skips bases that only repeat the state before them.
     pub fn commits_below(&self, mut limit: u64) -> anyhow::Result<Option<RecordHeader>> {
         loop {
             match self.header_below(limit)? {
@@ -209,7 +210,8 @@ impl Log {
         }
     }
 
-    /// The first record below `limit` with a commit that a cluster lacks. `has` says whether it has all of one record.
+    /// The first record below `limit` with a commit that a cluster lacks. `has` returns whether the cluster has all
+    /// commits of a record.
     pub fn first_with_missing_commit(
         &self,
         limit: u64,
@@ -228,7 +230,7 @@ impl Log {
         Ok(Some(low))
     }
 
-    /// Deletes the records below `limit`, oldest first: what an interruption leaves has no holes.
+    /// Deletes the records below `limit`, oldest first, so that an interruption leaves no holes.
     pub fn delete_below(&self, limit: u64) -> anyhow::Result<()> {
         for folder in self.folders()?.into_iter().filter(|first| *first < limit) {
             let numbers = self.numbers_in(folder)?.into_iter().filter(|number| *number < limit);
@@ -319,7 +321,7 @@ impl Log {
     }
 }
 
-/// The names that are numbers of so many digits, ascending.
+/// Parses the names that consist of exactly `digits` digits, and sorts them.
 pub fn numbered(names: &[String], digits: usize) -> Vec<u64> {
     let is_number = move |name: &&String| name.len() == digits && name.bytes().all(|it| it.is_ascii_digit());
     let mut numbers: Vec<u64> = names.iter().filter(is_number).filter_map(|name| name.parse().ok()).collect();

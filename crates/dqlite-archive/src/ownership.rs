@@ -37,8 +37,9 @@ const CONFIRMED: &str = "confirmed";
 const CHOOSE: &str = "choose with dqlite-node restore --timeline, or with that option of confirm, which also prints how to \
     save the commits of the others";
 
-/// Makes the chosen timeline the owner, or the only one that waits for that. Returns it; `None` if none waits.
-/// Before any change, `announce` gets each timeline that is given up.
+/// Makes the `chosen` timeline the owner, or by default the only one that awaits confirmation. Returns that
+/// timeline, or `None` if none awaits it. Before any change, `announce` is called for each timeline that will be
+/// abandoned.
 pub fn confirm(
     store: &Arc<dyn Store>,
     chosen: Option<u64>,
@@ -48,7 +49,7 @@ pub fn confirm(
     let ownership = survey(store)?;
     ensure!(ownership.timelines().len() > 0, "{place}: an archive expected, found none");
     let mut waiting = ownership.awaiting_confirmation();
-    // Whoever runs the command may not know of the copy.
+    // Never choose a clone's branch by default: the operator may not know that the clone exists.
     waiting.retain(|id| !ownership.is_unconfirmed_branch(*id));
     let id = match (chosen, waiting.as_slice()) {
         (Some(id), _) | (None, &[id]) => id,
@@ -62,7 +63,7 @@ pub fn confirm(
         "{place} has no such timeline: dqlite-node history lists them"
     );
     given_up(store, &ownership, id).into_iter().for_each(announce);
-    // A request that was repeated may have lost against itself.
+    // A retried request may have conflicted with its own first attempt.
     let is_owner = store_claim(store, &ownership, &ownership.claim_for(id, true))?
         || survey(store)?.dispute(id, id).is_none();
     ensure!(is_owner, "another cluster has claimed {place} just now: see dqlite-node history");
@@ -73,8 +74,9 @@ pub fn confirm(
     Ok(Some(id))
 }
 
-/// The timeline to restore when nobody is there to choose. `None` only if the store has answered that there is nothing
-/// to restore. Any doubt is an error. `scratch` is a directory for temporary files, and `identity` the file of the keys.
+/// Chooses the timeline for an unattended restore. Returns `None` only if the store has answered that there is
+/// nothing to restore; any doubt is an error. `scratch` is a directory for temporary files, and `identity` the key
+/// file.
 pub fn to_continue(
     store: &Arc<dyn Store>,
     keys: Option<&Arc<dyn Decrypt>>,
@@ -103,8 +105,8 @@ pub fn to_continue(
     Ok(archive.map(|it| it.chosen_by(ownership)))
 }
 
-/// What to restore if the owner has no tables. That is a valid state if it was restored from here, or confirmed. Any other
-/// cluster may have lost its disks.
+/// Chooses what to restore if the owner has no tables. That is a valid state if the owner was restored from this
+/// archive, or confirmed. Any other cluster may be empty because it lost its disks.
 fn without_tables(
     store: &Arc<dyn Store>,
     keys: Option<&Arc<dyn Decrypt>>,
@@ -122,7 +124,7 @@ fn without_tables(
         let has_tables = open_with_tables(store, keys, other, scratch)?.is_some();
         ensure!(!has_tables, "the owner, {owner:016x}, has no tables, but {other:016x} has: {CHOOSE}");
     }
-    // A cluster that began empty beside the older tables could not claim the location.
+    // Restore the empty state: a cluster that began empty could not claim a location with older tables.
     if is_intended {
         Archive::open(Arc::clone(store), keys.cloned(), Some(owner)).map(Some)
     } else {
@@ -130,7 +132,8 @@ fn without_tables(
     }
 }
 
-/// Whether the object exists that is most likely to change who owns the location. S3 bills a listing like twelve reads.
+/// Probes for the objects that would most likely signal a change of ownership. It uses reads, because on S3 a
+/// listing costs as much as twelve of them.
 pub(crate) fn has_changed(store: &Arc<dyn Store>, known: &Ownership, own: u64) -> anyhow::Result<bool> {
     let record = |(timeline, number)| Log { store: Arc::clone(store), timeline }.record_name(number);
     let mut names = vec![claim_name(known.claim_number() + 1)];
@@ -185,7 +188,7 @@ fn claim_name(number: u64) -> String {
     format!("{CLAIMS}/{number:012}")
 }
 
-/// What cannot be read may have tables.
+/// A timeline that cannot be read is assumed to have tables.
 fn may_have_tables(store: &Arc<dyn Store>, keys: Option<&Arc<dyn Decrypt>>, timeline: u64) -> bool {
     !matches!(open_with_tables(store, keys, timeline, &std::env::temp_dir()), Ok(None))
 }

@@ -1,8 +1,8 @@
-//! From objects to follow events.
+//! Turns objects into follow events.
 //!
-//! `timeline` finds what an archive has, `select` decides where a replay begins and ends, `replay` gives its events, and
-//! `record` decodes one record of it. `dates` relates times to the log, and `inventory` finds missing objects. `catch_up`
-//! finds what was archived during a replay.
+//! `timeline` finds what an archive contains. `select` decides where a replay begins and ends, and finds what was
+//! archived during one. `replay` produces the events, and `record` decodes one record. `dates` maps times to the
+//! log, and `inventory` finds missing objects.
 
 mod dates;
 mod inventory;

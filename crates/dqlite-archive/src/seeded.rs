@@ -1,4 +1,4 @@
-//! Bugs that the simulation must find. Outside this crate's tests none exists.
+//! Deliberate bugs that the simulation must find. They can be enabled only in this crate's tests.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArchiveBug {

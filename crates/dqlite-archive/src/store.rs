@@ -40,19 +40,19 @@ pub struct Patience {
     pub retry_for: Duration,
     /// How long a connection may be silent before its request counts as failed.
     pub silence: Duration,
-    /// Tells the operator of a long wait, or of a setting that is ignored.
+    /// Warns the operator about a long wait, or an ignored setting.
     pub warn: fn(&str),
 }
 
 impl Patience {
     const BRIEF: Duration = Duration::from_secs(3);
 
-    /// An archiver must report an outage, and tries again itself.
+    /// Short retries: an archiver must report an outage, and retries by itself.
     pub fn of_archiver(warn: fn(&str)) -> Self {
         Self { retry_for: Self::BRIEF, silence: Duration::from_secs(15), warn }
     }
 
-    /// A restore takes thousands of requests, and cannot resume.
+    /// Long retries: a restore makes thousands of requests, and cannot resume.
     pub fn of_reader(warn: fn(&str)) -> Self {
         Self { retry_for: Duration::from_secs(120), ..Self::of_archiver(warn) }
     }
@@ -72,7 +72,8 @@ impl fmt::Display for Unconditional {
     }
 }
 
-/// Fails each request while its condition holds. The caller asks that condition whether an error counts.
+/// A store for work that can be interrupted between any two requests. Every request fails while `must_yield`
+/// returns true, so the caller checks that condition before it reports an error.
 pub(crate) struct Yielding<F> {
     store: Arc<dyn Store>,
     must_yield: F,

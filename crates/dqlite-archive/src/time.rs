@@ -13,7 +13,7 @@ use self::fields::Fields;
 const FORMS: &str =
     "a time such as 2026-01-31T14:02:00Z, \"2026-01-31 14:02\", 14:02 or \"10 minutes ago\" expected";
 
-/// RFC 3339 in the local time zone, with every digit, so that [`parse`] gives the same time again.
+/// RFC 3339 in the local time zone, with every digit, so that [`parse`] returns the same time again.
 pub fn show(microseconds: u64) -> String {
     let time = i64::try_from(microseconds).ok().and_then(|it| Timestamp::from_microsecond(it).ok());
     let time = time.unwrap_or(Timestamp::MAX);

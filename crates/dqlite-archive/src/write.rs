@@ -1,8 +1,8 @@
-//! From follow events to objects, without threads or a clock.
+//! Turns follow events into objects, without threads or a clock.
 //!
-//! `batch` cuts the events into chunks, with the previous images that `cache` has. `appender` stores the chunks, and
-//! `retention` deletes what has expired by the time that `clock` trusts. `spool` keeps commits from holding up a base,
-//! `audit` checks that what was stored still exists, and `read_back` that it is intact.
+//! `batch` splits the events into chunks, using the previous page images in `cache`. `appender` stores the chunks,
+//! and `retention` deletes what has expired according to a trusted clock. `spool` keeps commits from delaying a
+//! base. `audit` checks that stored objects still exist, and `read_back` that they are intact.
 
 mod appender;
 mod audit;

@@ -116,7 +116,7 @@ impl Catalog {
         &mut self.objects
     }
 
-    /// The index of the object with the kind and the name of another catalog's.
+    /// The index of the object that has the same kind and name as `like`, which is from another catalog.
     pub fn find(&self, like: &SchemaObject) -> Option<usize> {
         self.by_name.get(&(like.kind.clone(), like.name.clone())).copied()
     }

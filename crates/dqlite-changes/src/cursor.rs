@@ -1,4 +1,4 @@
-//! A cursor over the rows of a tree in key order, which steps over kept subtrees.
+//! A cursor over the rows of a tree in key order. It skips *kept* subtrees: those that the commit has not changed.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use crate::record::{self, Value};
 use crate::state::{State, Tree};
 use crate::{Error, Result, damaged};
 
-/// What a cursor comes to.
+/// What a cursor finds next.
 pub enum Item<'a> {
     Row(Entry<'a>),
     /// The root of a subtree that the commit has not changed.

@@ -10,7 +10,7 @@ use crate::{Change, Error, Result, SchemaChange, Sink, diff};
 
 /// Follows one database through its commits.
 pub struct Decoder {
-    /// `None` after an error, which leaves it between two states.
+    /// `None` after an error, which leaves the tracker between two states.
     tracker: Option<Tracker>,
 }
 
@@ -24,7 +24,7 @@ impl Decoder {
         Self::start(state, tables, None)
     }
 
-    /// As [`Decoder::new`], and reports the schema and the rows as if one commit had created them.
+    /// Like [`Decoder::new`], and reports the schema and the rows as if one commit had created them.
     ///
     /// # Errors
     /// As for [`Decoder::decode`].
@@ -137,7 +137,7 @@ impl Tracker {
             new.set_tree_id(id);
             self.by_tree.insert(id, index);
         }
-        // Indexes, views and triggers go before their tables, and come after them.
+        // Indexes, views and triggers are dropped before their tables, and created after them.
         let mut pairs: Vec<_> = dropped.into_iter().flatten().map(|old| Pair::new(Some(old), None)).collect();
         pairs.extend(
             continued.into_iter().zip(self.catalog.objects()).map(|(old, new)| Pair::new(old, Some(new))),
@@ -156,7 +156,8 @@ fn next_id(last: &mut u32) -> u32 {
     *last
 }
 
-/// Takes the pages from the old trees to the new ones. Damaged links show here, before any change is reported.
+/// Transfers page ownership from the old trees to the new ones. This detects damaged links before any change is
+/// reported.
 fn move_pages(owners: &mut Owners, pairs: &[Pair<'_>], [old, new]: States<'_>) -> Result<()> {
     for (state, tree) in pairs.iter().filter_map(|pair| new.zip(pair.new?.tree())) {
         owners.claim(state, tree)?;

@@ -1,6 +1,6 @@
 //! The changed rows of one table: a merge of its old and its new tree, in key order.
 //!
-//! Both cursors come to the same kept subtrees in the same order, so only the rows between those are compared.
+//! Both cursors reach the same kept subtrees in the same order, so only the rows between those are compared.
 //!
 //! There is one pass for each kind of change that the table has. Deletions come first, so that a consumer's unique
 //! index has let go of a value before another row takes it.
@@ -178,7 +178,7 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Whether two cells are the same row, as far as that shows without reading overflow pages.
+    /// Whether two cells are known to hold the same row, without reading overflow pages.
     fn is_untouched(&self, old: &Entry<'_>, new: &Entry<'_>) -> Result<bool> {
         if old.rowid() != new.rowid()
             || self.old.map(|side| side.tree.id) != self.new.map(|side| side.tree.id)

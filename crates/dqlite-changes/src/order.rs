@@ -45,7 +45,7 @@ impl Collation {
             Self::Binary | Self::Other(_) => a.cmp(b),
             Self::NoCase => both(|text| {
                 text.make_ascii_lowercase();
-                // From a NUL on only the length counts.
+                // After a NUL, only the length is compared.
                 text.iter_mut().skip_while(|byte| **byte != 0).for_each(|byte| *byte = 0);
             }),
             Self::RTrim => both(|text| while text.pop_if(|last| *last == b' ').is_some() {}),

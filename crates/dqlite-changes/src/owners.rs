@@ -6,7 +6,7 @@
 //! 2. [`Owners::claim`] walks each new tree, and stops at a page that is not dirty and that the same tree had before.
 //!    That page is *kept*, with all below it.
 //! 3. [`Owners::release`] walks each old tree down to the kept pages, and frees the others. SQLite does not write the
-//!    pages that it frees, so nothing else tells of them.
+//!    pages that it frees, so nothing else reveals them.
 //! 4. [`Owners::finish`] hands the freed pages to their new owners.
 //!
 //! A chain of overflow pages counts as a subtree: its first page is the parent of the others, and a child of the page
@@ -24,9 +24,9 @@ use crate::{Error, Result, damaged};
 /// What a page is used for.
 #[derive(Clone, Copy, Default)]
 struct Use {
-    /// Zero for a page of no tree that is followed.
+    /// The ID of the page's tree, or zero if it is in no followed tree.
     tree: u32,
-    /// Zero for a root.
+    /// The parent page, or zero for a root.
     parent: u32,
     is_overflow: bool,
     mark: Mark,
@@ -45,13 +45,13 @@ enum Mark {
 
 #[derive(Default)]
 pub struct Owners {
-    /// By page number.
+    /// The use of each page, indexed by page number.
     uses: Vec<Use>,
     /// The pages that have a mark.
     marked: Vec<u32>,
     /// The new uses of the pages that are marked as claimed.
     claims: Vec<(u32, Use)>,
-    /// Kept pages that no old tree has come to yet.
+    /// The number of kept pages that no walk of an old tree has reached yet.
     unmatched: usize,
 }
 
@@ -149,8 +149,8 @@ impl Owners {
         is_kept
     }
 
-    /// Gives a page that exists a new use. A free page gets it at once, so the first scan needs no list of claims. A
-    /// second use of that page then counts as kept or claimed, which [`Self::finish`] finds out.
+    /// Assigns a new use to an existing page. A free page gets it at once, so the first scan needs no list of
+    /// claims. A second use of that page then counts as kept or claimed, which [`Self::finish`] detects.
     fn take(&mut self, number: u32, new: Use) -> Result<()> {
         match self.get(number) {
             Use { mark: Mark::Kept | Mark::Claimed, .. } => return Err(used_twice(number)),

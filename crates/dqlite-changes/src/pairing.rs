@@ -1,7 +1,7 @@
-//! Which object of the new schema continues which of the old one, and which column continues which.
+//! Matches the objects and columns of the new schema with those of the old one.
 //!
-//! Pages do not say what statements ran, so this is decided from the two schemas. The rows that are reported depend on
-//! the decision, but their sum does not: a table or column that is not recognised is dropped and created.
+//! Pages do not show which statements ran, so the match is inferred from the two schemas. It affects which changes
+//! are reported, but not their net effect: a table or column that is not recognised is dropped and created.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::table::{Column, Table};
 pub struct Pair<'a> {
     pub old: Option<&'a SchemaObject>,
     pub new: Option<&'a SchemaObject>,
-    /// For each new column, the old one that it continues.
+    /// For each new column, the index of the matching old one.
     pub origins: Vec<Option<usize>>,
 }
 
@@ -22,14 +22,14 @@ impl<'a> Pair<'a> {
         Self { old, new, origins: tables.map(|(old, new)| origins(old, new)).unwrap_or_default() }
     }
 
-    /// Whether the schema table says something else about the object.
+    /// Whether the object's name, table or SQL has changed.
     pub fn is_schema_change(&self) -> bool {
         let text = |object: &'a SchemaObject| (object.name(), object.table_name(), object.sql());
         self.old.map(text) != self.new.map(text)
     }
 }
 
-/// For each object of the new catalog, the index of the old one that it continues.
+/// For each object of the new catalog, the index of the matching old one.
 pub fn predecessors(old: &Catalog, new: &Catalog) -> Vec<Option<usize>> {
     let gone = old.objects().iter().enumerate().filter(|(_, object)| new.find(object).is_none());
     let mut gone: BTreeMap<u32, usize> =
@@ -80,7 +80,8 @@ fn has_same_key(old: &Table, new: &Table) -> bool {
         && has_same_text
 }
 
-/// A column continues the one with its name. Failing that, it is the renamed one with its place and type.
+/// Matches each new column with the old one of the same name. Failing that, a vanished column with the same
+/// position and type counts as renamed.
 fn origins(old: &Table, new: &Table) -> Vec<Option<usize>> {
     if old.definition() == new.definition() {
         return (0..new.columns().len()).map(Some).collect();

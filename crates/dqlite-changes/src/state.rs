@@ -20,10 +20,7 @@ pub trait PageSource {
     /// Zero if the database is empty or does not exist.
     fn page_count(&self) -> u32;
 
-    /// The page with a number from 1 to the page count.
-    ///
-    /// # Errors
-    /// Whatever the storage reports.
+    /// Reads the page with a number from 1 to the page count.
     fn read(&self, number: u32) -> io::Result<Arc<[u8]>>;
 }
 
@@ -32,7 +29,7 @@ pub trait PageSource {
 pub struct FileImage<'a>(pub &'a [u8]);
 
 impl FileImage<'_> {
-    /// Without a valid header the file is one page, of which the decoder then complains.
+    /// Without a valid header the file counts as one page, which the decoder then rejects.
     fn page_bytes(self) -> usize {
         header::page_size(self.0).map_or(self.0.len().max(1), |size| size as usize)
     }

@@ -8,15 +8,15 @@ use crate::record::{Encoding, Value};
 use crate::scratch::{self, Definition, Description, Probe, Writer};
 use crate::{Error, Result};
 
-/// An ordinary table: no view and no virtual table.
+/// An ordinary table, as opposed to a view or a virtual table.
 #[derive(Debug)]
 pub struct Table {
     definition: Definition,
     columns: Vec<Column>,
     key: Vec<usize>,
-    /// The columns of a PRIMARY KEY that the table has beside its hidden rowid.
+    /// The columns of a PRIMARY KEY that the table has in addition to its hidden rowid.
     indexed_key: Vec<usize>,
-    /// For each column of the key of a WITHOUT ROWID table.
+    /// The sort order of each key column of a WITHOUT ROWID table.
     sortings: Vec<Sorting>,
     /// For each field of a record, the value that it has where the record is too short.
     defaults: Vec<Value>,
@@ -76,7 +76,7 @@ impl Table {
     }
 
     /// The columns that identify a row: the INTEGER PRIMARY KEY, or the primary key of a WITHOUT ROWID table. Empty
-    /// where the rowid does that, and is no column.
+    /// if a hidden rowid identifies the rows.
     pub fn key(&self) -> &[usize] {
         &self.key
     }
@@ -149,7 +149,7 @@ impl Table {
         Ok(table)
     }
 
-    /// Asks SQLite what the columns are in the shortest record.
+    /// Gets the defaults of the columns by having SQLite read the shortest possible record.
     fn read_defaults(&mut self, probe: &Probe) -> rusqlite::Result<()> {
         for sorting in &self.sortings {
             if let Collation::Other(name) = &sorting.collation {
@@ -207,7 +207,7 @@ impl Table {
 /// Decodes the rows of one table.
 pub(crate) struct RowReader<'a> {
     table: &'a Table,
-    /// With a query for each virtual column.
+    /// The probe's writer, and a query for each virtual column.
     computed: Option<(Writer<'a>, Vec<Statement<'a>>)>,
 }
 

@@ -38,7 +38,7 @@ pub struct Pages<'a> {
     pub read: &'a dyn Fn(u32) -> Checked<Arc<[u8]>>,
 }
 
-/// The text for damage.
+/// Formats the message for a damaged page.
 pub fn unlike(page: u32, expected: &str, found: impl std::fmt::Display) -> String {
     format!("page {page}: {expected} expected, found {found}")
 }

@@ -58,8 +58,8 @@ pub mod open {
     /// The client may only read, and may get the data of a node that does not lead.
     pub const FOLLOWER_READS: u64 = 1;
 
-    /// NULL is sent as NULL in columns of dates and booleans too. Not together with the bit above it: old releases
-    /// sent SQLite's own flags, 6.
+    /// NULL is sent as NULL in columns of dates and booleans too. It is ignored if the flag 4 is also set, because
+    /// old releases sent SQLite's own open flags, 6.
     pub const NULLS: u64 = 2;
 
     /// With [`NULLS`]: a text that is cut at a NUL has the type [`CUT_TEXT`](crate::protocol::value::CUT_TEXT). Earlier releases
@@ -69,7 +69,7 @@ pub mod open {
 
 /// Codes of failures that clients act on.
 pub mod code {
-    /// Others keep the server from it, and go on for longer than it waits.
+    /// Others have blocked the request for longer than the server waits.
     pub const BUSY: u64 = 5;
     /// The connection is restricted, and may not do that.
     pub const NOT_AUTHORIZED: u64 = 23;
@@ -77,7 +77,7 @@ pub mod code {
     pub const NOT_LEADER: u64 = 10250;
     /// The node ceased to lead before the commit was certain.
     pub const LEADERSHIP_LOST: u64 = 10506;
-    /// No database of this name, to a dump; no connection with this ID, to a cancel.
+    /// A dump names an unknown database, or a cancel an unknown connection.
     pub const NOT_FOUND: u64 = 1002;
     /// The request's type, schema or format is not known.
     pub const PARSE: u64 = 1005;

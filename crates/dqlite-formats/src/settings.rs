@@ -21,7 +21,8 @@ pub const ROLES_MAX: u32 = 99;
 /// The smallest memory budget, in MiB.
 pub const MEMORY_MIB_MIN: u64 = 16;
 
-/// The largest memory budget, in MiB. On 32 bits the other addresses are for stacks and transactions.
+/// The largest memory budget, in MiB. On 32-bit systems, the rest of the address space is needed for stacks and
+/// transactions.
 const MEMORY_MIB_MAX: u64 = if usize::BITS == 32 { 1 << 10 } else { 1 << 20 };
 
 macro_rules! table {
@@ -98,7 +99,7 @@ table! {
     NEVER_VOTE = switch().variable("LIBDQLITE_NEVER_VOTE").option("never-vote", "BOOL", Release4,
         "Keep this node a stand-by or a spare, as for a remote site or a weak machine. The cluster needs enough \
          other nodes for its --voters");
-    /// The least value is two of the periods at which a member that cannot be reached tells the leader that it runs.
+    /// The minimum is twice the interval at which an unreachable member reports to the leader that it is running.
     FORGET_AFTER = zero_or(10, 365 * DAY_MS / 1000).unit(Unit::Seconds)
         .variable("LIBDQLITE_FORGET_AFTER").option("forget-after", "DURATION", Release5,
         "Remove members that have been silent for this long, such as 1h, once they have no vote; 0, the default, \

@@ -12,7 +12,7 @@ use crate::format::header::RecordHeader;
 use crate::ownership::{Ancestry, Claimant, Ownership};
 use crate::{Decrypt, Lineage};
 
-/// Limit for polls in a row without an event. A stream may wait 15 s for a member that is away.
+/// Limit for consecutive polls without an event. A stream may wait 15 s for an unreachable member.
 const SILENT_POLLS_MAX: usize = 120;
 
 /// The lineage of the cluster `history`, if that was restored from this location, or from one with the same timeline.
@@ -48,7 +48,7 @@ impl Claimant for Context {
         match (self.world.origin()?, found.successor_of(own.timeline())) {
             (Some(Origin::Founded | Origin::Bootstrapped), _) => Ok(Ancestry::Empty),
             (Some(Origin::Recovered), Some(owner)) => match &self.options.lineage {
-                // It was recovered before it had a timeline.
+                // The restored cluster was recovered before it got a timeline of its own.
                 Some(lineage) if lineage.source == owner => restored(lineage),
                 _ => {
                     let is_predecessor = self.remembered(own)?.is_none_or(|it| it.timeline() == owner);
@@ -75,7 +75,8 @@ fn log_has(context: &Context, history: u64, record: &RecordHeader) -> anyhow::Re
         _ if from == to => return Ok(Some(true)),
         _ => {}
     }
-    // The recovery's own entry may have that index and term, and has no fingerprint to tell it by.
+    // The entry that the recovery appended may have the same index and term, and has no fingerprint to distinguish
+    // it. So replay the record's entries.
     let mut stream = context.world.follow(Some(from));
     loop {
         match next_event(stream.as_mut())? {

@@ -1,4 +1,4 @@
-//! Makes a base beside the stream of entries.
+//! Uploads a new base, concurrently with the stream of entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::decisions::{RETRY, RETRY_MAX};
 use crate::log::Log;
 use crate::write::{Batcher, Chunk, Spool, Upload, UploadedBase};
 
-/// A copy that has taken so many times its size, and these bytes, is losing against the commits.
+/// A copy cannot keep up with the commits if it uploads more than this multiple of its size, plus `OVERRUN_BYTES`.
 const OVERRUN_FACTOR: u64 = 3;
 const OVERRUN_BYTES: u64 = 64 << 20;
 
@@ -24,11 +24,11 @@ pub struct BaseCopy {
     spool: Spool,
     batcher: Batcher,
     upload: Upload,
-    /// The history that the copy must have, and its least index.
+    /// The history that the copy must have, and its minimum index.
     expected: (u64, u64),
-    /// What it may still upload before that is reported.
+    /// How much more may be uploaded before an overrun is reported.
     bytes_left: u64,
-    /// A part that was not stored, when to try again, and the pause until then.
+    /// A part whose upload failed, the time of the retry, and the current backoff.
     failed: Option<(Vec<u8>, Duration, Duration)>,
 }
 
@@ -49,12 +49,13 @@ impl BaseCopy {
         })
     }
 
-    /// Whether it waits for the store.
+    /// Whether the copy is waiting to retry a failed upload.
     pub fn is_paused(&self) -> bool {
         self.failed.is_some()
     }
 
-    /// Takes an event or stores a part. Returns the base once only its record is missing.
+    /// Receives an event or stores a part. Returns the base when all parts are stored and only its record remains
+    /// to be written.
     pub fn step(&mut self) -> anyhow::Result<Option<UploadedBase>> {
         if self.is_paused() {
             if let Some((payload, _, pause)) = self.failed.take_if(|it| self.context.world.now() >= it.1) {
@@ -76,7 +77,7 @@ impl BaseCopy {
         Ok(None)
     }
 
-    /// Deletes its parts.
+    /// Deletes the parts uploaded so far.
     pub fn discard(&self) {
         self.upload.discard(&self.log);
     }
@@ -95,7 +96,8 @@ impl BaseCopy {
         Ok(())
     }
 
-    /// One failed request among thousands must not cost the whole base.
+    /// Uploads a part, or schedules a retry after `pause`: one failed request among thousands must not abort the
+    /// whole base.
     fn add_part(&mut self, payload: Vec<u8>, pause: Duration) {
         let context = &self.context;
         if let Err(error) = self.upload.add_part(&self.log, context.options.keys.as_deref(), &payload) {

@@ -1,4 +1,4 @@
-//! What all parts of an archiver share, and what they need of the world beside the store.
+//! The state that all parts of an archiver share, and their interface to clocks and to the cluster.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -20,25 +20,26 @@ use crate::log::Log;
 use crate::seeded::{self, ArchiveBug};
 use crate::write::SteadyClock;
 
-/// The end of a stop's time, in which no upkeep begins.
+/// No upkeep begins within this time of a stop's deadline.
 const FINISH_RESERVE: Duration = Duration::from_secs(1);
 
-/// Limit for the pauses of an archiver that finishes.
+/// The longest pause while the archiver is stopping.
 const FINISH_PAUSE: Duration = Duration::from_millis(100);
 
-/// Limit for the polls in which a node must say that nothing has changed. Each takes up to a quarter of a second.
+/// How often to poll for a node's confirmation that nothing has changed. Each poll takes up to a quarter of a
+/// second.
 const UNCHANGED_POLLS_MAX: usize = 4;
 
 /// The committed pages of a cluster.
 pub trait CommitStream: Send {
-    /// `None` after a short while.
+    /// Returns the next event, or `None` after a short timeout.
     fn next_event(&mut self) -> Result<Option<FollowEvent>, FollowError>;
 
     /// A server that has ended a copy because it could not read a page.
     fn damaged_server(&self) -> Option<&str>;
 }
 
-/// Clocks, the cluster, and the log.
+/// The archiver's access to clocks, the cluster, its journal and logging.
 pub trait Environment: Send + Sync {
     /// The monotonic time since the archiver's start.
     fn now(&self) -> Duration;
@@ -67,7 +68,7 @@ pub trait Environment: Send + Sync {
     fn notify(&self, notice: Notice);
 }
 
-/// What the nodes keep of the last run of `verify`.
+/// The result of the last run of `verify`, as the nodes report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LastVerification {
     pub time: u64,
@@ -81,7 +82,8 @@ struct State {
     verification: LastVerification,
     journal: Journal,
     stop: Option<Stop>,
-    /// The cluster's first state, if the restored timeline has that and the cluster copies it all the same.
+    /// The position of the cluster's first state, if the restored timeline already has that state but the archiver
+    /// uploads a copy anyway.
     restored: Option<Position>,
 }
 
@@ -99,7 +101,7 @@ pub struct Context {
     pub world: Box<dyn Environment>,
     pub options: ArchiverOptions,
     pub host: Host,
-    /// A random number that tells this archiver from others.
+    /// A random number that identifies this archiver.
     pub writer: u64,
     state: Mutex<State>,
     finishing: Condvar,
@@ -149,7 +151,7 @@ impl Context {
         matches!(self.host, Host::Node(id) if self.world.leader() == Some(id))
     }
 
-    /// Calls the health's core, and logs what it has to say.
+    /// Runs `call` on the health state machine, then logs the notices that it has produced.
     pub fn health<T>(&self, call: impl FnOnce(&mut ArchiverHealth) -> T) -> T {
         let mut state = self.state();
         let result = call(&mut state.health);
@@ -159,7 +161,7 @@ impl Context {
         result
     }
 
-    /// What to tell the nodes, if anything.
+    /// The report to send to the nodes, if there is one.
     pub fn report(&self) -> Option<(Archived, ArchiveHealth)> {
         self.health(|it| it.report(self.world.now(), self.world.wall()))
     }
@@ -184,7 +186,7 @@ impl Context {
         self.world.notify(Notice::Warning(text.to_string()));
     }
 
-    /// The next event, or `None` after a short while. Failures are logged.
+    /// Returns the next event, or `None` after a short timeout. Failures are logged.
     pub fn poll(&self, stream: &mut dyn CommitStream) -> Result<Option<FollowEvent>, ArchiverFault> {
         let error = match stream.next_event() {
             Ok(None) => return Ok(None),
@@ -207,8 +209,8 @@ impl Context {
         Ok(None)
     }
 
-    /// Waits for the first change, or for the news that there is none. `None` if the archiver finishes without it, since
-    /// the archive has reached the `stored` index.
+    /// Waits for the first change, or for a heartbeat that confirms there is none. Returns `None` if the archiver
+    /// is stopping and need not wait, because the `stored` index is all that the stop requires.
     pub fn first_event(
         &self,
         stream: &mut dyn CommitStream,
@@ -225,7 +227,7 @@ impl Context {
         }
     }
 
-    /// What the node with this report remembers as archived in this location.
+    /// The branch that was archived in this location, according to a node's report.
     pub fn remembered_in(&self, report: &Report) -> Option<Branch> {
         let name = ArchiveHealth::clean(&self.options.location);
         report.archives().into_iter().find(|it| it.location == name)?.branch
@@ -249,7 +251,7 @@ impl Context {
         }
     }
 
-    /// A file without a name, for pages. The archiver can do without, at the cost of larger uploads.
+    /// Creates an anonymous file for pages. The archiver also works without one, but then uploads more.
     pub fn temporary_file(&self) -> Option<File> {
         let directory = &self.options.cache_directory;
         let warn = |error: &std::io::Error| {
@@ -259,7 +261,8 @@ impl Context {
         tempfile::tempfile_in(directory).inspect_err(warn).ok()
     }
 
-    /// The time since 1970, if the clock has been steady for long enough to delete by it. Until then, that of an earlier run.
+    /// The time since 1970 by which objects may expire: the current time if the clock has been steady for long
+    /// enough, otherwise a trusted reading from an earlier run.
     pub fn trusted_wall(&self) -> Option<Duration> {
         let wall = self.world.wall();
         let now = self.world.now();
@@ -277,8 +280,8 @@ impl Context {
         self.state().verification
     }
 
-    /// Has the archiver end once the archive has all entries up to this index, and all that it has received.
-    /// It tries until the `limit` has passed.
+    /// Asks the archiver to stop once it has stored all entries up to `index`, and any others that it has received.
+    /// It keeps trying for `limit`.
     pub fn finish(&self, index: u64, limit: Duration) {
         let index = if seeded::has(ArchiveBug::StopDoesNotWait) { 0 } else { index };
         self.state().stop = Some(Stop { index, deadline: self.world.now() + limit, is_stored: false });
@@ -292,7 +295,7 @@ impl Context {
         })
     }
 
-    /// Whether a stop may wait for upkeep. A node that has acknowledged no commit leaves that to the others.
+    /// Whether a stop may wait for upkeep. A node that has acknowledged no commit leaves upkeep to the other nodes.
     pub fn has_time_for_upkeep(&self) -> bool {
         if seeded::has(ArchiveBug::StopSkipsUpkeep) {
             return false;
@@ -301,7 +304,7 @@ impl Context {
         stop.is_some_and(|stop| stop.index > 0 && self.world.now() + FINISH_RESERVE < stop.deadline)
     }
 
-    /// Notes whether the archive has all that a stop must store.
+    /// Records whether the archive has all commits that the stop waits for.
     pub fn note_all_stored(&self, is_stored: bool) {
         if let Some(stop) = &mut self.state().stop {
             stop.is_stored = is_stored;
@@ -312,12 +315,13 @@ impl Context {
         self.state().stop.is_some_and(|stop| stop.is_stored)
     }
 
-    /// The archive has the cluster's state at this position, in the timeline that was restored.
+    /// Records that the timeline which was restored already has the cluster's state at this position.
     pub fn note_restored(&self, position: Position) {
         self.state().restored = Some(position);
     }
 
-    /// Whether the cluster has changed nothing since that state up to this index, so that a stop can lose nothing.
+    /// Whether no entry between the restored state and `index` has changed data, so that a stop cannot lose
+    /// anything.
     pub fn is_unchanged_at(&self, index: u64) -> bool {
         let Some(restored) = self.state().restored else { return false };
         let mut stream = self.world.follow(Some(restored));
@@ -331,7 +335,7 @@ impl Context {
         false
     }
 
-    /// The result of a stop that has stored all.
+    /// The result of a stop after all commits are stored. It is an error if a restore might still miss them.
     pub fn verdict(&self) -> Result<(), ArchiverFault> {
         match self.health(|it| it.loss()) {
             Some(_) if self.is_finished_at(0) => Ok(()),
@@ -354,7 +358,7 @@ impl Context {
         self.last_index().is_some_and(|last| last <= index)
     }
 
-    /// Waits so long, or until the archiver is told to finish.
+    /// Sleeps for `time`, or until the archiver is asked to stop.
     pub fn pause(&self, time: Duration) {
         if self.is_finishing() {
             dqlite_wire::pause(time.min(FINISH_PAUSE));

@@ -22,7 +22,7 @@ use crate::seeded::{self, ArchiveBug};
 use crate::write::Appender;
 use crate::{Moment, ownership};
 
-/// For nodes that do not report theirs.
+/// The election timeout assumed for nodes that do not report theirs.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const AT_ONCE: DriverStep = DriverStep::Wait(Duration::ZERO);
@@ -31,9 +31,9 @@ const AT_ONCE: DriverStep = DriverStep::Wait(Duration::ZERO);
 pub enum DriverStep {
     /// Call [`Driver::step`] after this time.
     Wait(Duration),
-    /// Run this beside the driver, and call [`Driver::step`] at once.
+    /// Run this check concurrently with the driver, and call [`Driver::step`] at once.
     Check(Box<SourceCheck>),
-    /// Run this, and call [`Driver::end_session`].
+    /// Run this session, then call [`Driver::end_session`].
     Run(Box<WriterSession>),
     End(Result<(), ArchiverFault>),
 }
@@ -52,13 +52,13 @@ pub struct Driver {
     branch: Branch,
     stand_by: StandBy,
     divergence: Divergence,
-    /// While the cluster has changed nothing since its restore.
+    /// Present while the cluster has changed nothing since its restore.
     reader: Option<Box<Reader>>,
-    /// The last cluster that was found to need a timeline.
+    /// The identity of the last restored cluster that turned out to need its own timeline.
     changed: Option<u64>,
     /// The size of all databases at the start.
     copy_bytes: u64,
-    /// It has neither stood by nor had a session.
+    /// This archiver has neither stood by nor run a session yet.
     is_new: bool,
 }
 
@@ -97,13 +97,13 @@ impl Driver {
         match end {
             Ok(SessionEnd::Finished) => self.finished(),
             Ok(SessionEnd::Interrupted) => AT_ONCE,
-            // The next session would ask for the same copy at once.
+            // Without a pause, the next session would request the same failing copy at once.
             Ok(SessionEnd::NodeDamaged) => DriverStep::Wait(RETRY * 10),
             Err(fault) => self.react(fault),
         }
     }
 
-    /// The archive has the index at which the archiver was to end.
+    /// Ends the archiver, after the archive has reached the index that the stop requires.
     fn finished(&self) -> DriverStep {
         DriverStep::End(self.context.verdict())
     }
@@ -122,7 +122,7 @@ impl Driver {
                 context.inform("another archiver writes the archive, so this one stands by");
                 context.enter(Phase::StandingBy(None));
                 self.role = Role::StandBy;
-                // The leader's archiver tries again, and two nodes may take themselves for the leader.
+                // Pause, because the leader's archiver tries again, and two nodes may both believe that they lead.
                 DriverStep::Wait(POLL)
             }
             Reaction::Retry(activity, pause) => {
@@ -190,7 +190,8 @@ impl Driver {
         lineage.map_or(Ok(None), |lineage| Reader::begin(&self.context, lineage, found, self.copy_bytes))
     }
 
-    /// Claims the location before a copy, if the cluster may. `found` is a survey that was just made.
+    /// Claims the location before a copy, if the cluster is allowed to. `found` is a fresh survey, if the caller
+    /// has one.
     fn claim(&self, found: Option<Ownership>) -> Result<Ownership, ArchiverFault> {
         let context = self.context.as_ref();
         let branch = self.branch;
@@ -201,7 +202,7 @@ impl Driver {
         if needs_consent && ownership::is_encrypted(&context.store, &found)? {
             return Err(ArchiverFault::Plaintext);
         }
-        // It tells a later start that this cluster has deleted its tables, if it has none.
+        // If a later start finds no tables in this cluster, the lineage proves that they were deleted and not lost.
         if let Some(lineage) = &context.options.lineage
             && lineage.cluster == branch.history
             && found.knows(lineage.source)
@@ -278,9 +279,10 @@ impl Driver {
         context.health(|it| it.handle_end(last, has_foreign_keys));
         let found = match copy {
             Some(_) => Some(self.claim(found)?),
-            // A machine that returns marks itself before it writes. If that fails, upkeep tries again and reports it.
+            // An old cluster that runs again marks itself as a late writer before it writes. If that fails, upkeep
+            // retries and reports it.
             None if self.is_new && !context.is_finishing() => self.claim(None).ok(),
-            // Upkeep reads the claims, which would delay a failover or the last commits here.
+            // Leave the claims to upkeep: reading them here would delay a failover, or the last commits of a stop.
             None => None,
         };
         self.is_new = false;
@@ -290,7 +292,8 @@ impl Driver {
         Ok(DriverStep::Run(Box::new(WriterSession::new(&context, branch, appender, (stream, &first), found))))
     }
 
-    /// A stop may end without a session, and another archiver may have stored the last commits in a bare mount point.
+    /// Detects a location without claims. A stop may end without a session that would notice, and another archiver
+    /// may have stored the last commits in a mount point whose volume is not mounted.
     fn check_claims_exist(&self) -> anyhow::Result<()> {
         let store = &self.context.store;
         let branch = self.branch;
@@ -302,7 +305,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Leaves a timeline whose `last` commit the cluster denies.
+    /// Switches to a new branch, because the timeline's `last` commit is not in the cluster's history.
     fn fork(&mut self, last: Moment, election_timeout: Duration) -> Result<DriverStep, ArchiverFault> {
         let fork = self.divergence.handle_denial(self.branch, election_timeout, self.context.world.now());
         let fork = fork.ok_or(ArchiverFault::Foreign(last))?;
@@ -314,7 +317,8 @@ impl Driver {
         Ok(AT_ONCE)
     }
 
-    /// Whether the newest state needs other keys than this archiver's. Later writers are told if it will need several.
+    /// Whether restoring the newest state needs other keys than this archiver's. If it will need several, this
+    /// leaves a marker for later writers.
     fn mixes_keys(&self, log: &Log, last: &RecordHeader) -> anyhow::Result<bool> {
         if seeded::has(ArchiveBug::NewKeyGetsNoBase) {
             Ok(false)

@@ -16,7 +16,7 @@ use super::context::{CommitStream, Environment};
 use crate::decisions::POLL;
 use crate::{ArchiverOptions, Notice};
 
-/// The least time between two batches of entries. Fewer batches cost the node less.
+/// The minimum time between two batches of entries. Fewer batches cost the node less.
 const PACE: Duration = Duration::from_millis(50);
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ pub struct Live {
     pace: Duration,
     started: Instant,
     journal: Option<PathBuf>,
-    /// To the first of the given servers that answers.
+    /// A cached connection to the first of the given servers that answered.
     connection: Mutex<Option<Connection>>,
     output: fn(Notice),
 }

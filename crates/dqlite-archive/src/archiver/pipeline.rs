@@ -9,15 +9,16 @@ use crate::decisions::POLL;
 use crate::format::header::{RecordHeader, UploadId};
 use crate::write::{Batcher, Chunk, UploadedBase};
 
-/// Limit for chunks that wait for the store, about 32 MiB. Beyond it the stream waits, and the node's log has the entries.
+/// Limit for chunks that wait for the store, about 32 MiB. At the limit the stream pauses, and further entries stay
+/// in the node's log.
 const CHUNKS_MAX: usize = 16;
 
-/// How far a stop has come.
+/// The progress of a stop.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Stage {
     #[default]
     Running,
-    /// All entries are received. They are stored at once, and then upkeep does what it owes.
+    /// All entries are received. They are stored at once, and then upkeep runs the tasks that are due.
     Draining,
     Settled,
 }
@@ -68,7 +69,7 @@ impl Pipeline {
         state.stage
     }
 
-    /// Upkeep owes nothing more.
+    /// Records that upkeep has finished its tasks for the stop.
     pub fn settle(&self) {
         self.state().stage = Stage::Settled;
         self.changed.notify_all();
@@ -78,12 +79,12 @@ impl Pipeline {
         self.state().stage
     }
 
-    /// Whether a base waits for further events.
+    /// Whether an uploaded base is waiting for the stream to reach its position.
     pub fn has_early_base(&self) -> bool {
         self.state().batcher.has_early_base()
     }
 
-    /// Waits while too many chunks do, or briefly while a stop needs no events.
+    /// Blocks while the queue of chunks is full. It also waits briefly while a stop needs no further events.
     pub fn wait_for_space(&self) {
         let is_idle = |state: &mut State| {
             state.stage == Stage::Draining && !state.is_closed && !state.batcher.has_early_base()
@@ -106,7 +107,7 @@ impl Pipeline {
         !state.is_storing && state.batcher.chunks() == 0 && !state.batcher.has_entries()
     }
 
-    /// Ends the session. What is complete can still be taken.
+    /// Ends the session. Complete entries can still be taken.
     pub fn close(&self) {
         self.state().is_closed = true;
         self.changed.notify_all();
@@ -116,7 +117,8 @@ impl Pipeline {
         self.state().is_closed
     }
 
-    /// A full chunk, or any entries if they are due. With it comes the first record to keep.
+    /// Takes a full chunk, or a partial one if `are_entries_due`. Also returns the number of the first record to
+    /// keep.
     pub fn take(&self, are_entries_due: bool) -> Option<(Chunk, u64)> {
         let mut state = self.state();
         if state.batcher.chunks() == 0 && are_entries_due {
@@ -139,7 +141,7 @@ impl Pipeline {
         }
     }
 
-    /// The chunk that was taken is stored, as this record unless it was a part.
+    /// Records that the chunk taken last is stored. `record` is `None` if the chunk was a part.
     pub fn note_stored(&self, record: Option<RecordHeader>) {
         let mut state = self.state();
         state.is_storing = false;
@@ -154,7 +156,7 @@ impl Pipeline {
         self.state().last
     }
 
-    /// Waits so long for another record or stage than the `known` ones.
+    /// Waits up to `time` for the newest record or the stage to differ from `known`.
     pub fn wait_for_change(&self, known: (Option<RecordHeader>, Stage), time: Duration) {
         if !time.is_zero() {
             drop(self.changed.wait_timeout_while(self.state(), time, |state| {

@@ -1,7 +1,8 @@
-//! The archiver of a restored cluster that has changed nothing yet. It claims nothing and stores no record, since the timeline
-//! that was restored has the cluster's state.
+//! The archiver of a restored cluster that has changed nothing yet. It makes no claim and stores no record, since
+//! the timeline that was restored already has the cluster's state.
 //!
-//! A [`Reader`] waits for the first change. A [`SourceCheck`] checks that timeline beside it, and the reader never waits for that.
+//! A [`Reader`] waits for the first change. A [`SourceCheck`] checks that timeline concurrently, and never blocks
+//! the reader.
 
 mod check;
 
@@ -18,7 +19,8 @@ use crate::decisions::health::{Activity, Phase};
 use crate::decisions::resume::ArchiverFault;
 use crate::ownership::Ownership;
 
-/// Limit for databases whose first copy waits for a change. A stop just after that change must have time to upload them.
+/// The first copy is deferred until a change only up to this total size of the databases. A stop just after that
+/// change must have time to upload them.
 const DEFERRED_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,11 +32,12 @@ pub enum ReaderStep {
     Finished,
 }
 
-/// The time in which a reader and its check work together. Either ends it, at the latest when it is dropped.
+/// Flags shared by a reader and its check. Either side can end the reading phase, and does so when it is dropped.
 #[derive(Clone, Default)]
 struct Reading {
     has_ended: Arc<AtomicBool>,
-    /// The check has begun a step or a request since the reader last asked. It does neither while the store hangs.
+    /// The check has begun a step or a request since the reader last looked. This stays false while the store
+    /// hangs.
     has_advanced: Arc<AtomicBool>,
 }
 
@@ -129,7 +132,7 @@ impl Reader {
         Ok(ReaderStep::Read)
     }
 
-    /// Once the cluster has other members, their archivers may take over.
+    /// Stores the lineage once the cluster has other members, because their archivers need it to take over.
     fn publish(&mut self) {
         let context = &self.context;
         let has_peers = || {

@@ -1,5 +1,5 @@
-//! Tells all members how current the archive is: for their metrics, for `status`, and for archivers that stand by. A report
-//! says by when the next is due, so an archiver that has died shows as well.
+//! Reports to all members how current the archive is: for their metrics, for `status`, and for archivers that stand
+//! by. Each report includes the deadline for the next, so a dead archiver is noticed too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::{self, JoinHandle};
@@ -14,23 +14,24 @@ use super::context::{Context, LastVerification};
 use crate::decisions::POLL;
 use crate::decisions::health::is_own_node;
 
-/// The time between two reports, unless there is news.
+/// The time between two reports, unless the state changes.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time between two dials to a member that the leader does not hear. Each may hold up the dials of the local node.
+/// The time between two dials to a member that is out of contact with the leader. Each may delay the local node's
+/// own dials.
 const ABSENT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Limit for the members that are told: more than any cluster has, fewer than an answer could name.
+/// Limit for the members that get reports: more than any cluster has, but fewer than a response could list.
 const MEMBERS_MAX: usize = 64;
 
-/// What a member knows. That is nothing if it belongs to another cluster.
+/// A member's response to a report. It is empty if the member belongs to another cluster.
 #[derive(Default)]
 struct Answer {
     members: Vec<Server>,
     applied_index: Option<u64>,
     verification: LastVerification,
     leader: Option<String>,
-    /// The addresses of the voters and stand-bys that it does not hear, if it leads others.
+    /// If this member leads others: the addresses of the voters and stand-bys that are out of contact with it.
     absent: Option<BTreeSet<String>>,
 }
 
@@ -43,7 +44,7 @@ enum Link {
 }
 
 impl Link {
-    /// The link after its report, if that has ended.
+    /// If the report in progress has finished, adds its response to `answers`. Returns the link's new state.
     fn collect(self, answers: &mut Vec<Answer>) -> Self {
         match self {
             Self::Busy(call) if call.is_finished() => {
@@ -56,7 +57,7 @@ impl Link {
     }
 }
 
-/// Reports until the archiver is stopped. Each member is told on a thread of its own, since any may be slow.
+/// Sends reports until the archiver is stopped. Each member gets its own thread, since any of them may be slow.
 pub fn run(context: &Context, cluster: &Cluster) {
     introduce(context, cluster);
     let given = cluster.servers();
@@ -67,7 +68,8 @@ pub fn run(context: &Context, cluster: &Cluster) {
     let mut told = None;
     let mut reported_at = Duration::ZERO;
     let mut applied_index = None;
-    // The lists of members since the last report. That of a spare alone is old or empty.
+    // The union of the member lists received since the last report. One list is not enough: a spare's is outdated
+    // or empty.
     let mut listed = BTreeSet::new();
     while !context.is_finishing() {
         let mut answers = Vec::new();
@@ -99,7 +101,7 @@ pub fn run(context: &Context, cluster: &Cluster) {
                 reported_at = context.world.now();
                 listed = BTreeSet::new();
                 links.retain(|address, _| members.contains(address) || given.contains(address));
-                // Without a working connection, nobody would tell that a member is back.
+                // Without a working connection we would never learn that a member is back, so try them all.
                 if links.values().all(|link| matches!(link, Link::Failed(_))) {
                     absent.clear();
                 }
@@ -125,7 +127,8 @@ pub fn run(context: &Context, cluster: &Cluster) {
     }
 }
 
-/// Has a leading node expect its archiver's location and branch. A short run may end before the first regular report.
+/// Registers the archiver's location and branch with its own node, if that leads. A short run may end before the
+/// first regular report.
 pub fn introduce(context: &Context, cluster: &Cluster) {
     let state = context.health(|it| it.state(context.world.now(), context.world.wall()));
     let Some((times, health)) = state else { return };
@@ -137,7 +140,7 @@ pub fn introduce(context: &Context, cluster: &Cluster) {
     if !known.iter().any(|it| it.location == name && (health.branch.is_none() || it.branch == health.branch))
     {
         for address in cluster.servers() {
-            // Any later report makes up for it.
+            // A failure is harmless: any later report has the same effect.
             let _ = cluster.connect(address).and_then(|mut node| node.tell_archived(times, Some(&health)));
         }
     }
@@ -155,7 +158,8 @@ fn start(
     let call = thread::Builder::new().spawn(move || {
         let begun = Instant::now();
         match kept.map(|connection| send_report(connection, history, times, Some(&health))) {
-            // A member that has restarted fails at once, and a silent one is not worth a dial.
+            // Reconnect only after a quick failure, as from a member that has restarted. One that timed out is not
+            // worth a dial.
             Some(told) if told.is_ok() || begun.elapsed() >= INTERVAL => told,
             _ => send_report(cluster.connect(&address)?, history, times, Some(&health)),
         }
@@ -163,7 +167,8 @@ fn start(
     call.map_or_else(|_| Link::Failed(Instant::now()), Link::Busy)
 }
 
-/// Tells all members to expect this location no more, or none at all. Returns the errors of those that could not be told.
+/// Asks all members to stop expecting reports for this location, or for any location if it is `None`. Returns an
+/// error for each member that could not be informed.
 pub fn forget_archive(cluster: &Cluster, location: Option<String>) -> Vec<Error> {
     let report =
         cluster.servers().iter().find_map(|address| cluster.connect(address).ok()?.node_report().ok());
@@ -191,7 +196,7 @@ fn history_in(report: &Report) -> Option<u64> {
     report.get(item::CLUSTER_RECORD).map(|identity| identity.id.0)
 }
 
-/// Tells a node, if it is one of the cluster `history`.
+/// Sends a report to a node, if that belongs to the cluster `history`.
 fn send_report(
     mut connection: Connection,
     history: Option<u64>,
@@ -205,7 +210,7 @@ fn send_report(
     let members = connection.servers()?;
     let leader = connection.leader()?.map(|(_, address)| address);
     match connection.tell_archived(times, health) {
-        // Releases before 4 know no archives.
+        // Releases before 4 do not know this request.
         Ok(()) | Err(Error::Refused { code: dqlite_formats::protocol::code::PARSE, .. }) => {}
         Err(error) => return Err(error),
     }

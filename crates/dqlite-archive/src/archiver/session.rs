@@ -15,8 +15,8 @@ use crate::decisions::resume::ArchiverFault;
 use crate::ownership::Ownership;
 use crate::write::{Appender, Batcher, Chunk, PageCache};
 
-/// Its three parts advance independently. When the receiver or the uploader ends, the caller closes the pipeline, and runs
-/// the other to its end.
+/// The receiver, the uploader and upkeep advance independently. When the receiver or the uploader ends, the caller
+/// closes the pipeline, and runs the other one to completion.
 pub struct WriterSession {
     pub pipeline: Arc<Pipeline>,
     pub receiver: EventReceiver,
@@ -25,7 +25,7 @@ pub struct WriterSession {
 }
 
 impl WriterSession {
-    /// The first event of the stream has come. `found` is a survey that was just made.
+    /// `first` is the event already read from `stream`. `found` is a fresh survey, if the caller has one.
     pub fn new(
         context: &Arc<Context>,
         branch: Branch,
@@ -66,14 +66,14 @@ impl WriterSession {
 /// Why the receiver has ended.
 #[derive(Clone, Copy, Debug)]
 pub enum SessionEnd {
-    /// It has all that the archiver must store before it ends.
+    /// It has received all entries that must be stored before the archiver stops.
     Finished,
     Interrupted,
     /// The node cannot read a page.
     NodeDamaged,
 }
 
-/// Passes events on until the stream breaks or the session ends.
+/// Feeds events into the pipeline until the stream breaks or the session ends.
 pub struct EventReceiver {
     context: Arc<Context>,
     pipeline: Arc<Pipeline>,
@@ -121,7 +121,7 @@ impl EventReceiver {
 
 pub enum StoreStep {
     Stored,
-    /// There is no full chunk, and entries are not stored before this time has passed.
+    /// No chunk is full, and a partial one is not due until this time has passed.
     Idle(Duration),
     /// The next step tries again.
     Failed,
@@ -134,7 +134,7 @@ pub struct Uploader {
     pipeline: Arc<Pipeline>,
     appender: Appender,
     failed: Option<Chunk>,
-    /// When entries are stored next, and when the end of the archive is checked.
+    /// When the next partial chunk is stored. `check_due` is when the end of the archive is next checked.
     due: Duration,
     check_due: Duration,
     is_first: bool,
@@ -174,14 +174,14 @@ impl Uploader {
 
     fn take(&mut self, is_closed: bool, now: Duration) -> Option<Chunk> {
         let (chunk, keep_from) = self.pipeline.take(is_closed || now >= self.due)?;
-        // The rest of the interval is for the way here and to the store.
+        // The rest of the interval allows for the latency from the node and to the store.
         self.due = now + self.context.options.interval * 4 / 5;
         self.appender.keep_from(keep_from);
         Some(chunk)
     }
 
     fn write(&mut self, chunk: &Chunk, now: Duration) -> Result<(), ArchiverFault> {
-        // Before each record, unless they follow each other without a pause.
+        // Check that the last record still exists before each write, unless writes come in quick succession.
         if now >= self.check_due {
             self.appender.check_end()?;
             self.check_due = self.context.world.now() + self.context.options.interval.min(RETRY) / 2;

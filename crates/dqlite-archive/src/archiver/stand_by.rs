@@ -1,4 +1,5 @@
-//! An archiver that does not write: it finds out for `decisions::failover` whether another one does.
+//! An archiver that stands by. It finds out whether another one is writing, and `decisions::failover` decides when
+//! to take over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub fn starts_at_once(context: &Context) -> bool {
 pub struct StandBy {
     context: Arc<Context>,
     failover: Failover,
-    /// The first record that is not known to exist. `None` unless it stands by.
+    /// The first record that is not known to exist. `None` unless this archiver is standing by.
     next: Option<u64>,
 }
 
@@ -63,8 +64,8 @@ impl StandBy {
         Ok(newest.map_or(0, |newest| newest + 1))
     }
 
-    /// Looks for a writer whose last record is in this store. One path may be another directory on each machine, and one
-    /// volume may have several paths.
+    /// Looks for a writer whose last record is in this store. Comparing locations is not enough: one path may be a
+    /// different directory on each machine, and one volume may have several paths.
     fn ask_nodes(&mut self, branch: &mut Branch, next: &mut u64) -> anyhow::Result<()> {
         let context = &self.context;
         let trusted = self.failover.trusted();
@@ -105,8 +106,8 @@ impl StandBy {
         Ok(())
     }
 
-    /// Moves `next` past the newest record, and returns whether that is a new one with commits of this cluster. S3 bills a
-    /// listing like twelve reads.
+    /// Moves `next` past the newest record, and returns whether that is a new one with commits of this cluster. It
+    /// probes with reads, because on S3 a listing costs as much as twelve of them.
     fn has_grown(&self, log: &Log, next: &mut u64) -> Result<bool, ArchiverFault> {
         let mut newest = None;
         let mut step = 1;
@@ -128,7 +129,7 @@ impl StandBy {
     }
 }
 
-/// Archivers and nodes of release 5 name no location.
+/// Whether the summary is about this archiver's location. An empty location matches, since release 5 reports none.
 fn has_own_name(context: &Context, archive: &ArchiveSummary) -> bool {
     archive.location.is_empty() || archive.location == ArchiveHealth::clean(&context.options.location)
 }

@@ -58,11 +58,11 @@ impl Archiver {
         Ok(Self { context, outcome })
     }
 
-    /// Ends the archiver. Succeeds once the store has all entries up to this index, by whichever writer.
+    /// Stops the archiver. Succeeds once the store has all entries up to `index`, whichever archiver wrote them.
     pub fn finish(&self, index: u64, limit: Duration) -> anyhow::Result<()> {
         let begun = Instant::now();
         self.context.finish(index, limit);
-        // The node may stop before the wait ends.
+        // Ask now, because the node may stop before the wait ends.
         let is_unchanged = self.context.is_unchanged_at(index);
         let outcome = self.wait(limit.saturating_sub(begun.elapsed()));
         let outcome = outcome.unwrap_or_else(|| match self.context.health(|it| it.obstacle()) {
@@ -73,7 +73,8 @@ impl Archiver {
         if is_unchanged { Ok(()) } else { outcome }
     }
 
-    /// The outcome, if the archiver ends within `limit`. Without [`Self::finish`], that is an error which time does not cure.
+    /// Returns the outcome if the archiver ends within `limit`. Unless [`Self::finish`] was called, that is a
+    /// permanent error.
     pub fn wait(&self, limit: Duration) -> Option<anyhow::Result<()>> {
         match self.outcome.recv_timeout(limit) {
             Ok(outcome) => Some(outcome.map_err(Into::into)),
@@ -102,7 +103,7 @@ fn run(context: &Arc<Context>) -> Result<(), ArchiverFault> {
     }
 }
 
-/// The thread is not joined, so no request of it delays a commit or a stop.
+/// Runs the check on a thread that is never joined, so its requests cannot delay a commit or a stop.
 fn start_check(context: &Arc<Context>, mut check: SourceCheck) {
     let shared = Arc::clone(context);
     let run = move || {
@@ -110,13 +111,13 @@ fn start_check(context: &Arc<Context>, mut check: SourceCheck) {
             shared.pause(pause);
         }
     };
-    // Dropping the check ends the reader, and the cluster gets a timeline of its own.
+    // If the spawn fails, the check is dropped. That ends the reader, and the cluster gets a timeline of its own.
     if let Err(error) = Builder::new().name("archive-upkeep".to_owned()).spawn(run) {
         context.warn(format_args!("the restored timeline cannot be checked: {error}"));
     }
 }
 
-/// A slow store does not hold up the stream, and upkeep holds up neither.
+/// Runs a session on three threads, so that a slow store does not block the stream, and upkeep blocks neither.
 fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, ArchiverFault> {
     let WriterSession { pipeline, mut receiver, mut uploader, mut upkeep } = session;
     let store = || {
@@ -142,7 +143,7 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
         let closing = CloseOnDrop(&pipeline);
         let named = |name: &str| Builder::new().name(name.to_owned());
         let storing = named("archive-store").spawn_scoped(scope, store).map_err(anyhow::Error::from)?;
-        // It is not joined: it may be in the middle of a long deletion, which is safe at any time.
+        // This thread is not joined: it may be in the middle of a long deletion, which is safe at any time.
         named("archive-upkeep").spawn(keep_up).map_err(anyhow::Error::from)?;
         let end = loop {
             pipeline.wait_for_space();

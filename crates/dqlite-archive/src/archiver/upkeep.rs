@@ -1,4 +1,5 @@
-//! Checks, bases and retention beside the stream of entries, as `decisions::schedule` makes them due.
+//! Upkeep: the checks, new bases and expiry that run concurrently with the stream of entries. `decisions::schedule`
+//! decides when each is due.
 
 mod closing;
 
@@ -26,13 +27,13 @@ use crate::seeded::{self, ArchiveBug};
 use crate::store::Yielding;
 use crate::write::{Auditor, Depth, ReadBack, ReadOutcome, Retention, check_end, is_base_due};
 
-/// The read-back saves its cursor after so many objects.
+/// The read-back saves its cursor after this many objects.
 const CURSOR_OBJECTS: u64 = 64;
 
 /// A base that is under way.
 enum NewBase {
     Copying(Box<BaseCopy>),
-    /// It waits for its record, which has at least this number.
+    /// The parts are stored, but the record is not. It will have at least this number.
     Uploaded(u64),
 }
 
@@ -43,7 +44,7 @@ pub struct Upkeep {
     priority: Priority,
     schedule: Schedule,
     ownership: Option<Ownership>,
-    /// The newest record at the last look at the claims.
+    /// The number of the newest record when the claims were last checked.
     watched: Option<u64>,
     closing: Closing,
     verification: LastVerification,
@@ -69,7 +70,7 @@ impl Upkeep {
         }
         let now = context.world.now();
         let mut schedule = Schedule::new(context.options.interval, context.options.reads_back, now);
-        // The first watch makes a bounded survey if it has none.
+        // Postpone the full survey. If there is no survey yet, the first watch makes a bounded one.
         schedule.handle_survey(0, now);
         context.update_journal(|journal, wall| {
             if journal.read_back_due > 0 {
@@ -97,7 +98,8 @@ impl Upkeep {
         }
     }
 
-    /// Does what is due. Returns the time until the next step, unless a record comes first; `None` after the session.
+    /// Runs the tasks that are due. Returns how long to wait unless a record is stored first, or `None` once the
+    /// session has ended.
     pub fn step(&mut self) -> Option<Duration> {
         if self.pipeline.is_closed() {
             if let Some(NewBase::Copying(copy)) = self.base.take() {
@@ -138,7 +140,8 @@ impl Upkeep {
             UpkeepTask::Survey | UpkeepTask::Watch => self.watch(last, task),
             UpkeepTask::Audit(depth) => self.audit(last, depth),
             UpkeepTask::ReadBack => self.read_back(last),
-            // A sweep would take the parts of a base for abandoned. The archiver that wrote `last` may be uploading one.
+            // A sweep would mistake the parts of an unfinished base for abandoned ones. If another archiver wrote
+            // `last`, that one may be uploading a base.
             UpkeepTask::Expire if self.base.is_some() || !self.pipeline.is_own(last) => return,
             UpkeepTask::Expire => self.expire(last),
             UpkeepTask::Base => self.advance_base(last),
@@ -154,7 +157,7 @@ impl Upkeep {
                     health.handle_restorable_since(restorable_since);
                 });
             }
-            // The next session finds out whose record it is.
+            // The next session finds out who wrote the newer record.
             Err(ArchiverFault::Overtaken) => self.pipeline.close(),
             Err(fault @ ArchiverFault::EndLost(_)) => {
                 self.fail(Activity::Repair, &fault);
@@ -170,7 +173,8 @@ impl Upkeep {
 
     fn watch(&mut self, last: &RecordHeader, task: UpkeepTask) -> Result<(), ArchiverFault> {
         let log = self.context.log(self.branch);
-        // A writer that is not idle finds both out with its next record.
+        // Check for a lost last record and for another writer. A busy writer notices both when it stores its next
+        // record.
         let is_idle = || self.pipeline.is_stored() && self.pipeline.last() == Some(*last);
         if is_idle() {
             check_end(&log, last)?;
@@ -206,14 +210,15 @@ impl Upkeep {
         Ok(())
     }
 
-    /// Claims the location if this cluster may. That never yields, since it takes a timeline that it cannot read for data.
+    /// Claims the location if this cluster is allowed to. It bypasses the interruptible store, because a timeline
+    /// that cannot be read is assumed to have data.
     fn settle(&self, found: Ownership) -> anyhow::Result<Ownership> {
         ownership::settle(&self.context.store, self.branch, found, self.context.as_ref())
     }
 
     fn is_current(&self, known: &Ownership) -> anyhow::Result<bool> {
         let Log { store, timeline } = &self.context.log(self.branch);
-        // A volume may have come or gone during the first copy.
+        // A volume may have been mounted or unmounted during the first copy.
         if self.watched.is_none()
             && ownership::newest_claim(store.as_ref())?.unwrap_or(0) != known.claim_number()
         {
@@ -265,7 +270,7 @@ impl Upkeep {
         }
         self.read_back = None;
         self.schedule.handle_pass(objects, bytes, self.now());
-        // After damage the pass stays due there, in case this run ends before the repair.
+        // After damage, the journal keeps the pass due at this cursor, in case this run ends before the repair.
         let pause = match self.schedule.read_back_in(self.now()) {
             Some(pause) if is_done => pause,
             _ => Duration::ZERO,
@@ -332,7 +337,7 @@ impl Upkeep {
         self.update_health(|health| health.handle_failure(activity, &error.to_string(), self.now()));
     }
 
-    /// A result that comes after the session would overwrite that of the next.
+    /// Does nothing once the session has ended: a late result would overwrite that of the next session.
     fn update_health(&self, update: impl FnOnce(&mut ArchiverHealth)) {
         self.context.health(|health| {
             if !self.pipeline.is_closed() {
@@ -341,7 +346,7 @@ impl Upkeep {
         });
     }
 
-    /// After the session, the directory may belong to the next node.
+    /// Does nothing once the session has ended, since another node may be using the directory by then.
     fn update_journal(&self, change: impl FnOnce(&mut Journal, u64)) {
         if !self.pipeline.is_closed() {
             self.context.update_journal(change);
@@ -387,7 +392,7 @@ impl Priority {
         Self { state, log: Log { store, timeline: branch.timeline() } }
     }
 
-    /// The timeline, for tasks that take many requests. Those fail while [`Self::must_yield`].
+    /// The timeline, for tasks that make many requests. Its requests fail while [`Self::must_yield`] is true.
     pub fn log(&self) -> &Log {
         &self.log
     }
@@ -396,7 +401,7 @@ impl Priority {
         self.state.must_yield()
     }
 
-    /// From now on, all tasks are those of the stop.
+    /// From now on all tasks belong to the stop, so the stop no longer interrupts them.
     pub fn handle_closing(&self) {
         self.state.is_closing.store(true, Ordering::Relaxed);
     }

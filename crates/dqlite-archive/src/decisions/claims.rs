@@ -1,6 +1,10 @@
-//! Who owns a location. A restore, the archiver's health and `verify` all ask [`Ownership::owner`].
+//! Decides who owns a location. A restore, the archiver's health and `verify` all ask [`Ownership::owner`].
 //!
-//! Invariant: a timeline claims by itself at most once, so two clusters never take a location from each other in turn.
+//! A *plain restore* is one for which the operator names neither a timeline nor a moment. It uses the owner's
+//! timeline.
+//!
+//! Invariant: without an operator, a timeline claims at most once. So two clusters never keep taking a location
+//! from each other.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +15,7 @@ use crate::Damage;
 use crate::format::claim::Claim;
 use crate::seeded::{self, ArchiveBug};
 
-/// What the operator has said about a timeline that must not claim by itself.
+/// Whether a timeline needs an operator's confirmation before it may claim the location, and whether it has one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Confirmation {
     #[default]
@@ -34,11 +38,11 @@ pub struct TimelineEnd {
 /// What an archiver does about a location that has no claim of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimStep {
-    /// The archive is of release 4 or 5: claim it for its newest cluster, whichever that is.
+    /// Release 4 or 5 wrote the archive: claim it for its newest cluster, which need not be this one.
     Adopt,
-    /// Claim it, unless the cluster began empty beside data.
+    /// Claim the location, unless the cluster began empty and another timeline has data.
     Claim,
-    /// Mark the cluster as unconfirmed if it began empty beside data. It must not claim in any case.
+    /// Do not claim. Mark the cluster as unconfirmed if it began empty and another timeline has data.
     MarkIfEmpty,
     /// Mark it as unconfirmed, like the cluster that it was recovered from.
     Mark,
@@ -66,7 +70,7 @@ impl Ownership {
         let claim = match &self.claim {
             None => return Ok(None),
             Some((_, Ok(claim))) => claim,
-            // There is nothing to choose.
+            // With a single timeline, a damaged claim does not matter.
             Some((_, Err(_))) if self.timelines.len() == 1 => return Ok(self.written().next()),
             Some((_, Err(damage))) => return Err(Ambiguity::DamagedClaim(damage.clone())),
         };
@@ -116,7 +120,7 @@ impl Ownership {
         self.written().filter(|id| *id != owner && self.has_grown(*id) && end(*id) == 0).collect()
     }
 
-    /// The claimant, or the previous owner while the claimant has never had a record.
+    /// The claimant if it has records, or the previous owner while the claimant has never had one.
     fn written_claimant(&self, claim: &Claim) -> Option<u64> {
         let was_empty = claim.end_of(claim.timeline) == Some(0);
         let previous = if was_empty { claim.previous } else { None };
@@ -124,7 +128,8 @@ impl Ownership {
         owners.find(|id| self.end(*id).next_record > 0)
     }
 
-    /// `None` if a plain restore takes this timeline of the cluster `history`, or will once it has a record.
+    /// Why a plain restore might not use this timeline of the cluster `history`. `None` if it does, or will once
+    /// the timeline has a record.
     pub fn dispute(&self, timeline: u64, history: u64) -> Option<Dispute> {
         Some(match (self.intact_claim(), self.owner()) {
             (Some(claim), Err(both @ Ambiguity::BothAlive { .. })) if claim.timeline == timeline => {
@@ -163,7 +168,8 @@ impl Ownership {
         self.end(timeline).confirmation == Confirmation::Missing
     }
 
-    /// Whether a copy of another timeline's disks has written this one, and no operator has chosen it.
+    /// Whether this timeline was written by a cluster on a copy of another's disks, and no operator has confirmed
+    /// it.
     pub fn is_unconfirmed_branch(&self, timeline: u64) -> bool {
         let follows = |history| Branch { history, number: 1 }.timeline() == timeline;
         self.is_unconfirmed(timeline) && !self.is_confirmed(timeline) && self.timelines().any(follows)
@@ -175,7 +181,8 @@ impl Ownership {
             || self.intact_claim().is_some_and(|claim| claim.timeline == timeline && claim.is_confirmed)
     }
 
-    /// The steps to try in order, until one changes the store. `remembered` is what the nodes know as archived here.
+    /// The steps to try in order, until one changes the store. `remembered` is the branch that was archived in this
+    /// location, according to the nodes.
     pub(crate) fn steps(&self, own: Branch, remembered: Option<Branch>) -> Vec<ClaimStep> {
         let remembered = if seeded::has(ArchiveBug::ClaimIsForgotten) { None } else { remembered };
         let end = self.end(own.timeline());
@@ -195,7 +202,7 @@ impl Ownership {
             return vec![ClaimStep::Mark];
         }
         if remembered.is_some_and(|known| known.history == own.history || self.claim.is_none()) {
-            // What it remembers may be the mount point that this volume now covers.
+            // The nodes may remember an archive in the bare mount point, which this volume now hides.
             return if is_undecided { vec![ClaimStep::MarkIfEmpty] } else { Vec::new() };
         }
         let is_new = claim.is_some() || end.next_record == 0;
@@ -249,19 +256,20 @@ impl Ownership {
         later.find(|id| self.end(*id).next_record > 0)
     }
 
-    /// The timelines that need a mark, since a bounded survey would miss their new records. The `running` one may write at any time.
+    /// The timelines that need a late-writer marker, since a bounded survey would miss their new records. The
+    /// `running` one counts even if it has not grown, since it may write at any time.
     pub(crate) fn unmarked_late_writers(&self, running: u64) -> Vec<u64> {
         let Some(claim) = self.intact_claim() else { return Vec::new() };
         let is_late = |id: &u64| (*id == running || self.has_grown(*id)) && !self.end(*id).is_marked_late;
         claim.ends.keys().copied().filter(|id| claim.final_end_of(*id).is_some()).filter(is_late).collect()
     }
 
-    /// The newest claimant, if its first record may still be on its way.
+    /// The newest claimant, if it has no record yet. It may still be uploading its first.
     pub(crate) fn claimant_without_records(&self) -> Option<u64> {
         self.intact_claim().map(|claim| claim.timeline).filter(|id| self.end(*id).next_record == 0)
     }
 
-    /// The cluster that has claimed the location without this record of a timeline.
+    /// The other cluster that has claimed the location, if its claim does not cover this record of `timeline`.
     pub(crate) fn claimant_without(&self, timeline: u64, record: u64) -> Option<u64> {
         let claim = self.intact_claim().filter(|claim| claim.timeline != timeline)?;
         (claim.end_of(timeline)? <= record).then_some(claim.timeline)
@@ -273,7 +281,7 @@ impl Ownership {
             || self.intact_claim().is_some_and(|claim| claim.ends.contains_key(&timeline))
     }
 
-    /// This claim was stored as the next one.
+    /// Records that `claim` was stored as the next claim.
     pub(crate) fn handle_claim(&mut self, claim: Claim) {
         self.claim = Some((self.claim_number() + 1, Ok(claim)));
         for end in self.timelines.values_mut() {
@@ -288,7 +296,8 @@ impl Ownership {
         end.has_only_new_bases = false;
     }
 
-    /// The timelines that wait for `confirm`. An unconfirmed cluster from before the newest claim was given up.
+    /// The timelines that wait for `confirm`. An unconfirmed cluster that predates the newest claim counts as
+    /// abandoned.
     pub(crate) fn awaiting_confirmation(&self) -> Vec<u64> {
         let awaits = |id: &u64| match self.intact_claim() {
             Some(claim) => self.is_unconfirmed(*id) && !claim.ends.contains_key(id),
@@ -297,7 +306,8 @@ impl Ownership {
         self.timelines.keys().copied().filter(awaits).collect()
     }
 
-    /// The previous owner, and the record of it that would prove that it is still alive.
+    /// The previous owner and the number of its next record. If that record appears, the previous owner is still
+    /// running.
     pub(crate) fn sign_of_life(&self) -> Option<(u64, u64)> {
         let claim = self.intact_claim().filter(|claim| !claim.is_confirmed)?;
         claim.previous.map(|id| (id, self.end(id).next_record))

@@ -1,4 +1,4 @@
-//! Why a location has no clear owner, or another one.
+//! The reasons why a location has no clear owner, or is owned by another cluster.
 
 use std::fmt;
 
@@ -30,10 +30,11 @@ impl fmt::Display for Ambiguity {
     }
 }
 
-/// Why a plain restore cannot be relied on to take a running cluster. `confirm` ends each but `Outdated`.
+/// Why a plain restore might not use a running cluster's timeline. `confirm` resolves all of these except
+/// `Outdated`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dispute {
-    /// With the timeline that a restore takes.
+    /// The cluster began empty although the archive had data. The value is the timeline that a restore uses.
     BeganEmpty(Option<u64>),
     Diverged,
     ClaimedBy(u64),

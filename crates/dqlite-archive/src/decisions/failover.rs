@@ -1,7 +1,8 @@
-//! When an archiver that stands by takes over: at once if its node leads, else when no other does the work.
+//! Decides when an archiver that stands by takes over: at once if its node leads, otherwise when no other archiver
+//! is writing.
 //!
-//! It learns of the writer from the nodes, which costs the store nothing. Without good news from there, it checks whether
-//! the archive grows: nodes and archivers of release 4 name no writer.
+//! It learns of the writer from the nodes, which needs no request to the store. If they report no active writer, it
+//! checks whether the archive grows, because nodes and archivers of release 4 never report one.
 
 use std::time::Duration;
 
@@ -10,10 +11,11 @@ use dqlite_formats::protocol::archived::{ArchiveHealth, ArchiveSummary};
 use super::{FAILOVER_GRACE, POLL};
 use crate::seeded::{self, ArchiveBug};
 
-/// The time between two questions about the writer.
+/// How often to ask the nodes about the writer.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The least time between two looks for a writer's records in a store of the same name. It is well within the allowed lag.
+/// The minimum time between two checks for the records of a writer whose store has the same name. It is well within
+/// the allowed lag.
 const RECHECK: Duration = Duration::from_secs(15);
 
 const BACKOFF_MAX: Duration = Duration::from_secs(3600);
@@ -29,7 +31,7 @@ pub enum FailoverStep {
     Write,
 }
 
-/// The report of another archiver that stores, if it is news, and its age.
+/// The report of another archiver that is storing commits, and its age, if that report is recent.
 pub fn active_writer(archive: &ArchiveSummary, own: u64) -> Option<(&ArchiveHealth, Duration)> {
     let (health, age) = archive.reported.as_ref().map(|(health, age)| (health, Duration::from_secs(*age)))?;
     (age < FAILOVER_GRACE && health.writer != own && health.is_storing).then_some((health, age))
@@ -43,7 +45,7 @@ pub struct Failover {
     heard: Duration,
     /// The writer whose last record was found in this store.
     trusted: Option<u64>,
-    /// That record's upload, and when it was found.
+    /// The upload ID of that record, and when it was found.
     found: (u64, Duration),
     /// How long the leader's archiver leaves the work to another. It doubles with each attempt: a busy writer wins every
     /// race against one that needs longer than the interval to find the end of the archive.
@@ -59,14 +61,15 @@ impl Failover {
         self.trusted
     }
 
-    /// Whether to look for the writer's last record in this store. A copy of its store has the earlier ones too.
+    /// Whether to look for the writer's last record in this store. An earlier match does not last: this store may
+    /// be a copy of the writer's.
     pub fn needs_proof(&self, health: &ArchiveHealth, has_same_name: bool, now: Duration) -> bool {
         let (upload, at) = self.found;
         let is_due = upload != health.upload && (!has_same_name || now >= at + RECHECK);
         self.trusted != Some(health.writer) || (is_due && !seeded::has(ArchiveBug::SharedStoreIsCheckedOnce))
     }
 
-    /// This store has the writer's last record.
+    /// Records that this store has the writer's last record.
     pub fn handle_proof(&mut self, health: &ArchiveHealth, now: Duration) {
         self.found = (health.upload, now);
     }
@@ -79,7 +82,7 @@ impl Failover {
         self.trusted = None;
     }
 
-    /// Another archiver wrote to this store at that time, or made its first copy.
+    /// Records that another archiver was writing to this store, or making its first copy, at the time `at`.
     pub fn handle_writer(&mut self, health: &ArchiveHealth, at: Duration) {
         self.heard = self.heard.max(at);
         self.trusted = (health.upload != 0).then_some(health.writer);
@@ -98,7 +101,7 @@ impl Failover {
         }
         let is_silent = self.asked.saturating_sub(self.heard) >= self.interval + FAILOVER_GRACE;
         match self.trusted {
-            // A writer that has reported until now is gone, whatever it stored after its last report.
+            // A writer that has stopped reporting is gone, even if it stored more after its last report.
             Some(_) if is_silent => FailoverStep::Write,
             None if is_silent => FailoverStep::CheckGrowth,
             _ if now < (self.asked + ASK_INTERVAL).min(self.heard + self.interval + FAILOVER_GRACE) => {

@@ -1,6 +1,8 @@
-//! What an archiver tells the nodes and its log: would a plain restore, with the current key, give the newest state?
+//! What an archiver reports to the nodes and logs: would a plain restore, with the current key, produce the newest
+//! state?
 //!
-//! The lag is measured with log indexes and the monotonic clock, so no wall clock can hide or fake it.
+//! The lag is measured with log indexes and the monotonic clock, so a wrong wall clock can neither hide nor fake
+//! it.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -16,10 +18,11 @@ use crate::format::header::{Base, RecordHeader};
 use crate::seeded::{self, ArchiveBug};
 use crate::{Damage, Moment};
 
-/// How far the archive may lag, beside two intervals, before it counts as stuck. It allows for an election and a failover.
+/// How far the archive may lag, in addition to two intervals, before it counts as stuck. This allows for an
+/// election and a failover.
 const LAG_MAX: Duration = Duration::from_secs(30);
 
-/// The least time between two lines about a failure that goes on.
+/// The minimum time between two log lines about a persistent failure.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Limit for samples of the cluster's progress. Older ones are far beyond the allowed lag.
@@ -31,12 +34,12 @@ pub enum Notice {
     Warning(String),
 }
 
-/// What can fail for a while.
+/// A kind of work whose failures are tracked separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
     Follow,
     Store,
-    /// Continuing what the archive has.
+    /// Resuming at the end of the existing archive.
     Resume,
     /// Making the newest state restorable again.
     Repair,
@@ -52,19 +55,19 @@ pub enum Activity {
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Phase {
-    /// It does not know the state of the archive yet, and reports only bad news.
+    /// The archiver does not know the state of the archive yet, and reports only problems.
     Preparing,
     /// The cluster has changed nothing since its restore, and the archiver checks the timeline that it came from.
     Reading,
-    /// It makes a copy, before which it can store no commit.
+    /// The archiver is uploading a copy, and can store no commit until that is complete.
     Copying,
     Writing,
-    /// Another archiver reports. If that knows the same store by another name, this one repeats its report.
+    /// Another archiver reports. If it has a different name for the same store, this one forwards its report.
     StandingBy(Option<Box<(Archived, ArchiveHealth)>>),
 }
 
-/// Whether a node with this identity is one of the cluster `history`, as far as is known. A member may have been recovered or
-/// restored, and still have its address.
+/// Whether a node with this identity belongs to the cluster `history`, as far as is known. A member may have been
+/// recovered or restored into another cluster, and kept its address.
 pub fn is_own_node(history: Option<u64>, node: Option<&ClusterIdentity>) -> bool {
     let theirs = node.filter(|it| it.is_binding() || it.replaces_another()).map(|it| it.id.0);
     history.zip(theirs).is_none_or(|(own, theirs)| own == theirs)
@@ -73,9 +76,9 @@ pub fn is_own_node(history: Option<u64>, node: Option<&ClusterIdentity>) -> bool
 
 /// What does not change while an archiver runs.
 pub struct HealthConfig {
-    /// A random number that tells this archiver from others.
+    /// A random number that identifies this archiver.
     pub writer: u64,
-    /// Where it runs, for the operator.
+    /// Where the archiver runs, as shown to the operator.
     pub host: String,
     pub location: String,
     /// The file with the secret key.
@@ -92,10 +95,12 @@ struct Failure {
 }
 
 impl Failure {
-    /// What `status` says about it, if anything. It `lasts` if it is more than a hiccup of the store.
+    /// The text that `status` shows for this failure, if any. `lasts` means that it is more than a brief outage of
+    /// the store.
     fn problem(&self, lasts: bool) -> Option<String> {
         let (counts, effect) = match self.activity {
-            // The first shows as lag. The second loses nothing, and stores forbid it on purpose.
+            // A failure to follow shows up as lag. A failure to expire loses nothing, and some stores forbid
+            // deletion on purpose.
             Activity::Follow | Activity::Expire => return None,
             Activity::Store => (lasts, "is stuck"),
             Activity::Resume => (true, "is stuck"),
@@ -116,25 +121,26 @@ struct Findings {
     foreign_keys: Option<u64>,
     /// `None` until the claims are read.
     ownership: Option<Result<(), Conflict>>,
-    /// The cluster that has claimed the location without the commits that were stored last.
+    /// Another cluster that has claimed the location, and lacks the commits that were stored last.
     replaced_by: Option<u64>,
 }
 
 pub struct ArchiverHealth {
     config: HealthConfig,
     phase: Phase,
-    /// The identity of the cluster that it follows.
+    /// The identity of the cluster that the archiver follows.
     history: Option<u64>,
-    /// When it started, or last stood by.
+    /// When the archiver started, or last stopped standing by.
     active_since: Duration,
     found: Findings,
     /// The branch for which the claims were last read, and the result.
     archived: Option<(Branch, Option<Conflict>)>,
-    /// The last base that could not be restored with its entries. The next session may not find that out soon.
+    /// The last base that could not be restored with its entries. It is kept across sessions, since the next may
+    /// take long to find the damage again.
     damaged: Option<(Base, Damage)>,
-    /// The archive has every commit up to then.
+    /// The archive has every commit made up to this time.
     complete_at: Option<Duration>,
-    /// Indexes that the archive has not reached, and when the cluster had no later ones.
+    /// Indexes that the archive has not reached, each with a time at which it was the cluster's latest.
     samples: VecDeque<(u64, Duration)>,
     failing: Vec<Failure>,
     notices: VecDeque<Notice>,
@@ -157,7 +163,7 @@ impl ArchiverHealth {
         }
     }
 
-    /// What to tell the nodes, if anything. `wall` is the time since 1970.
+    /// The report to send to the nodes, if there is one. `wall` is the time since 1970.
     pub fn report(&self, now: Duration, wall: Duration) -> Option<(Archived, ArchiveHealth)> {
         self.state(now, wall).filter(|(_, health)| match self.phase {
             Phase::StandingBy(_) => true,
@@ -168,7 +174,7 @@ impl ArchiverHealth {
         })
     }
 
-    /// As [`Self::report`], but also while it knows too little to have news.
+    /// Like [`Self::report`], but also returns a state while too little is known for a regular report.
     pub fn state(&self, now: Duration, wall: Duration) -> Option<(Archived, ArchiveHealth)> {
         let HealthConfig { writer, interval, keep_for, .. } = &self.config;
         let found = &self.found;
@@ -223,7 +229,7 @@ impl ArchiverHealth {
         self.notices.pop_front()
     }
 
-    /// What this archiver has archived in its location.
+    /// The branch that this archiver has archived in its location.
     pub fn branch(&self) -> Option<Branch> {
         self.archived.as_ref().map(|(branch, _)| *branch)
     }
@@ -233,13 +239,13 @@ impl ArchiverHealth {
         self.found.last.is_some_and(|last| Some(last.base.number) == self.found.foreign_keys)
     }
 
-    /// The newest base by its number, if it or its entries are known to be damaged.
+    /// The number of the newest base and its damage, if it or its entries are known to be damaged.
     pub fn known_damage(&self) -> Option<(u64, Damage)> {
         let (base, damage) = self.damaged.as_ref()?;
         (self.found.last?.base == *base).then(|| (base.number, damage.clone()))
     }
 
-    /// Why the commits that were stored last may be lost all the same.
+    /// Why a restore might miss the last commits even though they were stored.
     pub fn loss(&self) -> Option<String> {
         let dispute = self.archived.as_ref().and_then(|(_, conflict)| Some(&conflict.as_ref()?.dispute));
         let elsewhere = dispute.filter(|it| **it == Dispute::ClaimMissing).map(ToString::to_string);
@@ -261,14 +267,15 @@ impl ArchiverHealth {
         text(Activity::Store).or_else(|| text(Activity::Follow))
     }
 
-    /// What it has found for one cluster says nothing about the next.
+    /// Records which cluster the archiver follows, and discards any findings about a previous one.
     pub fn handle_history(&mut self, history: u64) {
         if self.history.replace(history) != Some(history) {
             self.found = Findings::default();
         }
     }
 
-    /// The state of the `source` of an unchanged cluster. That is `None` in a location without claims, which the nodes must not miss.
+    /// Records the state of the timeline from which an unchanged cluster was restored. `source` is `None` if the
+    /// location has no claims, so that the nodes do not expect to find one later.
     pub fn handle_source(
         &mut self,
         source: Option<Branch>,
@@ -296,11 +303,11 @@ impl ArchiverHealth {
         self.phase = phase;
     }
 
-    /// Takes the end of the archive, as a new session finds it.
+    /// Records the end of the archive, as a new session finds it.
     pub fn handle_end(&mut self, last: Option<RecordHeader>, has_foreign_keys: bool) {
         let foreign_keys = if has_foreign_keys { last.map(|last| last.base.number) } else { None };
         self.found = Findings { last, foreign_keys, ..Findings::default() };
-        // The session may have no reason to repeat this work.
+        // Forget failures of upkeep: the new session may never repeat that work, and so never clear them.
         let upkeep =
             [Activity::Watch, Activity::ReadBack, Activity::Base, Activity::BasePart, Activity::Expire];
         self.failing.retain(|it| !upkeep.contains(&it.activity));
@@ -312,7 +319,7 @@ impl ArchiverHealth {
         self.settle_samples();
     }
 
-    /// The cluster had committed nothing after this index at that time.
+    /// Records that the cluster had committed nothing after `index` at the time `at`.
     pub fn handle_committed(&mut self, index: u64, at: Duration) {
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
@@ -321,7 +328,7 @@ impl ArchiverHealth {
         self.settle_samples();
     }
 
-    /// The archive has all that the cluster has committed.
+    /// Records that the archive has everything that the cluster has committed.
     pub fn handle_complete(&mut self, now: Duration) {
         self.complete_at = Some(now);
     }
@@ -336,13 +343,13 @@ impl ArchiverHealth {
         }
     }
 
-    /// An object that this base or its entries need is missing or corrupt.
+    /// Records that an object needed by this base or its entries is missing or corrupt.
     pub fn handle_damage(&mut self, base: Base, damage: &Damage, now: Duration) {
         self.damaged = Some((base, damage.clone()));
         self.handle_failure(Activity::Repair, &damage.to_string(), now);
     }
 
-    /// An audit has found all that the newest state needs.
+    /// Records that an audit has found every object that the newest state needs.
     pub fn handle_restorable(&mut self) {
         self.damaged = None;
         self.handle_success(Activity::Repair);
@@ -352,7 +359,7 @@ impl ArchiverHealth {
         self.found.restorable_since = moment;
     }
 
-    /// Notes a failure, and logs it unless that was done just now.
+    /// Records a failure, and logs it unless one of the same activity was logged recently.
     pub fn handle_failure(&mut self, activity: Activity, error: &str, now: Duration) {
         let text = error.to_owned();
         match self.failing.iter_mut().find(|known| known.activity == activity) {
@@ -380,12 +387,12 @@ impl ArchiverHealth {
 
     fn problem(&self, now: Duration) -> Option<String> {
         let lasts = |it: &Failure| now.saturating_sub(it.since) >= self.config.interval + FAILOVER_GRACE;
-        // A store that takes no commits explains all else.
+        // A failure to store commits comes first, since it explains all others.
         let stuck = self.failing.iter().filter(|it| it.activity == Activity::Store);
         let failure = stuck.chain(&self.failing).find_map(|it| it.problem(lasts(it)));
         let keys = "the archive needs the previous key until a new base is complete";
         let own = failure.or_else(|| self.needs_new_keys().then(|| keys.to_owned()));
-        // `confirm` refuses a timeline without objects.
+        // Do not suggest `confirm` yet: it refuses a timeline without objects.
         let early = match (&self.found.ownership, self.found.last) {
             (
                 Some(Err(Conflict {
@@ -402,7 +409,7 @@ impl ArchiverHealth {
         self.dispute_with(Conflict::remedy)
     }
 
-    /// The nodes cut a long problem, so only the log has all commands then.
+    /// Nodes truncate a long problem, so it gets the short remedy. Only the log then has all commands.
     fn reported_dispute(&self) -> Option<String> {
         let fits = |text: &String| ArchiveHealth::clean(text).len() == text.len();
         self.dispute().filter(fits).or_else(|| self.dispute_with(Conflict::short_remedy))
@@ -430,7 +437,8 @@ impl ArchiverHealth {
     }
 
     fn settle_samples(&mut self) {
-        // Before a session, the end may be that of a copy of this cluster, or lack its base.
+        // Before a session, the last record proves nothing: it may be from a clone of this cluster, or lack its
+        // base.
         if self.phase != Phase::Writing {
             return;
         }

@@ -1,10 +1,12 @@
-//! The upkeep journal: what a node's archiver keeps across restarts, so that work stays due however short its runs are.
+//! The upkeep journal: the state that a node's archiver keeps across restarts, so that upkeep happens however short
+//! its runs are.
 //!
-//! Times are seconds since 1970, or 0 for never. One that lies ahead counts as never, and a lost journal only repeats work.
+//! Times are seconds since 1970, or 0 for never. A time in the future counts as never. Losing the journal only
+//! causes repeated work.
 
 use std::time::Duration;
 
-/// Where a pass of the read-back goes on.
+/// Where a pass of the read-back continues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadCursor {
     pub base: u64,
@@ -14,21 +16,22 @@ pub struct ReadCursor {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Journal {
-    /// The last audit, if it found all that the newest state needs.
+    /// The time of the last audit, if it found every object that the newest state needs.
     pub checked: u64,
-    /// The last attempt at a base during a stop.
+    /// The time of the last attempt to upload a base during a stop.
     pub base: u64,
     pub expired: u64,
     pub read_back_due: u64,
     pub cursor: ReadCursor,
     /// The clock's reading at an earlier start.
     pub started: u64,
-    /// The reading before that one, by which objects may expire.
+    /// The previous value of `started`. Objects may expire by this time.
     pub trusted: u64,
 }
 
 impl Journal {
-    /// An empty one if the text is damaged, or about another location. Later releases may add numbers.
+    /// Returns an empty journal if the text is damaged, or is about another location. Later releases may append
+    /// numbers.
     pub fn decode(text: &str, location: &str) -> Self {
         let numbers = text.strip_suffix(&format!("\n{location}\n")).unwrap_or_default();
         let numbers: Vec<u64> = numbers.split(' ').map_while(|word| word.parse().ok()).collect();
@@ -63,8 +66,8 @@ impl Journal {
         format!("{}\n{location}\n", numbers.map(|it| it.to_string()).join(" "))
     }
 
-    /// Takes the clock's reading at a start. An earlier one is trusted once the clock has passed it by the retention period:
-    /// even if it was ahead, what was stored before it is then old enough.
+    /// Records the wall clock at a start. An earlier reading becomes trusted once the clock is a retention period
+    /// past it: even if that reading was ahead, what was stored before it is old enough by then.
     pub fn handle_start(&mut self, wall: Duration, keep_for: Duration) {
         self.handle_reading(wall.as_secs());
         if !is_recent(self.started, wall, keep_for) {
@@ -72,7 +75,7 @@ impl Journal {
         }
     }
 
-    /// A clock that was set back discredits the earlier readings.
+    /// Discards the earlier readings if the clock was set back.
     pub fn handle_reading(&mut self, wall: u64) {
         if wall < self.started {
             self.started = wall;

@@ -1,4 +1,5 @@
-//! The commands with which an operator ends a dispute. Each choice comes after the exports of all that it gives up.
+//! The commands with which an operator resolves a dispute. Each choice is preceded by the commands that export the
+//! commits which it abandons.
 
 use dqlite_formats::protocol::health::shell_word;
 
@@ -15,15 +16,15 @@ pub struct Export {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     pub dispute: Dispute,
-    /// That of this cluster.
+    /// The timeline of this cluster.
     pub timeline: u64,
-    /// What no restore takes once this cluster owns the location.
+    /// The timelines that restores leave out once this cluster owns the location.
     pub given_up: Vec<Export>,
     /// If this cluster began empty: what a restore of the earlier data leaves out.
     pub given_up_by_restore: Vec<Export>,
 }
 
-/// How a command reaches an archive.
+/// The arguments with which the suggested commands open an archive.
 #[derive(Clone, Copy)]
 pub struct Commands<'a> {
     pub location: &'a str,
@@ -31,7 +32,7 @@ pub struct Commands<'a> {
     pub identity: Option<&'a str>,
 }
 
-/// Restores ignore what a cluster archives after a `confirm`, even if that is its first record.
+/// Other clusters must stop first: restores ignore what they archive after a `confirm`, even a first record.
 const STOP_OTHERS: &str = "stop any other cluster that uses this archive";
 
 impl Commands<'_> {
@@ -48,7 +49,7 @@ impl Commands<'_> {
         )
     }
 
-    /// How to have restores take this timeline, which `name` stands for. It ends with a command.
+    /// Instructions for making restores use this timeline, which the text calls `name`. They end with a command.
     pub fn choice(self, timeline: u64, name: &str, given_up: &[Export]) -> String {
         let confirm = self.confirm(timeline, name, given_up);
         if given_up.is_empty() {
@@ -80,7 +81,7 @@ const THIS: &str = "this cluster";
 const RESTORE_AGAIN: &str = "empty the nodes' directories and restore again before this cluster writes";
 
 impl Conflict {
-    /// The advice for the cluster. Unless that is outdated, it ends with a command.
+    /// The advice for the operator. It ends with a command, unless the cluster is outdated.
     pub fn remedy(&self, commands: Commands<'_>) -> String {
         let alternative = match self.dispute {
             Dispute::Outdated(_) => {
@@ -88,7 +89,7 @@ impl Conflict {
             }
             Dispute::BeganEmpty(owner) => {
                 let option = owner.map_or("its --timeline".to_owned(), |it| format!("--timeline {it:016x}"));
-                // Scripts take the first timeline in this text for the one to restore.
+                // Scripts assume that the first timeline in this text is the one to restore.
                 format!(
                     "to get that data back, stop this cluster, empty the nodes' directories and restore with {option}, \
                      and {}; else, ",
@@ -101,7 +102,7 @@ impl Conflict {
         format!("{alternative}{}", commands.choice(self.timeline, THIS, &self.given_up))
     }
 
-    /// The advice where there is no space for all exports.
+    /// Shorter advice, for when the export commands do not fit.
     pub fn short_remedy(&self, commands: Commands<'_>) -> String {
         match self.dispute {
             // A start that has to wait prints the exports.

@@ -1,4 +1,4 @@
-//! What an archiver does when it cannot simply go on: after a fault, and when its timeline has commits of another cluster.
+//! What an archiver does when it cannot simply continue: after a fault, and when its timeline has commits of another cluster.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use super::{POLL, RETRY};
 use crate::Moment;
 use crate::seeded::{self, ArchiveBug};
 
-/// A leader that is cut off also lacks the archive's last commits, but steps down within two election timeouts.
+/// How many election timeouts a divergence must last. A partitioned leader also lacks the archive's last commits,
+/// but steps down within two.
 const DIVERGENCE_TIMEOUTS: u32 = 3;
 
 /// Why an attempt to write has ended.
@@ -22,23 +23,23 @@ pub enum ArchiverFault {
     /// This object, the last record, is gone. The archiver may have paused while retention freed that number, or the store
     /// was emptied or unmounted.
     EndLost(String),
-    /// The timeline ends with this commit, which the cluster denies.
+    /// The timeline ends with this commit, which is not in the cluster's history.
     Foreign(Moment),
     /// The archive is encrypted, and the archiver has no recipients.
     NoKeys,
-    /// The same for a new timeline, whose operator has not asked for plaintext.
+    /// A new timeline in an encrypted archive has no recipients, and the operator has not asked for plaintext.
     Plaintext,
     /// The store has no conditional writes.
     NoFence(anyhow::Error),
     /// The archiver gives up on the cluster.
     Cluster(FollowError),
-    /// It has stored all, but a restore would not find it, for this reason.
+    /// All commits are stored, but a restore would miss them for this reason.
     Unrestorable(String),
     /// A request has failed.
     Request(anyhow::Error),
 }
 
-/// What follows a fault.
+/// What the archiver does after a fault.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Reaction {
     StandBy,
@@ -50,7 +51,7 @@ pub enum Reaction {
 impl ArchiverFault {
     pub fn reaction(&self, is_command: bool, is_finishing: bool) -> Reaction {
         match self {
-            // The winner may stop before it has the last commits.
+            // Keep trying: the archiver that won may stop before it has stored the last commits.
             Self::Overtaken if is_finishing => Reaction::Retry(None, Duration::ZERO),
             Self::Overtaken => Reaction::StandBy,
             Self::EndLost(_) => Reaction::Retry(Some(Activity::Repair), POLL),
@@ -96,11 +97,11 @@ impl From<anyhow::Error> for ArchiverFault {
     }
 }
 
-/// The branch in which a cluster continues after it has found commits of a copy of itself.
+/// The branch in which a cluster continues after it has found commits of a clone of itself in its timeline.
 pub struct Fork {
     pub branch: Branch,
-    /// The commits came while this archiver ran, so both clusters were alive, and a restore must ask. Otherwise this one
-    /// has started from an older state, and a restore ignores it.
+    /// The clone's commits arrived while this archiver ran, so both clusters were alive, and the operator must
+    /// choose one to restore. Otherwise this cluster has started from an older state, and a restore ignores it.
     pub were_both_alive: bool,
 }
 
@@ -112,13 +113,14 @@ pub struct Divergence {
 }
 
 impl Divergence {
-    /// The cluster has all commits of this branch.
+    /// Records that the cluster has all commits of this branch.
     pub fn handle_agreement(&mut self, branch: Branch) {
         self.suspected_since = None;
         self.own = Some(branch);
     }
 
-    /// The cluster denies the last commit of this branch. Returns where to continue, once that is certain.
+    /// Records that the last commit of this branch is not in the cluster's history. Returns where to continue, once
+    /// the divergence is certain.
     pub fn handle_denial(
         &mut self,
         branch: Branch,

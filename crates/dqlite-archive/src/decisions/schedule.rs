@@ -1,4 +1,5 @@
-//! Which upkeep of a session is due. A check pauses in proportion to what it cost, which bounds its share of the store's bill.
+//! Decides which upkeep of a session is due. The pause after a check is proportional to its cost, which bounds its
+//! share of the store's bill.
 
 use std::time::Duration;
 
@@ -7,19 +8,20 @@ use super::{RETRY, RETRY_MAX};
 use crate::seeded::{self, ArchiveBug};
 use crate::write::{Audit, Depth};
 
-/// After an audit, the next one of its depth waits so many intervals for each request that it took.
+/// After an audit, the next one of its depth waits this many intervals for each request that it took.
 const NEWEST_INTERVALS: u32 = 10;
 const RETENTION_INTERVALS: u32 = 50;
 
-/// The least number of intervals between two surveys of all timelines, and between two audits while nothing is written.
+/// The minimum number of intervals between two surveys of all timelines, and between two audits while nothing is written.
 pub const IDLE_INTERVALS: u32 = 600;
 
-/// The pause between two looks for another cluster's claim or record, and its limits.
+/// The pause between two checks for another cluster's claim or record, and its upper limits.
 const WATCH_INTERVALS: u32 = 30;
 const WATCH_PAUSE_MAX: Duration = Duration::from_secs(600);
 const DISPUTE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The pause before a pass of the read-back: at least, and for each object and MiB of the last one.
+/// The pause before a read-back pass, in intervals: the minimum, and the amounts for each object and MiB of the
+/// previous pass.
 const PASS_INTERVALS: u64 = 60;
 const OBJECT_INTERVALS: u64 = 10;
 const MIB_INTERVALS: u64 = 1000;
@@ -40,7 +42,7 @@ pub enum UpkeepTask {
     /// Read one object.
     ReadBack,
     Expire,
-    /// Begin a base, or go on with it.
+    /// Begin or continue the upload of a base.
     Base,
 }
 
@@ -62,9 +64,9 @@ struct Audits {
     newest: Duration,
     retention: Duration,
     idle: Duration,
-    /// The newest record at the last one.
+    /// The number of the newest record at the last audit.
     audited: Option<u64>,
-    /// The audit of the whole retention has only paused.
+    /// The audit of the whole retention period is unfinished, and will continue.
     is_paused: bool,
 }
 
@@ -76,7 +78,8 @@ pub struct Schedule {
     watch: Duration,
     audits: Audits,
     read_back: Option<Duration>,
-    /// What pauses, mostly after a failure: until when, and for how long. The other work goes on meanwhile.
+    /// Paused activities, mostly after a failure, each with the end and the length of its pause. Other work
+    /// continues meanwhile.
     pauses: Vec<(Activity, Duration, Duration)>,
 }
 
@@ -87,7 +90,7 @@ impl Schedule {
         schedule
     }
 
-    /// What to do now, in order. `record` is the number of the newest.
+    /// The tasks to run now, in order. `record` is the number of the newest record.
     pub fn due(&self, record: u64, now: Duration) -> Vec<UpkeepTask> {
         let Audits { newest, retention, idle, audited, is_paused } = self.audits;
         let depth = if now >= retention { Depth::Retention } else { Depth::Newest };
@@ -140,7 +143,8 @@ impl Schedule {
         self.watch = now + self.intervals(WATCH_INTERVALS.into()).min(limit);
     }
 
-    /// The cluster has a predecessor. That may still run just after a start, so the pauses begin short.
+    /// Brings the next watch forward for a cluster with a predecessor, which may still be running just after a
+    /// start. The pauses grow with the uptime.
     pub fn handle_predecessor(&mut self, now: Duration) {
         self.watch = self.watch.min(now + RETRY.max(now / 4));
     }
@@ -150,7 +154,7 @@ impl Schedule {
         self.read_back.map(|due| due.saturating_sub(now))
     }
 
-    /// An earlier run has made the read-back due by then.
+    /// Makes the read-back due by `at`, as an earlier run has scheduled it.
     pub fn handle_read_back_due(&mut self, at: Duration) {
         self.read_back = self.read_back.map(|due| due.min(at));
     }
@@ -164,31 +168,31 @@ impl Schedule {
                 Depth::Retention | Depth::Newest => self.audits.retention,
             },
             idle: after(1, IDLE_INTERVALS),
-            // Only the first step checks the newest state.
+            // An audit that resumes does not check the newest state again.
             audited: if self.audits.is_paused { self.audits.audited.or(Some(record)) } else { Some(record) },
             is_paused: audit.is_paused,
         };
     }
 
-    /// The read-back has read an object, and has more.
+    /// Schedules the next object of a read-back pass.
     pub fn handle_read(&mut self, now: Duration) {
         self.read_back = Some(now + self.read_pause());
     }
 
-    /// The read-back has ended a pass.
+    /// Schedules the next read-back pass, after one that read this much.
     pub fn handle_pass(&mut self, objects: u64, bytes: u64, now: Duration) {
         let cost = objects * OBJECT_INTERVALS + (bytes.saturating_mul(MIB_INTERVALS) >> 20);
         self.read_back = self.reads_back.then(|| now + self.intervals(cost.max(PASS_INTERVALS)));
     }
 
-    /// A base has replaced one that could not be restored.
+    /// Restarts the audits after a new base has replaced one that could not be restored.
     pub fn handle_repair(&mut self, now: Duration) {
         self.audits = Audits::default();
-        // A store that loses every base must not be sent one after the other.
+        // Do not upload bases back to back to a store that loses each of them.
         self.pause(UpkeepTask::Base, RETRY_MAX.min(self.interval * 30), now);
     }
 
-    /// `verify` has run, and `status` must not lag behind what it found.
+    /// Makes the checks due at once after a run of `verify`, so that `status` does not lag behind its findings.
     pub fn handle_verification(&mut self, has_findings: bool, now: Duration) {
         self.survey = now;
         self.audits.newest = now;

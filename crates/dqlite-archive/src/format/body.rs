@@ -8,7 +8,7 @@ use super::{Flaw, TRUNCATED};
 
 pub const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
-/// More than the largest payload grows to.
+/// An upper bound for an object with the largest payload.
 pub const OBJECT_BYTES_MAX: usize = 5 << 20;
 
 const PLAIN: u32 = 0;
@@ -21,7 +21,7 @@ const LEVEL: i32 = 1;
 pub trait Encrypt: Send + Sync {
     fn encrypt(&self, plain: &[u8]) -> anyhow::Result<Vec<u8>>;
 
-    /// Differs for other keys, and is not 0.
+    /// A number that identifies this set of keys. It is never 0.
     fn fingerprint(&self) -> u64;
 }
 
@@ -34,7 +34,7 @@ pub fn checksum(bytes: &[u8]) -> u64 {
     XxHash3_64::oneshot(bytes)
 }
 
-/// A body without its checksum.
+/// Compresses and optionally encrypts a payload. Returns the body without its checksum.
 pub fn pack(payload: &[u8], keys: Option<&dyn Encrypt>) -> anyhow::Result<Vec<u8>> {
     let mut data = Vec::with_capacity(zstd_safe::compress_bound(payload.len()));
     zstd_safe::compress(&mut data, payload, LEVEL)
@@ -46,7 +46,7 @@ pub fn pack(payload: &[u8], keys: Option<&dyn Encrypt>) -> anyhow::Result<Vec<u8
     Ok([&form.to_le_bytes(), &u32::try_from(payload.len())?.to_le_bytes(), data.as_slice()].concat())
 }
 
-/// The whole object.
+/// Joins a header and a packed body, and appends the checksum.
 pub fn seal(mut header: Vec<u8>, packed: &[u8]) -> Vec<u8> {
     header.reserve_exact(packed.len() + 8);
     header.extend_from_slice(packed);

@@ -1,4 +1,4 @@
-//! A claim: which timeline owns a location, and how far the others had come by then.
+//! A claim records which timeline owns a location, and where the other timelines ended at that time.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ const UNCONFIRMED: u64 = u64::MAX;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub timeline: u64,
-    /// An operator has made it.
+    /// An operator made this claim with `confirm`.
     pub is_confirmed: bool,
-    /// What a restore took until then, and still takes while this timeline has never had a record.
+    /// The previous owner. Restores keep using it until this timeline gets its first record.
     pub previous: Option<u64>,
-    /// The number of each timeline's next record, or `None` if it was unconfirmed. If the claimant lacks commits of a
-    /// timeline, it is the first record with those.
+    /// The number of each timeline's next record, or `None` if the timeline was unconfirmed. If the claimant lacks
+    /// commits of a timeline, this is the first record with such commits.
     pub ends: BTreeMap<u64, Option<u64>>,
 }
 

@@ -18,14 +18,14 @@ const NUMBER_MAX: u64 = 1 << 48;
 /// A base: a copy of all databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Base {
-    /// The record that has it.
+    /// The number of the record that contains the base.
     pub number: u64,
     /// The first record after the last gap. That is a base too.
     pub span: u64,
     /// The first record that may have later entries. Records are written while a base is uploaded.
     pub replay_from: u64,
     pub moment: Moment,
-    /// What it takes in the store.
+    /// The size of the base in the store.
     pub bytes: u64,
     /// The fingerprint of the keys that can read it, or 0.
     pub keys: u64,
@@ -35,18 +35,18 @@ pub struct Base {
 pub struct RecordHeader {
     pub timeline: u64,
     pub number: u64,
-    /// Random. It tells a writer its own record, and names the folder of the parts.
+    /// A random ID by which a writer recognises its own record. It also names the folder of the parts.
     pub upload: u64,
     pub parts: u64,
     /// Records before this one have expired.
     pub keep_from: u64,
     /// The bytes of all entries since the base.
     pub entry_bytes: u64,
-    /// Where the record before ends.
+    /// The position at which the previous record ends.
     pub from: Position,
-    /// The newest state up to here.
+    /// The newest state up to and including this record.
     pub to: Moment,
-    /// The newest base up to here.
+    /// The newest base up to and including this record.
     pub base: Base,
 }
 
@@ -131,7 +131,7 @@ pub struct UploadId {
     pub random: u64,
 }
 
-/// The header of a part. A reader knows what it must be.
+/// The header of a part. A reader computes it too, and compares the bytes.
 pub fn part_header(timeline: u64, upload: UploadId, index: u64) -> Vec<u8> {
     let mut out = begin(PART);
     words(&mut out, &[timeline, upload.random, index]);
@@ -148,7 +148,8 @@ pub fn check_part_header(object: &[u8], expected: &[u8]) -> Result<(), Flaw> {
     }
 }
 
-/// The version comes twice, once inverted, so that damage is not taken for a later version.
+/// Starts a header. The version is written twice, once inverted, so that damage is not mistaken for a later
+/// version.
 pub(super) fn begin(magic: [u8; 8]) -> Vec<u8> {
     [&magic[..], &VERSION.to_le_bytes(), &(!VERSION).to_le_bytes()].concat()
 }

@@ -21,7 +21,7 @@ const END: u8 = 4;
 const WHOLE: u8 = 0;
 const PATCH: u8 = 1;
 
-/// The most bytes of images in one item, as in one follow event.
+/// The maximum number of bytes of images in one item, as in one follow event.
 const IMAGE_BYTES_MAX: usize = 256 << 10;
 
 const MALFORMED: Flaw = Flaw::Damaged("its content is malformed");
@@ -93,7 +93,7 @@ pub fn push_page(out: &mut Vec<u8>, page: u32, image: &[u8], previous: Option<&[
             out.extend_from_slice(image.part(range));
         }
         out.extend(0u16.to_le_bytes());
-        // So no range has the length 65,536 either.
+        // This also rules out a range of 65,536 bytes, whose length would not fit its field.
         if out.len() - start < image.len() {
             return;
         }
@@ -119,7 +119,7 @@ fn short_checksum(image: &[u8]) -> [u8; 4] {
 /// A page as it is stored.
 pub enum StoredPage<'a> {
     Whole(&'a [u8]),
-    /// With the checksum of the new image.
+    /// The checksum of the new image, and the changed bytes with their offsets.
     Patch([u8; 4], Vec<(usize, &'a [u8])>),
 }
 
@@ -141,7 +141,8 @@ pub enum Item<'a> {
 }
 
 impl Item<'_> {
-    /// The event of an item other than `End`. `previous` reads a page's image into a buffer, and gives the outer error.
+    /// Converts an item other than `End` to its event. `previous` reads a page's old image into a buffer; its error
+    /// is the outer one of the result.
     pub fn into_event(
         self,
         mut previous: impl FnMut(u32, &mut [u8]) -> io::Result<()>,
@@ -178,7 +179,7 @@ impl Item<'_> {
 /// Decodes the items of one record, through all its parts.
 #[derive(Default)]
 pub struct Decoder {
-    /// That of the database that was named last.
+    /// The page size of the database that was named last.
     page_size: Option<usize>,
 }
 

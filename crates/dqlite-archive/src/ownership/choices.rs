@@ -7,14 +7,14 @@ use crate::format::header::RecordHeader;
 use crate::log::Log;
 use crate::{Store, time};
 
-/// `None` if a plain restore takes this cluster. That needs no request.
+/// Describes the conflict over this timeline. Returns `None`, without any request, if a plain restore uses it.
 pub fn conflict(store: &Arc<dyn Store>, known: &Ownership, timeline: u64, history: u64) -> Option<Conflict> {
     let dispute = known.dispute(timeline, history)?;
     let mut by_restore = match dispute {
         Dispute::BeganEmpty(owner) => given_up(store, known, owner.unwrap_or(timeline)),
         _ => Vec::new(),
     };
-    // Its first record may come before the next look.
+    // List this timeline even if it is empty: its first record may be stored before the next check.
     if matches!(dispute, Dispute::BeganEmpty(_)) && by_restore.iter().all(|it| it.timeline != timeline) {
         by_restore.push(export_of(store, known, timeline));
     }
@@ -31,7 +31,7 @@ pub fn given_up(store: &Arc<dyn Store>, known: &Ownership, owner: u64) -> Vec<Ex
     known.given_up(owner).into_iter().map(|timeline| export_of(store, known, timeline)).collect()
 }
 
-/// A timeline that cannot be read now is listed all the same. Its export asks for the key if it needs one.
+/// A timeline that cannot be read now is listed anyway. Its export asks for the key if it needs one.
 pub fn export_of(store: &Arc<dyn Store>, known: &Ownership, timeline: u64) -> Export {
     let log = Log { store: Arc::clone(store), timeline };
     let is_encrypted = last_record(&log, known)
@@ -39,7 +39,7 @@ pub fn export_of(store: &Arc<dyn Store>, known: &Ownership, timeline: u64) -> Ex
     Export { timeline, is_encrypted }
 }
 
-/// The advice for a start that finds that other timelines have grown since the claim of the `owner`.
+/// The advice to print when a starting node finds that other timelines have grown since the `owner` made its claim.
 pub(super) fn for_start(
     store: &Arc<dyn Store>,
     known: &Ownership,
@@ -53,7 +53,8 @@ pub(super) fn for_start(
     if rivals.is_empty() {
         return format!("{owner:016x} is the later one: {}", choice(owner));
     }
-    // Any may be the newest container: a cluster claims when it first writes.
+    // The order of claims does not show which container started last, because a cluster claims when it first
+    // writes.
     let mut text = "none continues the others, so choose one:".to_owned();
     for (number, timeline) in (1..).zip(rivals.into_iter().chain([owner])) {
         let last = last_record(&Log { store: Arc::clone(store), timeline }, known);

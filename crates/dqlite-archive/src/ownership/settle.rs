@@ -1,4 +1,7 @@
-//! Claims a location for a running cluster, if that may.
+//! Claims a location for a running cluster, or marks the cluster as unconfirmed if it must wait for an operator.
+//!
+//! `Ownership::steps` lists what to try. This module writes the first step that applies, and repeats until none
+//! does.
 
 use std::sync::Arc;
 
@@ -12,33 +15,35 @@ use crate::format::claim::Claim;
 use crate::seeded::{self, ArchiveBug};
 use crate::{Decrypt, Store};
 
-/// Limit for attempts at a claim. Each but the last has lost against another claim, or has made one.
+/// Limit for the rounds of [`settle`]. A round is repeated after it has written to the store, or lost the race for
+/// a claim.
 const ATTEMPTS_MAX: usize = 8;
 
-/// How a cluster's first state relates to a location.
+/// How a cluster's initial data relates to the timelines of a location.
 pub enum Ancestry {
     Empty,
-    /// An operator has chosen its data, or nothing is known of it.
+    /// An operator has chosen the cluster's data, or its origin is unknown.
     Unrelated,
-    /// It has the commits of this timeline's records below `end`.
+    /// The cluster has the commits in the records of `source` below `end`.
     Continues {
         source: u64,
         end: u64,
     },
 }
 
-/// The cluster that wants the location. It is asked only if needed.
+/// The cluster that wants to claim the location. It is queried only when the decision depends on the answer.
 pub trait Claimant {
-    /// What its nodes know as archived there.
+    /// The branch that was archived in this location, according to the cluster's nodes.
     fn remembered(&self, own: Branch) -> anyhow::Result<Option<Branch>>;
 
     fn ancestry(&self, own: Branch, found: &Ownership) -> anyhow::Result<Ancestry>;
 
-    /// The keys with which it would restore.
+    /// The keys with which the cluster would decrypt a restore.
     fn secret_keys(&self) -> Option<&Arc<dyn Decrypt>>;
 }
 
-/// `found` is a fresh survey. Returns who owns the location afterwards.
+/// Writes the claims and markers that the branch `own` needs, and returns the resulting ownership. `found` is a
+/// fresh survey.
 pub fn settle(
     store: &Arc<dyn Store>,
     own: Branch,
@@ -78,7 +83,7 @@ enum Change {
     Mark,
 }
 
-/// What a step writes, if anything.
+/// Returns what `step` would write to the store, or `None` if the step does not apply.
 fn change(
     store: &Arc<dyn Store>,
     own: Branch,
@@ -105,7 +110,7 @@ fn change(
             Ancestry::Empty if hides_tables() => return Ok(Some(Change::Mark)),
             _ if step == ClaimStep::MarkIfEmpty => None,
             Ancestry::Empty => Some(found.claim_for(timeline, false)),
-            // The operator's choice also covers what old timelines have gained.
+            // Survey all timelines, since the operator's choice also overrides records that old ones have gained.
             Ancestry::Unrelated => Some(survey(store)?.claim_for(timeline, false)),
             Ancestry::Continues { source, end } => Some(found.claim_after(timeline, source, end)),
         },

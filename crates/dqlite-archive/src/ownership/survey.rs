@@ -1,7 +1,8 @@
-//! Reads the newest claim of a location, and the ends of its timelines.
+//! A survey reads the newest claim of a location, and the ends of its timelines.
 //!
-//! A location gains a timeline with each restore, so a start takes the ends of old ones from the claim. A *late writer*, an
-//! old cluster that runs again, gets a mark in the top folder, which has later surveys read its timeline too.
+//! A location gains a timeline with each restore, so a *bounded* survey, as at a start, takes the ends of old ones
+//! from the claim. A *late writer* is an old cluster that runs again. It gets a marker in the top folder, which
+//! makes later surveys read its timeline too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::log::{self, Log, MISSING};
 use crate::seeded::{self, ArchiveBug};
 use crate::{Damage, Store};
 
-/// Which timelines a survey reads. It takes three requests, and three for each.
+/// Which timelines a survey reads. A survey makes three requests, plus three for each timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     All,
@@ -31,7 +32,7 @@ pub fn survey(store: &Arc<dyn Store>) -> anyhow::Result<Ownership> {
 }
 
 pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownership> {
-    // Before the claim: a timeline that is newer than the claim that was read would seem to have none.
+    // List the timelines before reading the claim. Otherwise one created in between would seem to have no claim.
     let mut names = store.list("")?;
     names.sort_unstable();
     let number = newest_claim(store.as_ref())?;
@@ -41,7 +42,7 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
     let mut timelines = BTreeMap::new();
     for timeline in names.iter().filter_map(|name| log::parse_timeline(name)) {
         let is_marked = |claim| names.binary_search(&late_name(timeline, claim)).is_ok();
-        // A late writer needs a moment to notice a new claim.
+        // A marker for the previous claim counts too: a late writer needs a moment to notice a new claim.
         let is_wanted = is_marked(newest)
             || is_marked(newest.saturating_sub(1))
             || [Scope::All, Scope::Recent(Some(timeline))].contains(&scope)
@@ -63,7 +64,8 @@ pub(super) fn mark_late_writers(store: &dyn Store, known: &Ownership, running: u
     known.unmarked_late_writers(running).into_iter().try_for_each(mark)
 }
 
-/// Precedes the next claim, which would give a claimant without records a final end.
+/// Marks a claimant without records as a late writer. Call it before the next claim, which would treat that
+/// timeline as finished.
 pub(super) fn mark_overtaken_claimant(store: &dyn Store, known: &Ownership) -> anyhow::Result<()> {
     let Some(timeline) = known.claimant_without_records() else { return Ok(()) };
     store.create(&late_name(timeline, known.claim_number() + 1), &[]).map(drop)

@@ -8,7 +8,8 @@ use anyhow::{bail, ensure};
 use super::{CHOOSE, may_have_tables, open_with_tables};
 use crate::{Archive, Decrypt, Store, Timeline};
 
-/// Whether a timeline was over before the newest began. Under a clock that was set back, one ends before it begins.
+/// Whether a timeline ended before the newest began. If a clock was set back, a timeline's end may be dated before
+/// its start.
 pub fn precedes(timeline: &Timeline, newest: &Timeline) -> bool {
     let (Some(one), Some(next)) = (Period::of(timeline), Period::of(newest)) else { return false };
     one.start_us.max(one.end_us) < next.start_us.min(next.end_us)
@@ -49,14 +50,14 @@ pub(super) fn to_adopt(store: &Arc<dyn Store>, running: u64) -> anyhow::Result<O
     Ok(Some(newest.id()))
 }
 
-/// If the other wrote beside the newest, that must be the `running` one, and have begun first: a staging copy of production
-/// is often upgraded first.
+/// Whether `newest` supersedes `other`. If they overlap in time, `newest` must be the `running` one and have begun
+/// first, because a staging copy of production is often upgraded first.
 fn replaces(newest: &Timeline, other: &Timeline, running: u64) -> bool {
     let start = |timeline| Period::of(timeline).map(|it| it.start_us);
     precedes(other, newest) || (newest.id() == running && start(newest) < start(other))
 }
 
-/// As [`super::to_continue`].
+/// Like [`super::to_continue`].
 pub(super) fn to_continue(
     store: &Arc<dyn Store>,
     keys: Option<&Arc<dyn Decrypt>>,

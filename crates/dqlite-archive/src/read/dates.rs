@@ -6,7 +6,7 @@
 use crate::Moment;
 use crate::format::is_step_back;
 
-/// The moments that headers tell: those around bases, gaps and clock steps. Between two of them, times ascend.
+/// The moments known from headers: those around bases, gaps and clock steps. Between two of them, times ascend.
 #[derive(Clone, Default)]
 pub(super) struct Dates {
     /// In the order of the log, each with the number of its span.
@@ -42,18 +42,19 @@ impl Dates {
         own.any(|it| it.1.time_us >= time_us).then_some(Anchor { span, index, follows_misdated })
     }
 
-    /// Whether the time of the commit after `reached` says nothing, because the timeline ends between the two times.
+    /// Whether the time of `next`, the commit after `reached`, is unreliable because it jumps past the end of the
+    /// timeline.
     pub fn is_jump_ahead(&self, reached: Moment, next: Moment) -> bool {
         self.moments.last().is_some_and(|(_, end)| next.is_misdated(*end) && !reached.is_misdated(*end))
     }
 
-    /// What speaks against `reached` as the state at this time.
+    /// Reasons why `reached` may not be the state at this time.
     pub fn doubts(&self, time_us: u64, reached: Moment) -> Vec<String> {
         let moments = || self.moments.iter().map(|it| it.1);
         let index = reached.position.index;
         let included = moments().rfind(|it| it.position.index < index && is_step_back(it.time_us, time_us));
         let left_out = moments().find(|it| it.position.index > index && it.time_us <= time_us);
-        // Its time says nothing then: it may have been committed at any time before the next commit.
+        // The time of a backdated commit is meaningless: it may have been made at any time before the next commit.
         let is_backdated = moments().any(|it| {
             it.position.index < index && it.time_us <= time_us && is_step_back(it.time_us, reached.time_us)
         });

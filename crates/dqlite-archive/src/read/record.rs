@@ -111,7 +111,7 @@ impl RecordReader {
         }
     }
 
-    /// Goes on to the next payload that has items, if the current one has none left.
+    /// Advances to the next payload that has items, if the current one has none left.
     fn fill(&mut self) -> anyhow::Result<()> {
         while self.current.at >= self.current.bytes.len() {
             self.current = match self.parts.next()? {

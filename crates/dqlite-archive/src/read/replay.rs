@@ -1,6 +1,6 @@
 //! A replay: one base, then the entries after it up to a target, as follow events.
 //!
-//! A damaged base gives way to the one before it. Any other damage ends the replay with an error.
+//! If the base is damaged, the replay falls back to the previous one. Any other damage ends it with an error.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ type Records = Prefetch<anyhow::Result<(RecordHeader, Vec<u8>)>>;
 enum Stage {
     Start,
     Base(RecordReader),
-    /// With the record that is being read, and whether its current entry has given an event.
+    /// The remaining records, the one being read, and whether its current entry has produced an event.
     Entries(Records, Option<RecordReader>, bool),
     Done,
 }
@@ -74,7 +74,7 @@ impl Replay {
         }
     }
 
-    /// Goes on beyond the target, to a later one. If a gap comes first, the replay ends with an error.
+    /// Extends the replay to a later target. If a gap comes first, the replay ends with an error.
     #[must_use]
     pub fn until(mut self, target: Target) -> Self {
         self.plan.until = target;
@@ -85,7 +85,8 @@ impl Replay {
         &self.plan
     }
 
-    /// Leaves out what a finished replay has given, if that ends in the same span and its next record is still kept.
+    /// Skips what the finished replay `done` has produced, if that ends in the same span and its next record is
+    /// still kept.
     pub(super) fn after(mut self, done: &Self) -> anyhow::Result<Self> {
         let old = done.plan.span.last();
         let new = *self.plan.span.last();
@@ -136,7 +137,7 @@ impl Replay {
         self.plan.dates.doubts(time_us, reached).into_iter().chain(undated).collect()
     }
 
-    /// About how many stored bytes were read, and the most that there are to read.
+    /// The approximate number of stored bytes read so far, and an upper bound for the total.
     pub fn progress(&self) -> (u64, u64) {
         let base = self.plan.base;
         let last = self.plan.span.headers().find(|header| header.base.number == base.number);
@@ -158,7 +159,7 @@ impl Replay {
                 self.bypassed.push(damage);
                 Ok(Some(FollowEvent::Abandoned))
             }
-            // What is damaged comes after the target.
+            // The damage lies after the target, so the replay is complete.
             (Some(moment), _)
                 if !is_begun
                     && moment.position.index >= self.plan.least_index
@@ -292,7 +293,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Adds what can still be restored.
+    /// Turns damage into an error that names the nearest moments which can still be restored.
     fn explain(&self, damage: Damage) -> anyhow::Error {
         let Plan { log, span, base, .. } = &self.plan;
         let newest = log.newest_below(u64::MAX).ok().flatten().and_then(|number| log.header(number).ok());

@@ -59,11 +59,11 @@ impl fmt::Display for Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Newest,
-    /// That of the last entry that is known to be committed by this time, in microseconds since 1970.
+    /// The state after the last entry that is known to be committed by this time, in microseconds since 1970.
     Time(u64),
-    /// That after an entry.
+    /// The state after an entry.
     At(Place),
-    /// That before an entry.
+    /// The state before an entry.
     Before(Place),
 }
 
@@ -88,7 +88,7 @@ impl Target {
         }
     }
 
-    /// Fails if the archive's entry has the index of the target and is another one.
+    /// Fails if the archive has a different entry at the target's index.
     pub(super) fn check(self, found: Position) -> anyhow::Result<()> {
         if let Some(wanted) = self.position().filter(|wanted| wanted.index == found.index) {
             let is_same = wanted.term == found.term
@@ -139,7 +139,7 @@ pub struct Archive {
     place: String,
     keys: Option<Arc<dyn Decrypt>>,
     timelines: Vec<Timeline>,
-    /// Without claims if one timeline was chosen.
+    /// Empty if the caller has chosen a timeline.
     ownership: Ownership,
     /// The caller has named the timeline.
     is_chosen: bool,
@@ -181,7 +181,7 @@ impl Archive {
         Self { ownership: Ownership::default(), is_chosen: true, ..self }
     }
 
-    /// Its only timeline is the one that this survey gives a plain restore.
+    /// Records that the only timeline was selected by this survey for a plain restore, and not by the caller.
     pub(crate) fn chosen_by(self, ownership: Ownership) -> Self {
         Self { ownership, is_chosen: false, ..self }
     }
@@ -200,12 +200,13 @@ impl Archive {
         ownership::conflict(&self.store, &self.ownership, timeline, history)
     }
 
-    /// The one with the newest commit comes last.
+    /// All timelines. The one with the newest commit comes last.
     pub fn timelines(&self) -> &[Timeline] {
         &self.timelines
     }
 
-    /// Those that count without `--timeline`. A copy of a cluster's disks has other commits at its times and indexes.
+    /// The timelines considered without `--timeline`. Unconfirmed branches are left out, since a clone of a cluster
+    /// has different commits at the same times and indexes.
     pub fn default_timelines(&self) -> impl Iterator<Item = &Timeline> {
         self.timelines.iter().filter(|it| !self.ownership.is_unconfirmed_branch(it.id()))
     }
@@ -222,7 +223,7 @@ impl Archive {
         let end = self.default_timelines().find(|it| it.history() == timeline)?.spans().last()?.end();
         let may_follow =
             |it: &&Timeline| it.history() != timeline && !(is_owner && self.ownership.has_replaced(it.id()));
-        // A cluster that began empty has no claim, but ends a feed all the same.
+        // A cluster that began empty has no claim, but ends a feed anyway.
         let is_later =
             |it: &&Timeline| it.spans().first().is_some_and(|span| span.start().time_us >= end.time_us);
         let claimant = if !is_owner && self.ownership.has_replaced(timeline) { owner } else { None };
@@ -236,7 +237,7 @@ impl Archive {
         (owner != timeline && history(owner) == history(timeline)).then_some(owner)
     }
 
-    /// The replay that gives the target, for one database or for all.
+    /// The replay that produces the target state, for one database or for all.
     pub fn replay(&self, target: Target, database: Option<&[u8]>) -> anyhow::Result<Replay> {
         let (timeline, number, span) = self.select(target)?;
         let anchor = if let Target::Time(time_us) = target { timeline.dates().anchor(time_us) } else { None };
@@ -256,7 +257,8 @@ impl Archive {
         }))
     }
 
-    /// The timelines beside `chosen` that the target may have meant. A cluster that has stopped looks like an idle one.
+    /// The timelines other than `chosen` that the target may refer to. A cluster that has stopped looks like an
+    /// idle one.
     pub fn alternatives(&self, target: Target, chosen: u64) -> Vec<u64> {
         let has_begun = |timeline: &&Timeline| match target {
             Target::Newest => true,
@@ -283,7 +285,7 @@ impl Archive {
                         match replay.next_event(files) {
                             Ok(Some(event)) => files.apply(&event)?,
                             Ok(None) => break,
-                            // It is being deleted.
+                            // The base has expired and is being deleted.
                             Err(error) if error.is::<NotKept>() => break,
                             Err(error) => found.push(error.downcast::<DamagedReplay>()?.0),
                         }
@@ -351,7 +353,8 @@ impl Archive {
                 Target::At(_) | Target::Before(_) => found.extend(spans.filter(|it| target.is_in(it.2))),
             }
         }
-        // A copy after damage may have the very state with which the span before it ends.
+        // A copy made after damage may have the same state as the end of the previous span. Keep only the later
+        // span.
         found.reverse();
         found.dedup_by(|earlier, later| {
             earlier.0.id() == later.0.id() && earlier.2.end().position == later.2.start().position
@@ -404,7 +407,8 @@ impl Archive {
         }
     }
 
-    /// Takes a finished replay of the newest state. Returns one that brings its files up to date, unless they are.
+    /// Given a finished replay of the newest state, returns one that applies what was archived meanwhile, if
+    /// anything. The cluster that a restore replaces may archive its last commits during the download.
     pub fn catch_up(&self, done: &Replay) -> anyhow::Result<Option<Replay>> {
         let Plan { log, keys, last_record, database, .. } = done.plan();
         let known = self.ownership();

@@ -1,6 +1,6 @@
-//! What one timeline can restore, as its headers tell. This takes one request for each base.
+//! What one timeline can restore, according to its headers. Loading it takes one request for each base.
 //!
-//! What has expired counts for as long as it exists: a store may refuse to delete it.
+//! Expired objects count for as long as they exist, since a store may refuse to delete them.
 
 use super::Inventory;
 use super::dates::Dates;
@@ -48,7 +48,7 @@ impl Span {
     }
 }
 
-/// What an archive has of one cluster. A restore or a recovery makes a new cluster.
+/// The archived history of one cluster. A restore or a recovery makes a new cluster.
 pub struct Timeline {
     pub(crate) log: Log,
     spans: Vec<Span>,
@@ -112,13 +112,13 @@ impl Timeline {
         self.log.timeline
     }
 
-    /// About what its objects take in the store, without their headers.
+    /// The approximate size of its objects in the store, without their headers.
     pub fn bytes(&self) -> u64 {
         let headers = self.spans.iter().flat_map(Span::headers);
         headers.flat_map(|header| [header.base.bytes, header.entry_bytes]).fold(0, u64::saturating_add)
     }
 
-    /// Oldest first. Commits between two of them were not stored.
+    /// The spans, oldest first. Commits between two of them were not stored.
     pub fn spans(&self) -> &[Span] {
         &self.spans
     }

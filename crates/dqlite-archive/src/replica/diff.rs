@@ -5,7 +5,8 @@ use std::ops::Range;
 /// Images are compared in words. Page sizes are multiples of this.
 const WORD: usize = 8;
 
-/// The ranges, ascending, outside which two images of one size are equal. At least [`WORD`] equal bytes lie between two.
+/// The ascending ranges in which two images of the same size differ. At least [`WORD`] equal bytes separate any two
+/// ranges.
 pub fn ranges<'a>(old: &'a [u8], new: &'a [u8]) -> impl Iterator<Item = Range<usize>> + 'a {
     let old = old.as_chunks::<WORD>().0;
     let new = new.as_chunks::<WORD>().0;

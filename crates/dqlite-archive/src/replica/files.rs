@@ -1,8 +1,9 @@
 //! The databases as plain files in a directory. Nothing is synced.
 //!
-//! A database's name is no path, so files have numbers, and the file `names` lists the names in that order.
+//! A database's name need not be a valid path, so files are numbered, and the file `names` lists the names in that
+//! order.
 //!
-//! Invariant: a read gives a page as it was written, or as it was when the copy was opened, or fails.
+//! Invariant: a read returns a page as it was written, or as it was when the copy was opened, or fails.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -73,7 +74,7 @@ impl DatabaseFiles {
         Ok(files)
     }
 
-    /// Applies an event. There is no way back: [`FollowEvent::Abandoned`] empties the copy.
+    /// Applies an event. Nothing can be undone, so [`FollowEvent::Abandoned`] empties the copy.
     pub fn apply(&mut self, event: &FollowEvent) -> io::Result<()> {
         match event {
             FollowEvent::CopyBegin { .. } | FollowEvent::Abandoned => self.clear(),
@@ -165,7 +166,7 @@ impl DatabaseFiles {
         Ok(())
     }
 
-    /// Cuts a database, or extends it with zeros.
+    /// Truncates a database, or extends it with zeros.
     pub(crate) fn resize(&mut self, number: usize, page_count: u32) -> io::Result<()> {
         if self.page_count(number) != page_count {
             let bytes = u64::from(page_count) * u64::from(self.page_size(number));
@@ -278,7 +279,7 @@ impl DatabaseFiles {
     }
 }
 
-/// A page's share in the digest of a copy. A page of zeros has none, like a page that does not exist.
+/// A page's contribution to the digest of a copy. It is 0 for a page of zeros, as for a page that does not exist.
 pub(crate) fn page_digest(database: usize, page: u32, image: &[u8]) -> u64 {
     if image.as_chunks().0.iter().all(|word| u64::from_ne_bytes(*word) == 0) {
         return 0;

@@ -1,8 +1,9 @@
 //! The journal of a replica: for each recent entry, the old and the new bytes of what it changed.
 //!
-//! An entry is a `Begin` record, a `Patch` for each page, and an `End`. Setting bytes can be repeated, in both directions,
-//! so it does not matter how far a killed process has come. The journal is two files at most; an entry lies in one.
-//! Offsets count from the start of the first file ever written, and a file is named after its first offset.
+//! An entry is a `Begin` record, a `Patch` for each page, and an `End`. Applying and undoing a patch are
+//! idempotent, so it does not matter where a process was killed. The journal has at most two files, and no entry
+//! spans both. Offsets count from the start of the first file ever written, and a file is named after its first
+//! offset.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -39,12 +40,12 @@ pub enum Side {
 pub struct End {
     /// The offset of the entry's first record.
     pub start: u64,
-    /// That of the entry before. For a copy, which cannot be undone, it equals `position`.
+    /// The position of the previous entry. For a copy, which cannot be undone, it equals `position`.
     pub previous: Position,
     pub position: Position,
     pub time: CommitTime,
     pub page_count: u32,
-    /// Of the whole copy after the entry.
+    /// The digest of all databases after the entry.
     pub digest: u64,
 }
 
@@ -60,14 +61,14 @@ pub struct PatchPlace {
 #[derive(Default)]
 pub struct Entry {
     pub start: u64,
-    /// `None` if it changed no file.
+    /// `None` if the entry changed no file.
     pub database: Option<usize>,
     pub page_count_before: u32,
     /// Sorted by page once the entry is complete.
     pub patches: Vec<PatchPlace>,
-    /// Missing while the entry is written, and after a kill in that time.
+    /// `None` while the entry is being written, or if the process was killed meanwhile.
     pub end: Option<End>,
-    /// The offset behind its last record.
+    /// The offset just past the entry's last record.
     pub next: u64,
 }
 
@@ -75,7 +76,7 @@ pub struct Journal {
     directory: PathBuf,
     /// Each file with its first offset, oldest first.
     files: Vec<(u64, File)>,
-    /// The offset behind what is written.
+    /// The offset just past the bytes written so far.
     end: u64,
     unwritten: Vec<u8>,
 }
@@ -171,7 +172,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Deletes all entries. The newest go last, so what a kill leaves still ends with the state of the pages.
+    /// Deletes all entries, the newest last, so that after a kill the journal's end still matches the pages.
     pub fn clear(&mut self) -> io::Result<()> {
         self.keep_newest(0)?;
         self.truncate(0)
@@ -223,7 +224,7 @@ impl Journal {
         end.ok_or_else(damaged)
     }
 
-    /// Gives an image of the page the bytes of one side of the patch.
+    /// Writes the old or the new bytes of a patch into the page's image.
     pub fn apply(&self, patch: &PatchPlace, side: Side, image: &mut [u8]) -> io::Result<()> {
         let record = self.record_at(patch.offset, patch.length as usize)?;
         record.get(4..).and_then(|ranges| set_ranges(ranges, side, image)).ok_or_else(damaged)

@@ -1,7 +1,7 @@
 //! A copy with a position and a journal.
 //!
-//! Invariant: a page changes only after the journal has its patch, so the next start can undo an unfinished entry. Nothing
-//! is synced. What a power failure has mixed up shows at the next start, which compares the pages with their digest.
+//! Invariant: a page changes only after the journal has its patch, so the next start can undo an unfinished entry.
+//! Nothing is synced. The next start detects damage from a power failure by comparing the pages with their digest.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
@@ -26,7 +26,7 @@ const REWOUND: &str = "rewound";
 pub enum ReplicaError {
     /// Another process has it open.
     InUse,
-    /// It has files, and no replica.
+    /// The directory contains files, but no replica.
     NotEmpty,
     /// The pages are not those of any position, as after a power failure.
     Damaged,
@@ -69,17 +69,17 @@ pub enum Rewind {
 /// The last complete state.
 #[derive(Clone, Copy)]
 struct Cursor {
-    /// That of the last entry or copy.
+    /// The position of the last entry or copy.
     entry: Position,
     digest: u64,
-    /// The journal's offset behind that entry.
+    /// The journal offset just past that entry.
     offset: u64,
 }
 
 enum Phase {
     /// There is no state, or a copy is arriving.
     Empty,
-    /// With the entry that led here, if it was just applied.
+    /// Between entries. It includes the last entry if that was just applied.
     Complete(Cursor, Option<Entry>),
     /// Within an entry, with the digest so far.
     Changing(Cursor, Entry, u64),
@@ -157,7 +157,8 @@ impl Replica {
         Step::new(&self.files, &self.journal, entry)
     }
 
-    /// Applies the next event. [`FollowEvent::CopyBegin`] erases all. An entry discards what could be redone.
+    /// Applies the next event. [`FollowEvent::CopyBegin`] erases the replica. A new entry discards those that were
+    /// undone.
     pub fn apply(&mut self, event: &FollowEvent) -> io::Result<()> {
         self.phase = match (std::mem::replace(&mut self.phase, Phase::Empty), event) {
             (_, FollowEvent::CopyBegin { .. }) => self.erase().map(|()| Phase::Empty)?,
@@ -398,7 +399,7 @@ fn decode_heartbeat(bytes: &[u8]) -> Option<(Position, Position)> {
     is_intact.then(|| (Position::from_bytes(*entry), Position::from_bytes(*later)))
 }
 
-/// Gives the entry's database the pages and the size of one side of the entry.
+/// Sets the pages and the size of the entry's database to their state before or after the entry.
 fn set_pages(files: &mut DatabaseFiles, journal: &Journal, entry: &Entry, side: Side) -> io::Result<()> {
     let Some(number) = entry.database else { return Ok(()) };
     let page_count = match entry.end {

@@ -14,7 +14,7 @@ use super::Store;
 /// The folder in which objects are written before they get their names.
 const UNFINISHED: &str = ".unfinished";
 
-/// The age from which an unfinished object is what a kill has left.
+/// An unfinished object older than this was left by a killed process.
 const ABANDONED: Duration = Duration::from_secs(3600);
 
 pub struct Directory {
@@ -34,14 +34,15 @@ impl Directory {
         for file in found.with_context(|| format!("{}: cannot write there", root.display()))?.flatten() {
             let age = file.metadata().and_then(|it| it.modified()).ok().and_then(|time| time.elapsed().ok());
             if age.is_some_and(|age| age > ABANDONED) {
-                // Another archiver may be faster.
+                // Another archiver may have deleted it first.
                 let _ = fs::remove_file(file.path());
             }
         }
         Ok(())
     }
 
-    /// Gives what root adds to another user's archive, as with `sudo dqlite-node confirm`, to that user.
+    /// When root writes to another user's archive, as with `sudo dqlite-node confirm`, makes that user own the new
+    /// file and folders.
     fn leave_to_owner(&self, file: &File, folder: &Path, new_folders: &[&Path]) -> io::Result<()> {
         if file.metadata()?.uid() != 0 {
             return Ok(());
@@ -49,7 +50,7 @@ impl Directory {
         let marker = fs::symlink_metadata(self.root.join(crate::log::MARKER))?;
         let user = marker.uid();
         let group = marker.gid();
-        // That user could make a link to a folder of somebody else.
+        // Check each folder's owner: the user could have planted a symlink to someone else's folder.
         let is_theirs = |folder: &Path| user != 0 && fs::metadata(folder).is_ok_and(|it| it.uid() == user);
         for new in new_folders.iter().filter(|it| it.parent().is_some_and(is_theirs)) {
             lchown(new, Some(user), Some(group))?;
@@ -67,16 +68,16 @@ impl Directory {
         create_durably(folder)?;
         // Root may lack the capability, and a file system may have no owners.
         let _ = self.leave_to_owner(file.as_file(), folder, &missing);
-        // Before it gets its name: else a crash can leave that with half of it.
+        // Sync before the rename, or a crash could leave a partial object under its final name.
         file.as_file().sync_all()?;
 
-        // Retention may have removed it meanwhile.
+        // Retention may have removed the folder meanwhile.
         create_durably(folder)?;
         let is_new = match file.persist_noclobber(path) {
             Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => false,
             named => named.map(|_| true)?,
         };
-        // Before the next object is written, which depends on this one.
+        // Make the name durable before the next object is written, which depends on this one.
         File::open(folder)?.sync_all().map(|()| is_new)
     }
 }
@@ -127,7 +128,7 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Creates a directory and those above it.
+/// Creates a directory and its missing ancestors.
 fn create_durably(directory: &Path) -> io::Result<()> {
     let Some(parent) = directory.parent() else { return Ok(()) };
     if directory.is_dir() {
@@ -135,6 +136,6 @@ fn create_durably(directory: &Path) -> io::Result<()> {
     }
     create_durably(parent)?;
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    // Before objects in it count as stored: else a crash can take them with the directory.
+    // Sync before any object in the directory counts as stored, or a crash could lose both.
     File::open(parent)?.sync_all()
 }

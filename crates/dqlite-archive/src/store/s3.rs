@@ -44,7 +44,8 @@ pub struct S3 {
     bucket: String,
     prefix: Path,
     retries: Retries,
-    /// Why every request fails. It is no error of [`Self::open`], which would keep a node from serving.
+    /// An invalid setting that fails every request. [`Self::open`] does not return it, since that would keep a node
+    /// from serving.
     bad_setting: Option<Failure>,
     /// Only for object_store's timers: requests block the calling thread.
     runtime: Runtime,
@@ -66,7 +67,7 @@ impl S3 {
         let http = Client::new(&environment, patience, downloads.clone())?;
         let retry = |max_retries| RetryConfig { max_retries, ..RetryConfig::default() };
         let builder = environment.builder().with_bucket_name(bucket);
-        // The services that issue credentials have other answers than S3, which object_store handles itself.
+        // Credential services respond differently from S3, so object_store handles their errors and retries itself.
         let issuer = builder.clone().with_retry(retry(3)).with_http_connector(http.clone()).build()?;
         let builder = builder
             .with_credentials(Arc::clone(issuer.credentials()))
@@ -99,7 +100,8 @@ impl S3 {
         self.prefix.parts().chain(Path::from(name).parts()).collect()
     }
 
-    /// Every request of an archive may be repeated. Each attempt is signed anew.
+    /// Runs a request with retries, which are safe for every request of an archive. Each attempt gets a new
+    /// signature.
     fn request<T>(&self, attempt: impl AsyncFn() -> object_store::Result<T>) -> Result<T, Failure> {
         self.retries.run(|| self.once(attempt()))
     }
@@ -132,7 +134,8 @@ impl S3 {
         Ok(has_begun && page.objects.iter().all(|object| object.location != *path))
     }
 
-    /// The first bytes of an object. Objects never change, so a download that breaks goes on where it was.
+    /// Reads the first bytes of an object. Objects never change, so an interrupted download resumes where it
+    /// stopped.
     fn download(&self, path: &Path, limit: usize) -> Result<Option<Vec<u8>>, Failure> {
         let mut start = Vec::new();
         while start.len() < limit.max(1) {
@@ -147,7 +150,8 @@ impl S3 {
         Ok(Some(start))
     }
 
-    /// All pages of a listing, or an error: with a part of it, an old record would pass for the newest.
+    /// Reads all pages of a listing, or fails. With a partial listing, an old record could be mistaken for the
+    /// newest.
     fn list_pages(&self, folder: &Path) -> anyhow::Result<BTreeSet<String>> {
         let prefix = (!folder.as_ref().is_empty()).then(|| format!("{folder}/"));
         let mut next = PaginatedListOptions { delimiter: Some("/".into()), ..Default::default() };
@@ -158,7 +162,7 @@ impl S3 {
             let found = page.result;
             let token = page.page_token.filter(|token| !token.is_empty());
             let paths = found.common_prefixes.iter().chain(found.objects.iter().map(|it| &it.location));
-            // Consoles make an empty object for a folder.
+            // Web consoles create an empty object to represent a folder.
             names.extend(paths.filter(|path| *path != folder).filter_map(Path::filename).map(str::to_owned));
             if token.is_some() {
                 ensure!(token != next.page_token, "the store repeats a page of the listing");

@@ -1,5 +1,5 @@
-//! A date and a time of day in words, as `date`, journalctl and Go print them. Each word is known by its form, so their
-//! order is free. Whatever could be read in two ways is refused.
+//! Parses a date and a time of day as `date`, journalctl and Go print them. Each word is recognised by its form, so
+//! they may come in any order. Ambiguous input is rejected.
 
 use anyhow::{Context, bail, ensure};
 use jiff::civil::{Date, DateTime, Time};
@@ -36,7 +36,7 @@ impl Fields {
     pub fn resolve(&self, now: &ZonedDateTime) -> anyhow::Result<Timestamp> {
         let (zone, abbreviation) = match (self.offset, self.zone.as_deref()) {
             (None | Some(Offset::UTC), Some("utc" | "gmt" | "z")) => (TimeZone::UTC, None),
-            // UTC+2 is east for people, and west in TZ.
+            // UTC+2 is ambiguous: people mean east of Greenwich, but in the TZ variable it is west.
             (Some(_), Some("utc" | "gmt" | "z")) => bail!("UTC or an offset expected, found both"),
             (Some(offset), _) => (TimeZone::fixed(offset), None),
             (None, Some(name)) if name.contains('/') => (
@@ -114,7 +114,7 @@ impl Fields {
                 let last = today.tomorrow().ok()?;
                 Date::new(last.year() - i16::from((month, day) > (last.month(), last.day())), month, day).ok()
             }
-            // 14:02-14:05 is no time with an offset.
+            // An offset requires a date, so that 14:02-14:05 is not read as a time with an offset.
             _ if self.offset.is_some() => None,
             (None, None, None, Some(true)) => today.yesterday().ok(),
             (None, None, None, _) => Some(today),

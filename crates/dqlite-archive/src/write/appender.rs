@@ -41,7 +41,8 @@ impl Upload {
     pub fn add_part(&mut self, log: &Log, keys: Option<&dyn Encrypt>, payload: &[u8]) -> anyhow::Result<()> {
         let object = body::seal(part_header(log.timeline, self.id, self.parts), &body::pack(payload, keys)?);
         let name = log.part_name(self.id, self.parts);
-        // An attempt that seemed to fail may have made it. S3 also refuses while that attempt still runs.
+        // An earlier attempt that seemed to fail may have created the part. S3 also refuses while that attempt is
+        // still running.
         let is_stored = log.store.create(&name, &object)? || log.store.read(&name, 1)?.is_some();
         ensure!(is_stored, "cannot write {}: the store reports a conflict", log.store.describe(&name));
         self.parts += 1;
@@ -52,7 +53,7 @@ impl Upload {
     /// Deletes the parts of an upload that no record will name.
     pub fn discard(&self, log: &Log) {
         if self.parts > 0 {
-            // What is left goes with the next sweep.
+            // The next sweep deletes whatever remains.
             let _ = log.delete_upload(self.id);
         }
     }
@@ -71,12 +72,13 @@ pub struct Appender {
     /// The newest record, if entries can follow it.
     last: Option<RecordHeader>,
     keep_from: u64,
-    /// Its `begun` is the number of the next record.
+    /// The upload for the next record. Its `begun` is that record's number.
     upload: Upload,
 }
 
 impl Appender {
-    /// Finds the end of the log. If the newest record or its base is damaged, that is returned, and a copy must come next.
+    /// Finds the end of the log. If the newest record or its base is damaged, it also returns the damage, and the
+    /// next record must be a copy.
     pub fn open(log: Log, keys: Option<Arc<dyn Encrypt>>) -> anyhow::Result<(Self, Option<Damage>)> {
         let newest = log.newest_below(u64::MAX)?;
         let with_base = |number| {
@@ -99,12 +101,12 @@ impl Appender {
         self.last
     }
 
-    /// Has the next record announce that those before `number` have expired.
+    /// Makes the next record declare that those before `number` have expired.
     pub fn keep_from(&mut self, number: u64) {
         self.keep_from = self.keep_from.max(number);
     }
 
-    /// Fails if the writer would append to nothing.
+    /// Fails if the last record has disappeared from the store.
     pub fn check_end(&self) -> Result<(), ArchiverFault> {
         self.last.map_or(Ok(()), |last| check_end(&self.log, &last))
     }
@@ -176,7 +178,7 @@ impl Appender {
         Ok(())
     }
 
-    /// Returns the header as it is stored: an attempt that seemed to fail may have been the one that counts.
+    /// Returns the header as it is stored, which may be that of an earlier attempt that seemed to fail.
     fn append(&self, header: RecordHeader, packed: &[u8]) -> Result<RecordHeader, ArchiverFault> {
         let name = self.log.record_name(header.number);
         if self.log.store.create(&name, &body::seal(header.encode(), packed))? {

@@ -7,7 +7,7 @@ use crate::log::Log;
 use crate::read::Inventory;
 use crate::{Damage, Moment};
 
-/// An audit of the whole retention pauses before an older base once a step has taken so many requests.
+/// An audit of the whole retention pauses before an older base once a step has taken this many requests.
 const STEP_REQUESTS: u32 = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,15 +22,15 @@ pub enum Depth {
 pub struct Audit {
     pub hole: Option<Damage>,
     pub requests: u32,
-    /// Those of them that were for the newest state.
+    /// How many of the requests were for the newest state.
     pub newest_requests: u32,
-    /// Older bases are left, with which the next audit of the whole retention goes on.
+    /// Older bases remain. The next audit of the whole retention period continues with them.
     pub is_paused: bool,
 }
 
 /// An audit that is under way.
 struct Pass {
-    /// The bases that it has found whole, newest first.
+    /// The bases found to be complete so far, newest first.
     whole: Vec<Base>,
     /// The number of the base with which it began.
     newest: u64,
@@ -42,7 +42,7 @@ pub struct Auditor {
     log: Log,
     /// The uploads that were written or seen.
     uploads: Vec<UploadId>,
-    /// The bases from which on nothing is missing, oldest first.
+    /// The bases after which no object is missing, oldest first.
     whole: Vec<Base>,
     /// The newest base for which the read-back has found damage, which no listing shows.
     corrupt: Option<(u64, Damage)>,
@@ -54,7 +54,7 @@ impl Auditor {
         Self { log, uploads: Vec::new(), whole: Vec::new(), corrupt: None, paused: None }
     }
 
-    /// Takes the writer's newest record, and its uploads since the last call.
+    /// Records the writer's newest record, and its uploads since the last call.
     pub fn handle_stored(&mut self, last: &RecordHeader, uploads: Vec<UploadId>) {
         self.uploads.extend(uploads);
         self.uploads.retain(|upload| upload.begun >= last.keep_from);
@@ -71,7 +71,8 @@ impl Auditor {
         self.paused = None;
     }
 
-    /// The moment from which on every commit can be restored. `None` before the first check, or if the newest cannot.
+    /// The earliest moment after which every commit can be restored. `None` before the first check, or if the
+    /// newest state cannot be restored.
     pub fn restorable_since(&self) -> Option<Moment> {
         self.whole.first().map(|base| base.moment)
     }

@@ -12,7 +12,7 @@ use super::{PageCache, UploadedBase};
 use crate::format::payload::{self, END_BYTES, EntryEnd};
 use crate::format::{Moment, is_step_back};
 
-/// The size from which a chunk is full. One more event stays below the limit of a payload.
+/// A chunk is full at this size. Even with one more event it stays below the limit of a payload.
 const CHUNK_BYTES: usize = if cfg!(test) { 32 << 10 } else { 2 << 20 };
 
 pub enum Chunk {
@@ -20,9 +20,9 @@ pub enum Chunk {
     Part(Vec<u8>),
     /// The payload of a record, and its last entry.
     Entries(Vec<u8>, Moment),
-    /// The same for a copy that begins the stream.
+    /// The payload and the moment of a copy that begins the stream.
     Copy(Vec<u8>, Moment),
-    /// A copy that was made beside the stream. All entries up to its position come before this.
+    /// A copy that was made concurrently with the stream. All entries up to its position precede this chunk.
     Base(Box<UploadedBase>),
 }
 
@@ -35,7 +35,7 @@ pub struct Batcher {
     ends: Vec<EntryEnd>,
     complete_bytes: usize,
     is_copying: bool,
-    /// Some of the entry that is arriving has become a part.
+    /// Some of the current entry has already been emitted as a part.
     has_parts: bool,
     /// The index of the last entry, copy or heartbeat.
     index: u64,
@@ -101,7 +101,7 @@ impl Batcher {
         }
     }
 
-    /// Prepares for a base that is made beside the stream. Returns the index that its position must have at least.
+    /// Prepares for a base that is made concurrently with the stream. Returns the minimum index of its position.
     pub fn begin_base(&mut self) -> u64 {
         self.cache.forget_copied();
         self.index
@@ -109,7 +109,7 @@ impl Batcher {
 
     pub fn handle_base(&mut self, base: UploadedBase) {
         self.early_base = Some(Box::new(base));
-        // Otherwise it would come between the parts of an entry and their record.
+        // The base must not come between the parts of an entry and their record.
         if !self.has_parts {
             self.reach(self.index);
         }
@@ -135,12 +135,12 @@ impl Batcher {
         self.chunks.pop_front()
     }
 
-    /// The index up to which it has had all entries.
+    /// The index up to which all entries were received.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// Whether a base waits for further events.
+    /// Whether an uploaded base is waiting for the stream to reach its position.
     pub fn has_early_base(&self) -> bool {
         self.early_base.is_some()
     }

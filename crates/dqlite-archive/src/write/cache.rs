@@ -12,13 +12,13 @@ use crate::format::body::checksum;
 /// The page size of clusters. Pages of other sizes are not cached.
 const SLOT_BYTES: usize = 4096;
 
-/// How an image has come.
+/// Where a page image comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Entry,
-    /// In a copy, among few others: most likely a commit has changed it meanwhile.
+    /// A small batch of pages within a copy. Most likely a concurrent commit has changed them.
     Copy,
-    /// In a full run of a copy's pass over a database.
+    /// A full batch from a copy's sequential pass over a database.
     BulkCopy,
 }
 
@@ -33,7 +33,7 @@ struct Slot {
 
 #[derive(Clone, Copy)]
 struct CachedDatabase {
-    /// Never used again, so the slots of a deleted database need not be found.
+    /// IDs are never reused, so the slots of a deleted database need not be cleared.
     id: u64,
     /// No later page is cached.
     last_page: u32,

@@ -44,7 +44,7 @@ impl ReadBack {
         if cursor.base != new.base || !new.records.contains(&cursor.record) {
             return new;
         }
-        // What earlier runs have read counts for the pause after the pass.
+        // What earlier runs have read also lengthens the pause after the pass.
         let objects =
             (cursor.record - last.base.replay_from).saturating_add(cursor.part).min(u32::MAX.into());
         let bytes = if objects > 0 { last.base.bytes } else { 0 };

@@ -17,11 +17,11 @@ const DAY_US: u64 = 24 * 3600 * 1_000_000;
 /// Entries of fewer bytes are replayed in about a second, and are not worth a base.
 const ENTRY_BYTES_MIN: u64 = 64 << 20;
 
-/// The request for a record takes about as long as so many more bytes.
+/// The overhead of requesting a record, as the number of bytes that take equally long to read.
 const REQUEST_BYTES: u64 = 4096;
 
-/// Whether to make a base: the entries since the last one are as large as it, or span a day or the time to keep, or a
-/// wrong clock has dated it.
+/// Whether to make a new base. One is due if the entries since the last base are as large as that base, if they
+/// span a day or the retention period, or if the last base was dated by a wrong clock.
 pub fn is_base_due(last: &RecordHeader, keep_us: u64) -> bool {
     let replay_bytes = last.entry_bytes.saturating_add((last.number - last.base.number) * REQUEST_BYTES);
     let age_us = last.to.time_us.saturating_sub(last.base.moment.time_us);
@@ -31,10 +31,11 @@ pub fn is_base_due(last: &RecordHeader, keep_us: u64) -> bool {
             || last.base.moment.is_misdated(last.to))
 }
 
-/// The retention of one appender. Each header that it gets must be that appender's newest, and no base may be under way.
+/// Expires the objects of one appender. Each header passed in must be that appender's newest, and no base may be
+/// uploading.
 pub struct Retention {
     log: Log,
-    /// Oldest first.
+    /// The known bases, oldest first.
     bases: Vec<Base>,
     /// The moments on both sides of clock steps, up to the newest base.
     steps: Vec<(u64, Moment)>,
@@ -42,7 +43,7 @@ pub struct Retention {
     needed_from: u64,
     /// The last base that was old enough, and incomplete.
     damaged: Option<u64>,
-    /// No damage may have hidden a base.
+    /// No damage was found that could hide a base from `bases`.
     knows_all_bases: bool,
     /// The limit and the newest base of the last sweep.
     swept: Option<(u64, u64)>,
@@ -84,7 +85,8 @@ impl Retention {
         Ok(self.needed_from)
     }
 
-    /// The newest base that is older than `keep_us` by both clocks, as is all that precedes it in the log.
+    /// The newest base that is older than `keep_us` by both the commits' and the archiver's clock, as is everything
+    /// before it in the log.
     fn newest_old_base(&self, last: &RecordHeader, now_us: u64, keep_us: u64) -> Option<Base> {
         let since_us = now_us.min(last.to.time_us).saturating_sub(keep_us);
         let present = Moment { time_us: now_us.max(last.to.time_us), ..last.to };
@@ -105,7 +107,8 @@ impl Retention {
         found.filter(|base| Some(base.number) != self.damaged)
     }
 
-    /// Deletes what has expired, and the parts that no record names. It makes no request unless there is news.
+    /// Deletes expired objects, and parts that no record refers to. It makes no request unless the limit or the
+    /// newest base has changed.
     pub fn sweep(&mut self, last: &RecordHeader) -> anyhow::Result<()> {
         self.note(last)?;
         let limit = last.keep_from.min(self.needed_from);
@@ -149,7 +152,7 @@ impl Retention {
     }
 }
 
-/// Time services correct a wrong clock sooner.
+/// Limit for the probation period. Time services correct a wrong clock sooner than this.
 const PROBATION_MAX: Duration = Duration::from_secs(3600);
 
 /// A smaller correction does not begin a new probation.

@@ -1,7 +1,8 @@
 //! Holds back the pages that commits change during a copy, until the copy ends.
 //!
-//! A node sends all commits before it goes on with a copy. If each had to be uploaded, a busy cluster would keep the copy
-//! from ending. Only the last image of a page counts, so here a page passes at most twice, while the file has space.
+//! A node sends all pending commits before it continues a copy. If each had to be uploaded, the copy of a busy
+//! cluster would never end. Only the last image of a page matters, so a page is uploaded at most twice, as long as
+//! the spool file has space.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -15,9 +16,9 @@ use crate::format::body::checksum;
 #[derive(Default)]
 struct SpooledDatabase {
     page_size: u32,
-    /// Its first known size. Later pages come from commits.
+    /// The first known size of the database. Pages beyond it come from commits.
     page_count: Option<u32>,
-    /// A bit for each page that has come, by the page's number over 64.
+    /// A bitmap of the pages received so far, keyed by the page number divided by 64.
     seen: HashMap<u32, u64>,
     /// The offset and the checksum of each image in the file.
     held: BTreeMap<u32, (u64, u64)>,
@@ -33,7 +34,7 @@ pub struct Spool {
     selected: Vec<u8>,
     /// The end of the copy, which follows the pages that are held back.
     end: Option<FollowEvent>,
-    /// An event has named the first of the databases that are left after the end.
+    /// The `Database` event for the first remaining database was already returned.
     is_named: bool,
 }
 
@@ -43,7 +44,8 @@ impl Spool {
         Self { file: Some(file), bytes_max, ..Self::default() }
     }
 
-    /// Takes the next event of a copy. What this and then [`Self::poll_event`] return is an equal copy.
+    /// Handles the next event of a copy. The events returned here, followed by those of [`Self::poll_event`], form
+    /// an equivalent copy.
     pub fn handle_event(&mut self, event: FollowEvent) -> Option<FollowEvent> {
         match &event {
             FollowEvent::Database { name, page_size, page_count } => {

@@ -1,6 +1,6 @@
 //! Bulk loading: builds b-trees from the leaves up, out of records that arrive in order. Pages are filled completely.
 //!
-//! Invariant: each page has a cell, except an empty root, and page 1 where its cells do not fit behind the header.
+//! Invariant: each page has a cell, except an empty root, and page 1 where its cells do not fit after the header.
 
 use crate::btree::header::{self, put};
 use crate::btree::layout::{
@@ -147,16 +147,16 @@ impl Cell {
 #[derive(Default)]
 struct Level {
     cells: Vec<Cell>,
-    /// Of the cells and their pointers.
+    /// The total size of the cells and their pointers.
     bytes: usize,
 }
 
 /// One tree that is being built.
 #[derive(Default)]
 pub struct Builder {
-    /// From the leaves up.
+    /// The unfinished page of each level, from the leaves up.
     levels: Vec<Level>,
-    /// That of the last row of a table.
+    /// The rowid of the last row added; `None` for an index.
     last_rowid: Option<i64>,
 }
 
@@ -202,7 +202,7 @@ impl Builder {
         self.push(out, height + 1, Cell { child: Some(full), ..divider })
     }
 
-    /// Writes the last page of each level below the root, and returns the image of that.
+    /// Writes the last page of each level below the root, and returns the root's image.
     pub fn finish(mut self, out: &mut Output<'_, '_>, root: u32, is_table: bool) -> Checked<Vec<u8>> {
         let top = self.levels.pop().unwrap_or_default();
         let mut right = None;

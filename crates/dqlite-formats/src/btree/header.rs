@@ -121,7 +121,8 @@ pub fn set_auto_vacuum(first: &mut [u8], is_incremental: bool) -> bool {
     is_new
 }
 
-/// Shows SQLite a header with a rollback journal and this change counter. `part` begins at `at` of page 1.
+/// Rewrites the header so that SQLite sees rollback journal mode and this change counter. `part` begins at offset
+/// `at` of page 1.
 pub fn present(part: &mut [u8], at: usize, counter: u32) {
     overlay(part, at, FORMATS, &[1, 1]);
     overlay(part, at, COUNTER, &counter.to_be_bytes());
@@ -137,10 +138,7 @@ pub fn overlay(part: &mut [u8], at: usize, offset: usize, bytes: &[u8]) {
     }
 }
 
-/// Checks the fields with which SQLite would refuse to open the database.
-///
-/// # Errors
-/// What was expected, and what was found.
+/// Checks the fields whose wrong values would make SQLite refuse the database.
 pub fn check(first: &[u8]) -> crate::btree::Checked<()> {
     let unlike = |expected, found: u32| Err(crate::btree::unlike(1, expected, found));
     match (number(first, FRACTIONS, 3), field(first, SCHEMA_FORMAT)) {

@@ -18,10 +18,10 @@ pub const NODE: u8 = 5;
 /// Bytes of an entry of the pointer map: the use, and the parent page.
 pub const MAP_ENTRY_BYTES: usize = 5;
 
-/// The least room that a cell takes.
+/// The minimum space that a cell occupies.
 pub const CELL_BYTES_MIN: usize = 4;
 
-/// Where the pages of one database have what.
+/// The layout parameters of one database.
 #[derive(Clone, Copy)]
 pub struct Layout {
     /// Bytes of a page without the reserved ones at its end.
@@ -40,14 +40,14 @@ impl Layout {
         }
     }
 
-    /// The page of the pointer map with the entry of a page from 2 on; it may be the page itself.
+    /// The pointer map page that covers page `no`, which must be at least 2. The result may be `no` itself.
     pub fn map_page(self, no: u32) -> u32 {
         let group = u32::try_from(self.usable / MAP_ENTRY_BYTES + 1).unwrap_or(u32::MAX);
         let map = (no - 2) / group * group + 2;
         map + u32::from(map == self.pending)
     }
 
-    /// Whether the format itself takes this page.
+    /// Whether this is the pending-byte page or a pointer map page.
     pub fn is_reserved(self, no: u32) -> bool {
         no == self.pending || (self.has_map && no > 1 && self.map_page(no) == no)
     }

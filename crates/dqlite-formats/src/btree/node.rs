@@ -33,7 +33,7 @@ pub struct Cell {
     pub(crate) record: Option<(usize, usize)>,
 }
 
-/// A record as its cell has it.
+/// A record as it is stored in its cell.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Payload<'a> {
     /// Bytes of the whole record.
@@ -45,10 +45,7 @@ pub struct Payload<'a> {
 }
 
 impl Node {
-    /// Parses the image of page `no`.
-    ///
-    /// # Errors
-    /// The first damage.
+    /// Parses the image of page `no`, and fails at the first damage.
     pub fn parse(layout: Layout, no: u32, image: Arc<[u8]>) -> Checked<Self> {
         let page = Page { no, bytes: image };
         let begin = if no == 1 { header::BYTES } else { 0 };
@@ -126,7 +123,8 @@ impl Node {
         Ok((Cell { child, rowid, record: Some((at, len)) }, at + local + if local < len { 4 } else { 0 }))
     }
 
-    /// Cells and free blocks do not overlap, and the bytes between them are the counted fragments.
+    /// Checks that cells and free blocks do not overlap, and that the gaps between them add up to the header's
+    /// fragment count.
     fn covered_once(
         layout: Layout,
         no: u32,

@@ -1,4 +1,4 @@
-//! Pages, whose reads never go beyond their end, and SQLite's variable-length integers.
+//! Bounds-checked reads from pages, and SQLite's variable-length integers.
 
 use std::sync::Arc;
 

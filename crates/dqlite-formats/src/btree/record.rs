@@ -14,7 +14,7 @@ const INTEGER_8: u64 = 6;
 /// A record, which may be spread over several pages.
 pub struct Record {
     pub len: usize,
-    /// The page of its cell, and where it stands there.
+    /// The page of the record's cell, and its byte range there.
     pub local: (Page, Range<usize>),
     /// The same for its overflow pages.
     pub overflow: Vec<(Page, Range<usize>)>,
@@ -23,7 +23,7 @@ pub struct Record {
 /// A column of a record.
 struct Column {
     kind: u64,
-    /// Where its type stands, and its value.
+    /// The byte range of its serial type in the record.
     in_header: Range<usize>,
     value: Range<usize>,
 }
@@ -44,7 +44,7 @@ impl Record {
         bytes
     }
 
-    /// Checks that the header gives the length of each column, and of itself.
+    /// Checks that the lengths in the header add up to the length of the record.
     pub fn check(&self) -> Checked<()> {
         self.column(usize::MAX).map(drop)
     }
@@ -122,6 +122,6 @@ pub enum Root {
     /// Views, triggers and virtual tables have no tree.
     None,
     Page(i64),
-    /// SQLite converts some of these to numbers.
+    /// A value of another type. SQLite converts some of these to numbers.
     NoInteger,
 }

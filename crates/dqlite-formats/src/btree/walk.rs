@@ -48,12 +48,12 @@ impl<'a> Walk<'a> {
         self.layout.has_map
     }
 
-    /// How many pages the walk has not come to.
+    /// The number of pages that the walk has not reached.
     pub fn unused(&self) -> usize {
         (1..).zip(&self.used).filter(|(no, used)| !**used && !self.layout.is_reserved(*no)).count()
     }
 
-    /// Marks a page as used by another. An error if it is used already.
+    /// Marks page `no` as used by page `by`. Fails if it is already in use.
     pub fn mark(&mut self, no: u32, by: u32) -> Checked<()> {
         let Some(used) = self.used.get_mut((no as usize).wrapping_sub(1)) else {
             return Err(unlike(by, "a page of the database", no));

@@ -1,7 +1,8 @@
-//! Cluster identity: what tells the nodes of one cluster from those of another, and its one line of text.
+//! Cluster identity, which distinguishes the nodes of one cluster from those of another, and its encoding as a line
+//! of text.
 //!
-//! The line is the same in the data directory, in a report, and in a CONNECT request. The log never has it: a C leader
-//! would drop it from the next configuration.
+//! The line is the same in the data directory, in a report, and in a CONNECT request. It is never stored in the
+//! log, since a C leader would drop it from the next configuration.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use crate::cluster::NodeId;
 /// Limit for the members of a recovery that an identity names. Further ones need a whole copy of the directory.
 pub const SURVIVORS_MAX: usize = 256;
 
-/// The item of a report that has the line.
+/// The name of the report item that contains the encoded identity.
 pub const REPORT_ITEM: &str = "cluster_record";
 
 /// How a cluster got its identity.
@@ -75,7 +76,7 @@ pub enum Relation {
     /// This node knows of a recovery that includes the other one.
     Predecessor,
     Foreign,
-    /// One of them has none, or an assigned one.
+    /// One of the nodes has no identity, or only an assigned one.
     Unknown,
 }
 
@@ -91,7 +92,7 @@ impl ClusterIdentity {
         }
     }
 
-    /// The identity after a recovery to these members. `id` gets the number of the recovery.
+    /// The identity after a recovery to these members. `id` is called with the new generation.
     pub fn recovered(before: Option<&Self>, members: &[NodeId], id: impl FnOnce(u64) -> ClusterId) -> Self {
         let generation = before.map_or(0, |before| before.generation).saturating_add(1);
         let id = id(generation);
@@ -102,8 +103,9 @@ impl ClusterIdentity {
         Self { id, origin: Origin::Recovered, root, generation, survivors: survivors(members) }
     }
 
-    /// The identity of a node that has the log of a recovery to these members, until it learns that recovery's own. It
-    /// does not bind, but keeps out all who are no members. So `id` must not be that of the cluster before.
+    /// The identity of a node that has the log of a recovery to these members, until it learns the identity which
+    /// that recovery created. It is not binding, but keeps out non-members. So `id` must differ from that of the
+    /// previous cluster.
     pub fn provisional(before: Option<&Self>, members: &[NodeId], id: ClusterId) -> Self {
         let (root, generation) = before.map_or((None, 0), |before| (before.root, before.generation));
         Self { id, origin: Origin::Assigned, root, generation, survivors: survivors(members) }
@@ -123,7 +125,7 @@ impl ClusterIdentity {
             .then(|| Self { survivors: [&self.survivors[..], &added].concat(), ..self.clone() })
     }
 
-    /// Whether it was made where no member could have another one.
+    /// Whether the identity was created when no member could have another one, so that a mismatch is meaningful.
     pub fn is_binding(&self) -> bool {
         self.origin != Origin::Assigned
     }

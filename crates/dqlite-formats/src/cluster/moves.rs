@@ -2,7 +2,8 @@
 
 use crate::cluster::NodeId;
 
-/// The start of the line that names the history of the moves. Release 3 takes it for the move of no member.
+/// The prefix of the line that names the history of the moves. Release 3 reads it as a move of node 0, which is no
+/// member.
 const HISTORY: &str = "0\thistory\t";
 
 /// A new address of a member.

@@ -1,7 +1,7 @@
 //! What nodes and clients conclude from [`ClusterIdentity::relation`].
 //!
-//! `Same` and `Foreign` are final for all of them. The other answers leave the question to the lists of members, and in
-//! doubt each caller takes its safe side: a node admits a member, a server ignores a leader, a client refuses nobody.
+//! `Same` and `Foreign` are conclusive. In the other cases the member lists decide, and when in doubt each caller
+//! makes its own safe choice: a node admits a member, a server ignores a leader, and a client refuses no node.
 
 use crate::cluster::{BOOTSTRAP_IDS, ClusterIdentity, Member, NodeId, Origin, Relation};
 
@@ -66,10 +66,10 @@ impl ClusterView {
         }
     }
 
-    /// Whether `leader` leads the cluster of this node, whose address is `address`. In doubt a list without this node
-    /// is not its cluster's: a removed server that goes on running does no harm.
+    /// Whether `leader` leads the cluster of this node, whose address is `address`. When in doubt, a leader that
+    /// does not list this node counts as another cluster's: a removed server that keeps running does no harm.
     pub fn is_led_by(&self, address: &[u8], leader: &Self) -> bool {
-        // The first nodes of all clusters have the same id.
+        // The first nodes of all clusters have the same ID, so their addresses must match too.
         let lists = |id: NodeId, address: &[u8]| {
             leader
                 .members

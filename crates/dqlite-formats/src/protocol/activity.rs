@@ -10,7 +10,7 @@ pub const OFFERED: u64 = 32;
 /// The flag of ACTIVITY that asks for the statistics of statements too.
 pub const WITH_STATEMENTS: u64 = 1;
 
-/// In place of a duration that does not apply.
+/// The encoding of a duration that does not apply.
 const NONE: u64 = u64::MAX;
 
 /// What a connection is doing.
@@ -65,12 +65,12 @@ pub struct ActiveConnection {
     pub transaction_ns: Option<u64>,
     /// How long it has held the write lock.
     pub lock_ns: Option<u64>,
-    /// The time since the first writer began to wait for it, of those that still wait or were refused.
+    /// How long it has blocked other writers, counted from the first one that still waits or was refused.
     pub blocking_ns: Option<u64>,
     pub database: Vec<u8>,
-    /// The normal form of its current or last statement; empty if unknown.
+    /// The normalised SQL of its current or last statement; empty if unknown.
     pub sql: String,
-    /// That of its first statement with the write lock.
+    /// The normalised SQL of its first statement with the write lock.
     pub lock_sql: String,
 }
 
@@ -143,7 +143,7 @@ totals! {
     auto_index_rows: saturating_add,
 }
 
-/// All calls of one normal form on one database.
+/// The totals of one normalised statement on one database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatementTotals {
     pub database: Vec<u8>,
@@ -166,7 +166,7 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// The whole message.
+    /// Encodes the whole message.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = begin();
         w.u64(self.has_statistics.into()).u64(self.connections_omitted).u64(self.statements_dropped);
@@ -213,14 +213,14 @@ pub struct CancelOutcome {
     pub stopped: bool,
     /// The transaction that its client had open was rolled back.
     pub rolled_back: bool,
-    /// Its request had reached a commit before, which was not undone.
+    /// Its request had already reached a commit, which was not undone.
     pub reached_commit: bool,
     /// Its database was closed meanwhile, so the other fields may be incomplete.
     pub closed: bool,
 }
 
 impl CancelOutcome {
-    /// The whole message.
+    /// Encodes the whole message.
     pub fn encode(self) -> Vec<u8> {
         let bits = [self.closed, self.reached_commit, self.rolled_back, self.stopped];
         let mut w = begin();

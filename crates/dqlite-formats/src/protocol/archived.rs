@@ -10,7 +10,7 @@ pub use self::summary::ArchiveSummary;
 use crate::protocol::bytes::Writer;
 use crate::protocol::{DecodeError, Reader};
 
-/// The item of a node's report with the seconds since it was told an [`ArchiveHealth`].
+/// The item of a node's report with the seconds since it received an [`ArchiveHealth`].
 const AGE_ITEM: &str = "archive_report_age";
 
 /// The item with the seconds until the archive is stuck.
@@ -31,17 +31,19 @@ const NUMBER_ITEMS: [&str; 8] = [
     "archive_upload",
 ];
 
-/// A longer problem or location is cut.
+/// A longer problem or location is truncated.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// Its body: times in seconds since 1970, or 0 if they are not known. A node only repeats them in reports and metrics.
+/// The body of ARCHIVED: times in seconds since 1970, or 0 if unknown. A node only passes them on in reports and
+/// metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Archived {
     /// The time of the newest stored commit.
     pub commit: u64,
     /// The archive has every commit up to this time.
     pub complete: u64,
-    /// Without another request by this time, the archive is stuck. With 0, it is not expected any more.
+    /// The archive counts as stuck unless another request arrives by this time. With 0, the node stops expecting
+    /// the archive.
     pub due: u64,
 }
 
@@ -87,28 +89,28 @@ impl fmt::Display for Branch {
     }
 }
 
-/// What follows in the body since release 5.
+/// The fields that follow [`Archived`] in the body, since release 5.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveHealth {
     /// A random number that names the archiver.
     pub writer: u64,
-    /// It stores commits or a copy, so no other archiver need take over.
+    /// The archiver is storing commits or a copy, so no other needs to take over.
     pub is_storing: bool,
-    /// As [`Archived::due`], but independent of wall clocks.
+    /// Like [`Archived::due`], but independent of wall clocks.
     pub seconds_left: u64,
     /// The retention, in seconds.
     pub keep_for: u64,
-    /// The time and the index from which on every commit can be restored, or 0 if they are not known.
+    /// The time and the index from which every commit can be restored, or 0 if they are not known.
     pub since: u64,
     pub since_index: u64,
     /// The newest record's number and its random upload ID. Both are 0 until a copy is complete.
     pub record: u64,
     pub upload: u64,
-    /// What needs an operator, or nothing.
+    /// A problem that needs an operator; empty if there is none.
     pub problem: String,
     /// The archive's URL or absolute path. Release 5 sends neither this nor the branch.
     pub location: String,
-    /// What is archived there, once the archiver has read the location's claims.
+    /// The branch archived in that location, once the archiver has read its claims.
     pub branch: Option<Branch>,
 }
 
@@ -123,7 +125,7 @@ impl ArchiveHealth {
         w.into_bytes()
     }
 
-    /// `None` unless the bytes begin with one: release 4 sends none, and ignores any.
+    /// Returns `None` if the bytes do not begin with these fields. Release 4 neither sends nor reads them.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut r = Reader::new(bytes);
         let health = Self::from_numbers(NUMBER_ITEMS.map(|name| r.u64(name).ok()))?;
@@ -133,7 +135,7 @@ impl ArchiveHealth {
         Some(Self { problem, location, branch: text("branch").and_then(|it| Branch::parse(&it)), ..health })
     }
 
-    /// A text as a node keeps it: one line of limited length.
+    /// Reduces a text to the form that a node keeps: one line of limited length.
     pub fn clean(text: &str) -> String {
         let kept = text.char_indices().take_while(|(at, it)| at + it.len_utf8() <= TEXT_BYTES_MAX);
         kept.map(|(_, it)| if it.is_control() { ' ' } else { it }).collect()
@@ -145,7 +147,7 @@ impl ArchiveHealth {
         NUMBER_ITEMS.into_iter().zip(self.numbers().map(|number| number.to_string())).chain(problem).collect()
     }
 
-    /// The reverse, from a function that looks items up.
+    /// The inverse of [`Self::report_items`]. `item` looks up a value by name.
     pub fn from_report<'a>(item: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
         let health = Self::from_numbers(NUMBER_ITEMS.map(|name| item(name)?.parse().ok()))?;
         Some(Self { problem: item(PROBLEM_ITEM).unwrap_or_default().to_owned(), ..health })

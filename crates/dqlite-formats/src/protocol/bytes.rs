@@ -98,33 +98,21 @@ impl<'a> Reader<'a> {
     }
 
     /// The next byte.
-    ///
-    /// # Errors
-    /// [`DecodeError::Short`].
     pub fn u8(&mut self, field: &'static str) -> Result<u8, DecodeError> {
         Ok(u8::from_le_bytes(self.array(field)?))
     }
 
     /// The next 16 bits.
-    ///
-    /// # Errors
-    /// [`DecodeError::Short`].
     pub fn u16(&mut self, field: &'static str) -> Result<u16, DecodeError> {
         Ok(u16::from_le_bytes(self.array(field)?))
     }
 
     /// The next 32 bits.
-    ///
-    /// # Errors
-    /// [`DecodeError::Short`].
     pub fn u32(&mut self, field: &'static str) -> Result<u32, DecodeError> {
         Ok(u32::from_le_bytes(self.array(field)?))
     }
 
     /// The next 64 bits.
-    ///
-    /// # Errors
-    /// [`DecodeError::Short`].
     pub fn u64(&mut self, field: &'static str) -> Result<u64, DecodeError> {
         Ok(u64::from_le_bytes(self.array(field)?))
     }
@@ -187,7 +175,7 @@ impl Writer {
         Self { buffer: Vec::with_capacity(capacity) }
     }
 
-    /// Makes room for `more` bytes. `false`: there is no memory for them.
+    /// Reserves space for `more` bytes. Returns `false` if there is no memory for them.
     #[must_use]
     pub fn reserve(&mut self, more: usize) -> bool {
         memory::reserve(&mut self.buffer, more)
@@ -254,7 +242,7 @@ impl Writer {
         &self.buffer
     }
 
-    /// The written bytes, without the spare capacity.
+    /// Returns the buffer with the written bytes.
     pub fn into_bytes(self) -> Vec<u8> {
         self.buffer
     }

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use crate::protocol::{DecodeError, PageNo, Reader, Writer};
 
-/// A page has so many blocks of equal size. A mask has one bit for each, the lowest for the first.
+/// A page has this many blocks of equal size. A mask has one bit for each, the lowest for the first.
 pub const BLOCKS: usize = 64;
 pub const ALL_BLOCKS: u64 = u64::MAX;
 
-/// The places of a mask's blocks in a page, ascending.
+/// The byte ranges of a mask's blocks in a page, ascending.
 fn blocks(mask: u64, page_size: usize) -> impl Iterator<Item = Range<usize>> {
     let size = page_size / BLOCKS;
     (0..BLOCKS).filter(move |at| mask >> at & 1 == 1).map(move |at| at * size..(at + 1) * size)

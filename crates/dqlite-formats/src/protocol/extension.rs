@@ -1,5 +1,5 @@
-//! What the C library's protocol does not have: requests that a client may send once a welcome has offered them.
-//! An older server of the C library never answers an unknown request, so a client must not just try.
+//! Extensions of the C library's protocol: requests that a client may send once a welcome has offered them. An
+//! older server of the C library never answers an unknown request, so a client must not simply try one.
 
 use crate::protocol::frame::{begin, finish, finish_head};
 use crate::protocol::{DecodeError, Reader};
@@ -56,7 +56,7 @@ pub fn encode_report(items: &[(&str, String)]) -> Vec<u8> {
     finish(message, REPORT, 0).unwrap_or_default()
 }
 
-/// A part of a database, up to its bytes: the caller sends these behind it, `len` in all.
+/// Encodes the start of a message with a part of a database. The caller sends the part's `len` bytes after it.
 pub fn encode_part(database: &[u8], offset: u64, len: usize) -> Vec<u8> {
     let mut message = begin();
     message.text(database).u64(offset);

@@ -36,23 +36,23 @@ macro_rules! table {
 }
 
 table! {
-    /// The text holds no statement. The code is really 0; Go takes it for a broken connection.
+    /// The text contains no statement. The code really is 0, which Go treats as a broken connection.
     EMPTY_STATEMENT = 0 "empty statement";
     /// Something other than blanks and comments follows the only statement.
     NONEMPTY_TAIL = 1 "nonempty statement tail";
     /// A parameter of exec or `exec_sql` cannot be bound.
     BIND_PARAMETERS = 1 "bind parameters";
-    /// An exec met a row.
+    /// The statement of an exec returned a row.
     ROWS_IN_EXEC = 1 "rows yielded when none expected for EXEC request";
-    /// The schema byte of prepare, exec, query, `exec_sql` or `query_sql`.
+    /// The schema byte of prepare, exec, query, `exec_sql` or `query_sql` is unknown.
     STATEMENT_SCHEMA = 1 "unrecognized schema version";
-    /// The schema byte of any other request.
+    /// The schema byte of any other request is unknown.
     REQUEST_SCHEMA = PARSE "unrecognized schema version";
     /// No request has this type.
     REQUEST_TYPE = PARSE "unrecognized request type";
-    /// The format field of cluster.
+    /// The format field of a cluster request is unknown.
     CLUSTER_FORMAT = PARSE "unrecognized cluster format";
-    /// The format field of describe.
+    /// The format field of a describe request is unknown.
     DESCRIBE_FORMAT = 15 "bad format version";
     /// The answer to describe while the node hands over.
     STOPPING = 1 "the node is stopping";
@@ -82,7 +82,7 @@ table! {
     MEMBERSHIP_NOT_LEADER = NOT_LEADER_CODE "server is not the leader";
     /// This node stopped leading during a membership change.
     MEMBERSHIP_LEADERSHIP_LOST = LEADERSHIP_LOST_CODE "server has lost leadership";
-    /// No database is open on this connection, or the id is not its.
+    /// No database is open on this connection, or it has a different id.
     NO_DATABASE = 12 "no database opened";
     /// No prepared statement has this id.
     NO_STATEMENT = 12 "no statement with the given id";
@@ -111,7 +111,7 @@ pub fn too_many_connections(reason: String) -> Failure {
     Failure::new(14, reason)
 }
 
-/// The error for a database name that is not created: C nodes that met it in the log would die for good.
+/// The error for a database name that is refused because C nodes would fail permanently on finding it in the log.
 pub fn name_not_allowed(name: &[u8]) -> Failure {
     let mut text = b"unable to open database file: name ".to_vec();
     text.extend_from_slice(name);

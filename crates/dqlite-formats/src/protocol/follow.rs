@@ -18,7 +18,7 @@ pub const TOO_OLD: u64 = 1010;
 /// The failure code for a position that this cluster never had.
 pub const OTHER_HISTORY: u64 = 1011;
 
-/// The most databases that a request can name.
+/// The maximum number of databases that a request can name.
 pub const DATABASES_MAX: usize = 256;
 
 /// The longest pause that a request can ask for, in milliseconds.
@@ -27,7 +27,7 @@ pub const PACE_MS_MAX: u64 = 1000;
 /// A node sends a record at least this often, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 1000;
 
-/// The most bytes of page images in one record.
+/// The maximum number of bytes of page images in one record.
 pub const IMAGE_BYTES_MAX: usize = 256 << 10;
 
 /// The longest body of a record: the images, and the numbers of the smallest pages.
@@ -44,14 +44,14 @@ const DELETED: u64 = 4;
 const ENTRY_END: u64 = 5;
 const HEARTBEAT: u64 = 6;
 
-/// What a client wants to follow.
+/// The body of FOLLOW: what a client wants to receive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
     /// The state that the client has. Without one, the stream starts with a copy.
     pub after: Option<Position>,
-    /// The least time between two batches of entries, in milliseconds. Fewer batches cost the node less.
+    /// The minimum time between two batches of entries, in milliseconds. Fewer batches cost the node less.
     pub pace_ms: u64,
-    /// Empty for all that the client may read.
+    /// The databases to follow; empty for all that the client may read.
     pub databases: Vec<Vec<u8>>,
 }
 
@@ -83,7 +83,7 @@ pub enum Record<'a> {
     Heartbeat { position: Position, now_us: u64, is_newest: bool },
 }
 
-/// A body that is no request or record: what was expected.
+/// The error for a malformed request or record. It names what was expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unexpected(pub &'static str);
 
@@ -102,7 +102,7 @@ impl From<DecodeError> for Unexpected {
 }
 
 impl Subscription {
-    /// The whole message. Names must have no NUL.
+    /// Encodes the whole message. Names must have no NUL.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         message(&mut out, 0, |out| {
@@ -178,7 +178,7 @@ impl<'a> Record<'a> {
         message(out, numbers.len() * page_size, |out| page_numbers(out, numbers.map(u32::to_le_bytes)));
     }
 
-    /// Decodes the body of a record. Words that later releases append are ignored, except behind images.
+    /// Decodes the body of a record. Words that later releases append are ignored, except after page images.
     pub fn decode(body: &'a [u8]) -> Result<Self, Unexpected> {
         let mut body = Reader::new(body);
         Ok(match body.u64("kind")? {

@@ -19,7 +19,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// The header in these bytes; every value is a header.
+    /// Decodes a header. Any bytes are valid.
     pub fn decode(bytes: [u8; HEADER_BYTES]) -> Self {
         let [a, b, c, d, kind, schema, e, f] = bytes;
         let words = u32::from_le_bytes([a, b, c, d]);
@@ -43,9 +43,9 @@ impl Header {
 /// The two layouts of parameter tuples and of the prepare request and its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Schema {
-    /// Tuples count with 8 bits; prepare takes one statement.
+    /// The parameter count has 8 bits, and prepare accepts only one statement.
     V0,
-    /// Tuples count with 32 bits; prepare answers where the next statement begins.
+    /// The parameter count has 32 bits, and prepare returns the offset of the next statement.
     V1,
 }
 
@@ -67,7 +67,7 @@ impl Schema {
         }
     }
 
-    /// This schema, or the wide one if this one cannot count so many parameters.
+    /// This schema, or the wide one if this one cannot count this many parameters.
     pub(crate) fn wide_enough(self, param_count: usize) -> Self {
         if param_count > usize::from(u8::MAX) { Self::V1 } else { self }
     }
@@ -86,7 +86,7 @@ pub fn finish(out: Writer, kind: u8, schema: u8) -> Option<Vec<u8>> {
     finish_head(out, kind, schema, 0)
 }
 
-/// As [`finish`], for a message whose last `rest` bytes the caller sends behind it: whole words.
+/// Like [`finish`], for a message whose last `rest` bytes the caller sends separately. They must be whole words.
 pub fn finish_head(mut out: Writer, kind: u8, schema: u8, rest: u64) -> Option<Vec<u8>> {
     out.pad();
     let bytes = (out.len().saturating_sub(HEADER_BYTES) as u64).saturating_add(rest);

@@ -11,7 +11,7 @@ pub use crate::protocol::request::{EXPIRY, RESTRICT};
 /// The flag of RESTRICT that takes away the right to write.
 const READ_ONLY: u64 = 1;
 
-/// The most databases that RESTRICT can name.
+/// The maximum number of databases that RESTRICT can name.
 pub const DATABASES_MAX: usize = 256;
 
 /// What a restricted connection may use.
@@ -57,7 +57,7 @@ fn at_most(field: &'static str, max: u64, found: u64) -> Result<u64, DecodeError
     if found > max { Err(DecodeError::Range { field, max, found }) } else { Ok(found) }
 }
 
-/// The confirmation of a restriction. It has a type of its own, which no server sends that does not enforce it.
+/// The confirmation of a restriction. It has its own type, so only a server that enforces restrictions sends it.
 pub fn encode_restricted() -> Vec<u8> {
     let mut message = begin();
     message.u64(0);
@@ -70,7 +70,7 @@ pub struct Expiry {
     pub certificate: u64,
     /// The first expiry among the CAs that the certificate depends on.
     pub ca: u64,
-    /// From when on a renewal is urgent.
+    /// The time at which a renewal becomes urgent.
     pub renew_by: u64,
 }
 

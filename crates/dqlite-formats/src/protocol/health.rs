@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-/// A longer detail is cut.
+/// A longer detail is truncated.
 const DETAIL_CHARS_MAX: usize = 1024;
 
 /// Disk space that a node needs in addition to that for its next snapshot.
@@ -44,7 +44,7 @@ kinds! {
     Failed = "failed", "has given up after an error: see its log, and start it again";
     /// The detail names the database and the evidence.
     Damaged = "damaged", "has a damaged database";
-    /// The detail is the evidence. It does not say which side is the stray one.
+    /// The detail is the evidence. It does not show which side has diverged.
     OtherLeader = "other_leader", "ignores a leader with another history";
     /// The detail names the copy and the command that exports it, or says why there is no copy yet.
     DroppedWrites = "dropped_writes", "has writes that a recovery may have dropped from the cluster";
@@ -54,9 +54,9 @@ kinds! {
     /// The detail is the free space.
     LowDiskSpace = "low_disk_space", "has too little disk space for the next snapshot";
     SqlBlocked = "sql_blocked", "cannot lead, since one statement blocks all others";
-    /// The detail is the index of the last one.
+    /// The detail is the index of the last lost entry.
     LostEntries = "lost_entries", "has lost log entries";
-    /// The detail is that voter's address.
+    /// The detail is the address of the unreachable voter.
     CutOff = "cut_off", "cannot reach another voter, which it needs if the leader fails";
     NoCluster = "no_cluster", "has not heard from a cluster";
     NotMember = "not_member", "is not a member of a cluster";
@@ -173,25 +173,25 @@ impl Health {
         self.own.iter().any(|problem| problem.kind == kind)
     }
 
-    /// The main reason why the node is not ready. The problems of its members are none.
+    /// The main reason why the node is not ready. Problems of other members do not count.
     pub fn unready(&self, leads: bool) -> Option<&Problem> {
         self.own.iter().filter(|problem| problem.kind.fails_readiness(leads)).min()
     }
 
-    /// For restricted clients: details may have sizes and the names of databases.
+    /// Removes the details for restricted clients, since they may contain sizes and database names.
     pub fn hide_details(&mut self) {
         let all = self.own.iter_mut().chain(self.members.iter_mut().map(|(_, problem)| problem));
         all.for_each(|problem| problem.detail.clear());
     }
 }
 
-/// The text as one argument of a command that is pasted into a shell.
+/// Quotes a text as one argument of a shell command.
 pub fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/:.,_-+@".contains(it));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// A size for people.
+/// Formats a size in human-readable units.
 pub fn size(bytes: u64) -> String {
     match bytes {
         0..1024 => format!("{bytes} bytes"),

@@ -1,5 +1,5 @@
-//! Load: the request that replaces a database with the pages of an SQLite file. Its response is that of a commit of
-//! pages, and so is the request for its outcome.
+//! The request LOAD, which replaces a database with the pages of an SQLite file. Its response, and the request for
+//! its outcome, are the same as for a commit of pages.
 
 use crate::protocol::frame::{begin, finish_head};
 use crate::protocol::pages::CommitId;
@@ -16,7 +16,7 @@ pub const OFFERED: u64 = 8;
 /// Flag: the database may have tables.
 pub const REPLACE: u64 = 1;
 
-/// Flag: no pages follow. The server only says whether it would take so many bytes now.
+/// Flag: no pages follow. The server only reports whether it would accept a file of this size now.
 pub const DRY_RUN: u64 = 2;
 
 /// The failure code for a file that exceeds one transaction: `SQLITE_TOOBIG`.
@@ -39,9 +39,6 @@ pub struct LoadRequest {
 
 impl LoadRequest {
     /// Decodes the body of a message of type [`LOAD`].
-    ///
-    /// # Errors
-    /// The failure for the client.
     pub fn decode(body: &[u8]) -> Result<Self, Failure> {
         let mut r = Reader::new(body);
         let mut head = || -> Result<_, DecodeError> {
@@ -84,7 +81,7 @@ impl LoadRequest {
     }
 }
 
-/// The failure for a request that is malformed, or whose file is.
+/// The failure for a malformed request or file.
 pub fn invalid(text: impl std::fmt::Display) -> Failure {
     Failure::new(REQUEST_TYPE.code, format!("load: {text}"))
 }

@@ -1,9 +1,9 @@
-//! Pages: requests and responses of clients that run SQLite themselves, over pages of this node.
+//! Requests and responses of clients that run SQLite themselves, on pages of this node.
 //!
-//! A transaction is `begin`, any number of `read` and `flush`, and at most one `commit` or `end`. The response to all
-//! but `end` and `outcome` is a [`PageSet`]. Afterwards the client may send `release`, which has no response.
+//! A transaction is `begin`, any number of `read` and `flush`, and at most one `commit` or `end`. The response to
+//! all but `end` and `outcome` is a [`PageSet`]. Afterwards the client may send `release`, which has no response.
 //!
-//! Fields that earlier releases lack stand at the end of a message, where these ignore them.
+//! New fields go at the end of a message, where earlier releases ignore them.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -40,19 +40,19 @@ pub const DELTAS: u64 = 2;
 /// In place of the number of changed pages: any page may have changed.
 pub const ALL_CHANGED: u32 = u32::MAX;
 
-/// The failure code of [`OUTCOME`] for a commit that is not there, and never will be: `SQLITE_ABORT`.
+/// The failure code of [`OUTCOME`] for a commit that has not happened and never will: `SQLITE_ABORT`.
 pub const LOST: u64 = 4;
 
 /// A random number that a client gives to a commit, so that it can ask for the outcome. It is never used again.
 pub type CommitId = [u8; 16];
 
-/// Pages of one `read`, at most.
+/// The maximum number of pages in one `read`.
 pub const READ_PAGES_MAX: u64 = 4096;
 
-/// Page images that `begin` sends along, at most.
+/// The maximum number of page images in the response to `begin`.
 pub const BEGIN_IMAGES_MAX: u64 = 1024;
 
-/// The failure of a commit that is not there, and never will be.
+/// The failure for a commit that has not happened and never will.
 pub const COMMIT_LOST: Failure = Failure { code: LOST, text: Cow::Borrowed(b"this commit is lost") };
 
 /// The body of `release`: the client is outside a transaction, and needs its version no longer.
@@ -129,7 +129,7 @@ pub enum PagesRequest {
         known: Option<(u64, u64)>,
         /// How long to wait for the write lock.
         wait: Duration,
-        /// Number of page images to send along, at most.
+        /// The maximum number of page images to include in the response.
         images_max: u64,
         /// The client sends `release` when this transaction is over.
         releases: bool,
@@ -146,7 +146,7 @@ pub enum PagesRequest {
         pages: Vec<PageNo>,
         /// The images of `pages`, in their order.
         images: Vec<u8>,
-        /// This is a `flush`: the write goes on, from the new version.
+        /// This is a `flush`: the write continues, from the new version.
         keeps_lock: bool,
     },
     /// Releases the write lock without a commit. The response comes when the version that the transaction began
@@ -165,7 +165,7 @@ pub enum PagesRequest {
 }
 
 impl PagesRequest {
-    /// Whether the request goes on with a transaction, which must not have been rolled back.
+    /// Whether the request continues a transaction, which must not have been rolled back.
     pub fn continues_transaction(&self) -> bool {
         matches!(
             self,
@@ -202,10 +202,7 @@ impl fmt::Display for PagesError {
 }
 
 impl PagesRequest {
-    /// Decodes the body of a message of type [`PAGES`].
-    ///
-    /// # Errors
-    /// [`PagesError`]; nothing is trusted beyond the bytes that are there.
+    /// Decodes the body of a message of type [`PAGES`]. No count is trusted beyond the bytes that are present.
     pub fn decode(body: &[u8]) -> Result<Self, PagesError> {
         let mut r = Reader::new(body);
         Ok(match r.u64("operation")? {
@@ -258,7 +255,7 @@ impl PagesRequest {
         w.into_bytes()
     }
 
-    /// The whole message, header included. `None` when it is too long for a header.
+    /// Encodes the whole message, header included. `None` when it is too long for a header.
     pub fn encode_message(&self) -> Option<Vec<u8>> {
         let mut w = begin();
         self.encode_body(&mut w);
@@ -305,7 +302,7 @@ pub fn encode_commit<'a>(
     Some(message)
 }
 
-/// That message up to the images, which follow in their order and are padded to a whole word.
+/// The message of a commit, without the images. They must follow in order, padded to a whole word.
 pub fn encode_commit_start<'a>(
     id: &CommitId,
     n_pages: u32,
@@ -347,7 +344,7 @@ fn encode_numbers(w: &mut Writer, pages: &[PageNo]) {
 /// A response without its images: a version of the database, and which pages are sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PageSet {
-    /// Random number of the database in this run of the node: versions of another instance are other ones.
+    /// A random ID of the database in this run of the node. Versions of different instances are unrelated.
     pub instance: u64,
     pub version: u64,
     /// The last log entry that may have changed the database; 0 unless this version is the newest committed one.
@@ -361,14 +358,14 @@ pub struct PageSet {
     pub changed: Option<Vec<PageNo>>,
     /// Pages whose images follow.
     pub images: Vec<PageNo>,
-    /// Stands for the content of the version, on any node of any cluster.
+    /// Identifies the content of the version, on any node of any cluster.
     pub digest: u64,
     pub leader: Leadership,
-    /// For changed pages without an image.
+    /// Deltas for changed pages that are sent without an image.
     pub deltas: Vec<Delta>,
 }
 
-/// Bytes of a response behind its images, without deltas.
+/// The size of the fields after a response's images, without deltas.
 const TAIL_BYTES: u64 = 24;
 
 impl PageSet {
@@ -386,7 +383,7 @@ impl PageSet {
             .unwrap_or_default()
     }
 
-    /// The message behind the images.
+    /// Encodes the part of the message that follows the images.
     pub fn encode_tail(&self) -> Vec<u8> {
         let mut w = Writer::new();
         delta::encode(&self.deltas, w.u64(self.digest).u64(self.leader.term).u64(self.leader.run));
@@ -436,7 +433,7 @@ impl PageSet {
     }
 }
 
-/// As [`decode_numbers`], for a count that was not checked against the bytes.
+/// Like [`decode_numbers`], for a count that was not checked against the bytes.
 fn decode_listed(r: &mut Reader<'_>, count: u32) -> Result<Vec<PageNo>, DecodeError> {
     r.clone().take("pages", (count as usize).saturating_mul(4))?;
     decode_numbers(r, count as usize)

@@ -7,12 +7,10 @@ use std::slice::SliceIndex;
 
 /// Slicing by a range that the caller's own logic keeps within the slice.
 pub trait Part<R> {
-    /// # Errors
-    /// The range is not within the slice.
+    /// Returns the subslice, or an error if the range is out of bounds.
     fn try_part(&self, range: R) -> io::Result<&Self>;
 
-    /// # Errors
-    /// The range is not within the slice.
+    /// Like [`Self::try_part`], for a mutable slice.
     fn try_part_mut(&mut self, range: R) -> io::Result<&mut Self>;
 
     /// For callers that cannot fail.
@@ -21,7 +19,7 @@ pub trait Part<R> {
     /// If the range is not within the slice. Like any broken invariant, that stops a node.
     fn part(&self, range: R) -> &Self;
 
-    /// As [`Self::part`].
+    /// Like [`Self::part`].
     fn part_mut(&mut self, range: R) -> &mut Self;
 }
 

@@ -1,5 +1,5 @@
-//! A node's report: named values, of which each release may add more. Both sides use the typed [`item`]s, so that a
-//! misspelt name does not pass for an older node.
+//! A node's report: named values, to which each release may add more. Both sides use the typed [`item`]s, so that a
+//! misspelt name is not mistaken for an item that an older node lacks.
 
 use std::marker::PhantomData;
 
@@ -189,7 +189,7 @@ impl Report {
         self.0.iter().map(|(name, text)| (name.as_str(), text.as_str()))
     }
 
-    /// The whole response.
+    /// Encodes the whole response.
     pub fn encode(&self) -> Vec<u8> {
         encode_report(&self.texts().map(|(name, text)| (name, text.to_owned())).collect::<Vec<_>>())
     }

@@ -48,10 +48,10 @@ pub const CANCEL: u8 = 77;
 /// The longest name of a database, in bytes. A longer one closes the connection, as in C.
 pub const DATABASE_NAME_BYTES_MAX: usize = 504;
 
-/// More than the bytes of a request beside its SQL and parameters.
+/// An upper bound for the size of a request without its SQL and parameters.
 const OVERHEAD_BYTES: usize = 64;
 
-/// What a client's rows tell apart that the C library's do not.
+/// Distinctions in result rows that a client can ask for, and that the C library does not make.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RowDetail {
     /// NULL is sent as such in columns of dates and booleans too.
@@ -90,17 +90,17 @@ pub enum Request<'a> {
         db: u64,
         sql: &'a [u8],
     },
-    /// Runs a prepared statement that gives no rows.
+    /// Runs a prepared statement that returns no rows.
     Exec {
-        /// Layout of the tuple.
+        /// The layout of the parameter tuple.
         schema: Schema,
         db: u32,
         stmt: u32,
         params: Params<'a>,
     },
-    /// Runs a prepared statement that may give rows.
+    /// Runs a prepared statement that may return rows.
     Query {
-        /// Layout of the tuple.
+        /// The layout of the parameter tuple.
         schema: Schema,
         db: u32,
         stmt: u32,
@@ -113,7 +113,7 @@ pub enum Request<'a> {
     },
     /// Runs all statements of a text.
     ExecSql {
-        /// Layout of the tuple.
+        /// The layout of the parameter tuple.
         schema: Schema,
         db: u64,
         sql: &'a [u8],
@@ -121,7 +121,7 @@ pub enum Request<'a> {
     },
     /// Runs the only statement of a text.
     QuerySql {
-        /// Layout of the tuple.
+        /// The layout of the parameter tuple.
         schema: Schema,
         db: u64,
         sql: &'a [u8],
@@ -163,7 +163,7 @@ pub enum Request<'a> {
     },
     /// Asks for the nodes of the cluster.
     Cluster {
-        /// 0: without roles, 1: with roles; nothing else is known.
+        /// 0 without roles, or 1 with roles. Other values are invalid.
         format: u64,
     },
     /// Makes another voter the leader.
@@ -173,7 +173,7 @@ pub enum Request<'a> {
     },
     /// Asks for this node's failure domain and weight.
     Describe {
-        /// 0; nothing else is known.
+        /// The only valid format is 0.
         format: u64,
     },
     /// Sets this node's weight.
@@ -235,7 +235,7 @@ pub enum Request<'a> {
 /// The reason why a message is not a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestError {
-    /// Send this answer; the connection goes on.
+    /// Send this failure, and keep the connection open.
     Answer(Failure),
     /// Close the connection without an answer.
     Close(DecodeError),
@@ -259,11 +259,8 @@ impl fmt::Display for RequestError {
 impl std::error::Error for RequestError {}
 
 impl<'a> Request<'a> {
-    /// Decodes the request in a message. Type and schema are checked before the body; bytes behind a complete
-    /// body are ignored.
-    ///
-    /// # Errors
-    /// [`RequestError`], which shows whether the connection survives.
+    /// Decodes the request in a message. Type and schema are checked before the body, and trailing bytes are
+    /// ignored.
     pub fn decode(frame: Frame<'a>) -> Result<Self, RequestError> {
         let schema = check_schema(frame.header.kind, frame.header.schema).map_err(RequestError::Answer)?;
         let mut r = Reader::new(frame.body);
@@ -324,7 +321,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The whole message, header included. `None` when it is too long for a header (32 GiB), or for the memory.
+    /// Encodes the whole message, header included. `None` when it is too long for a header (32 GiB), or for the memory.
     pub fn encode(&self) -> Option<Vec<u8>> {
         let mut w = begin();
         let schema = self.schema();
@@ -433,7 +430,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The schema to decode with. Which failure refuses an unknown one depends on the request's type.
+/// Returns the schema to decode with. The failure for an unknown schema depends on the request's type.
 fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
     match kind {
         PREPARE | EXEC | QUERY | EXEC_SQL | QUERY_SQL => Schema::from_code(schema).ok_or(STATEMENT_SCHEMA),
@@ -469,7 +466,7 @@ fn id(r: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
     Ok(NodeId(r.u64("server id")?))
 }
 
-/// The number of a role in this protocol, as in the C API and in lists of members; the log has others.
+/// The number of a role in this protocol, in the C API and in member lists. The log numbers roles differently.
 pub fn role_code(role: Role) -> u64 {
     match role {
         Role::Voter => 0,

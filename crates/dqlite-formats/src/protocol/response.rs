@@ -73,7 +73,7 @@ pub struct ServerEntry<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct File<'a> {
     pub name: &'a [u8],
-    /// Its bytes. A multiple of 8, or else clients misread what follows: there is no padding.
+    /// The content. Its length must be a multiple of 8: there is no padding, so clients would misread what follows.
     pub bytes: &'a [u8],
 }
 
@@ -127,7 +127,7 @@ pub enum Response<'a> {
         /// The connection's last count of changed rows.
         rows_affected: u64,
     },
-    /// Rows. Only read from bytes in this form; `RowsWriter` makes them.
+    /// Decoded result rows. A node builds its messages with `RowsWriter` instead.
     Rows(Rows<'a>),
     /// Done, without a result.
     Empty,
@@ -145,10 +145,8 @@ impl<'a> From<&'a Failure> for Response<'a> {
 }
 
 impl<'a> Response<'a> {
-    /// The response in a message.
-    ///
-    /// # Errors
-    /// [`DecodeError`] when the type is unknown or the body does not hold it. Bytes behind it are ignored.
+    /// Decodes the response in a message, and ignores trailing bytes. Fails if the type is unknown or the body is
+    /// malformed.
     pub fn decode(frame: Frame<'a>, context: Context) -> Result<Self, DecodeError> {
         let mut r = Reader::new(frame.body);
         Ok(match frame.header.kind {
@@ -189,7 +187,7 @@ impl<'a> Response<'a> {
         })
     }
 
-    /// The whole message, header included. One that no header can describe (above 32 GiB) becomes a failure.
+    /// Encodes the whole message, header included. One that no header can describe (above 32 GiB) becomes a failure.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = begin();
         let (kind, schema) = self.encode_body(&mut w);

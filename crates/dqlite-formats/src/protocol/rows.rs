@@ -8,13 +8,13 @@ use crate::protocol::frame::finish;
 use crate::protocol::response::{ROWS, too_big};
 use crate::protocol::value::{CUT_TEXT, Cell, TEXT, append_text, decode_cell};
 
-/// The word behind the last row of a result.
+/// The marker after the last row of a result.
 pub const DONE: u64 = u64::MAX;
 
-/// The word behind the last row of a message that another one follows.
+/// The marker after the last row of a message if more messages follow.
 const PART: u64 = 0xeeee_eeee_eeee_eeee;
 
-/// Bytes of a rows message at which it ends with the part marker: the machine's page in C.
+/// The size at which a rows message ends with the part marker. The C library uses the machine's page size.
 pub const ROWS_MESSAGE_BYTES: usize = 4096;
 
 /// Cells whose type codes share one word of a row's header.
@@ -23,9 +23,9 @@ const CELLS_PER_WORD: usize = 16;
 /// The marker at the end of a rows message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowsEnd {
-    /// Another message with more rows.
+    /// Another message with more rows follows.
     Part,
-    /// Nothing: these were the last rows.
+    /// These were the last rows.
     Done,
 }
 
@@ -38,13 +38,13 @@ impl RowsEnd {
     }
 }
 
-/// More than the bytes written beside those of a cell: a length, padding, and the end of the message.
+/// An upper bound for what is written in addition to a cell's bytes: a length, padding, and the end of the message.
 const CELL_OVERHEAD_BYTES: usize = 64;
 
 /// Builds the rows messages of one result, cell by cell.
 ///
 /// Before each step of the statement, ask [`RowsWriter::is_full`]; when it is, take the message with
-/// [`RowsWriter::take_part`] and go on with the same writer.
+/// [`RowsWriter::take_part`] and continue with the same writer.
 #[derive(Debug)]
 pub struct RowsWriter {
     out: Writer,
@@ -89,8 +89,8 @@ impl RowsWriter {
         self.out.len()
     }
 
-    /// Whether the message must end before the statement is stepped again. Never without a row in it: with
-    /// column names that fill a message alone, C sends messages without rows for ever.
+    /// Whether the message must end before the statement is stepped again. A message without a row is never full:
+    /// if the column names alone fill one, the C library sends empty messages forever.
     pub fn is_full(&self) -> bool {
         self.row_count > 0 && self.out.len() >= ROWS_MESSAGE_BYTES
     }
@@ -105,7 +105,7 @@ impl RowsWriter {
         self.cell = 0;
     }
 
-    /// Whether there is memory for the next cell.
+    /// Reserves memory for the next cell, and returns whether that succeeded.
     #[must_use]
     pub fn has_room(&mut self, cell: &Cell<'_>) -> bool {
         let bytes = match cell {
@@ -120,7 +120,7 @@ impl RowsWriter {
         self.push_as(cell.code(), cell);
     }
 
-    /// As [`Self::push`], with the type that says that the text goes on behind a NUL.
+    /// Like [`Self::push`], with the type code for a text that was truncated at a NUL.
     pub fn push_cut_text(&mut self, text: &[u8]) {
         self.push_as(CUT_TEXT, Cell::Text(text));
     }

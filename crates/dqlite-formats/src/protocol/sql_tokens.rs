@@ -1,5 +1,4 @@
-//! Tokens of an SQL text. They end where those of SQLite's tokenizer do, as far as that decides what is a word,
-//! a comment or a quoted text.
+//! A tokenizer for SQL. It agrees with SQLite's on the boundaries of words, comments and quoted texts.
 
 /// One token. Blanks, comments, numbers and parameters are skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,14 +26,14 @@ impl Token<'_> {
     }
 }
 
-/// The kind of a piece of text, including those that are no [`Token`].
+/// The kind of a piece of text, including those that are not a [`Token`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lexeme {
     Word,
     Symbol(u8),
     /// Blanks or a comment.
     Blank,
-    /// A number, up to its first byte that is no digit.
+    /// A number, up to its first byte that is not a digit.
     Digits,
     Parameter,
 }
@@ -103,7 +102,7 @@ impl<'a> Tokens<'a> {
         self.0
     }
 
-    /// The end of the run of such bytes that begins at `from`.
+    /// The end of the run that begins at `from` and whose bytes satisfy `belongs`.
     fn end_of(&self, from: usize, belongs: impl Fn(u8) -> bool) -> usize {
         let rest = self.0.get(from..).unwrap_or_default();
         from + rest.iter().position(|byte| *byte == 0 || !belongs(*byte)).unwrap_or(rest.len())
@@ -149,7 +148,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// The position behind `closing`, if that is at `at`.
+    /// Returns `at + 1` if the byte at `at` is `closing`, otherwise `at`.
     fn behind(&self, at: usize, closing: u8) -> usize {
         at + usize::from(self.0.get(at) == Some(&closing))
     }

@@ -34,7 +34,7 @@ pub enum Param<'a> {
     Boolean(u64),
 }
 
-/// A parameter that cannot be bound: its type is none that is accepted, or its value is cut short.
+/// A parameter that cannot be bound: its type is not accepted, or its value is truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadValue;
 
@@ -143,7 +143,7 @@ pub struct OwnedParams {
     count: usize,
     /// `count` type codes, then the values.
     bytes: Vec<u8>,
-    /// The number of type codes, and of bytes of values, that were passed.
+    /// How many type codes, and how many bytes of values, [`Self::pass`] has skipped.
     passed: (usize, usize),
 }
 
@@ -167,7 +167,7 @@ impl OwnedParams {
         Self { count: values.len(), bytes: out.into_bytes(), passed: (0, 0) }
     }
 
-    /// The parameters.
+    /// The parameters that were not skipped yet.
     pub fn view(&self) -> Params<'_> {
         let (types, bodies) = self.bytes.split_at(self.count);
         let (types_passed, bytes_passed) = self.passed;
@@ -295,8 +295,8 @@ impl ColumnClass {
         }
     }
 
-    /// The cell for a value of a storage class, with NULL as C has it. A value that does not fit the declared
-    /// type, at which C aborts, stays as it is.
+    /// Converts a stored value to its cell, with NULL encoded as in the C library. A value that does not fit the
+    /// declared type stays as it is, where the C library aborts.
     pub fn cell(self, stored: Cell<'_>) -> Cell<'_> {
         match (self, stored) {
             (Self::Time, Cell::Integer(value)) => Cell::Unixtime(value),

@@ -1,7 +1,8 @@
-//! The request VERIFY, with which a client has each node check its data, compares the results, and leaves the verdict.
+//! The request VERIFY. A client uses it to make each node check its data, compares the results, and stores the
+//! verdict on the nodes.
 //!
-//! Every request is answered at once. A task runs in the background until it ends, the connection starts another one, or
-//! the connection closes.
+//! Every request is answered at once. A task runs in the background until it ends, the connection starts another
+//! one, or the connection closes.
 
 use crate::protocol::frame::{begin, finish};
 use crate::protocol::request::{DATABASE_NAME_BYTES_MAX, VERIFY};
@@ -16,7 +17,7 @@ pub const UNREADABLE: u64 = 0;
 /// Limit for the findings of one check that a node keeps.
 pub const FINDINGS_MAX: usize = 8;
 
-/// Limit for the text of each.
+/// Limit for the text of one finding.
 pub const FINDING_BYTES_MAX: usize = 600;
 
 /// Limit for the pages of one [`VerifyRequest::Fetch`].
@@ -25,9 +26,9 @@ pub const FETCHED_PAGES_MAX: usize = 64;
 /// A replica differs from the majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outvoted {
-    /// The entry of the comparison.
+    /// The log index at which the replicas were compared.
     pub index: u64,
-    /// Empty if several differ.
+    /// The database that differs; empty if several do.
     pub database: Vec<u8>,
 }
 
@@ -152,7 +153,7 @@ impl VerifyRequest {
     }
 }
 
-/// Something that is wrong.
+/// A problem that a check has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// Empty if it concerns no single database.
@@ -166,7 +167,7 @@ pub struct Finding {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Digests {
     pub term: u64,
-    /// No later entry has changed a database.
+    /// No entry after this index has changed a database.
     pub changed: u64,
     pub databases: Vec<(Vec<u8>, u64)>,
 }
@@ -174,11 +175,11 @@ pub struct Digests {
 /// The state of a connection's task. A result is sent once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskState {
-    /// There is none, or it has ended without a result.
+    /// There is no task, or it has ended without a result.
     Idle,
     /// The entry is not applied yet.
     Waiting,
-    /// With the bytes that were read, and about how many there are.
+    /// The task has read `done` of about `total` bytes.
     Running {
         done: u64,
         total: u64,
@@ -191,9 +192,9 @@ pub enum TaskState {
         unchecked: Vec<String>,
     },
     Digested(Digests),
-    /// The number and image of each requested page that has its checksum here.
+    /// The number and image of each requested page whose checksum matches on this node.
     Fetched(Vec<(u32, Vec<u8>)>),
-    /// With the first damage, if there is any.
+    /// The check has ended, with the first damage if it found any.
     StructureChecked(Option<String>),
 }
 
@@ -206,7 +207,7 @@ pub struct VerifyResponse {
 }
 
 impl VerifyResponse {
-    /// The whole message.
+    /// Encodes the whole message.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = begin();
         w.u64(self.applied);

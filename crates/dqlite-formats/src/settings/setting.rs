@@ -30,11 +30,11 @@ pub enum Values {
     /// An odd number up to this one.
     Odd(u64),
     Words(&'static [&'static str]),
-    /// A number, or a name of at most so many bytes.
+    /// A number, or a name of at most this many bytes.
     Name(usize),
     /// Any text; the code that uses the setting checks it.
     Text,
-    /// At most so many files, or `off` for none. The option may be repeated.
+    /// At most this many files, or `off` for none. The option may be repeated.
     Paths(usize),
 }
 

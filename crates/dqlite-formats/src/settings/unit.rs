@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Nanoseconds.
+/// One second in nanoseconds.
 const SECOND: u128 = 1_000_000_000;
 const DAY: u128 = 86_400 * SECOND;
 
@@ -55,7 +55,7 @@ impl Unit {
         self.parse_within(text, 0..=u64::MAX)
     }
 
-    /// As [`Self::parse`], with limits.
+    /// Like [`Self::parse`], with limits.
     pub fn parse_within<T>(self, text: &str, range: RangeInclusive<T>) -> Result<T, String>
     where
         T: TryFrom<u128> + PartialOrd + std::fmt::Display,
@@ -69,7 +69,7 @@ impl Unit {
         number.ok_or_else(|| format!("{} to {} {name} expected", range.start(), range.end()))
     }
 
-    /// As [`Self::parse`] for a unit of time, but fractions of the unit are kept.
+    /// Like [`Self::parse`] for a unit of time, but fractions of the unit are kept.
     pub fn duration(self, text: &str) -> Result<Duration, String> {
         let convert =
             |ns: u128| Some(Duration::new((ns / SECOND).try_into().ok()?, (ns % SECOND).try_into().ok()?));

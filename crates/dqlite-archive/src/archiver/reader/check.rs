@@ -17,21 +17,21 @@ use crate::ownership::{self, Ambiguity, Conflict, Dispute, Ownership, Scope};
 use crate::store::Yielding;
 use crate::write::{Auditor, Depth, ReadBack, ReadOutcome};
 
-/// What a plain restore would give.
+/// How the result of a plain restore would compare with the cluster's state.
 #[derive(Clone, Copy)]
 enum SourceStatus {
-    /// The cluster's state, from the records up to this one.
+    /// It would equal the cluster's state. This is its last record.
     Current(RecordHeader),
-    /// Commits of this timeline that the cluster lacks.
+    /// It would include commits of this timeline that the cluster lacks.
     Outdated(u64),
-    /// Less than the cluster has, or nothing with the current key.
+    /// It would lack some of the cluster's data, or cannot be read with the current key.
     Insufficient,
 }
 
 pub struct SourceCheck {
     context: Arc<Context>,
     lineage: Lineage,
-    /// Its requests fail once the reading has ended.
+    /// The timeline that was restored. Requests to it fail once the reading phase has ended.
     source: Log,
     reading: Reading,
     ownership: Ownership,
@@ -42,7 +42,7 @@ pub struct SourceCheck {
 }
 
 impl SourceCheck {
-    /// `None` if a restore would give less than the cluster has. `found` is a fresh survey.
+    /// Returns `None` if a restore would lack some of the cluster's data. `found` is a fresh survey.
     pub(super) fn begin(
         context: &Arc<Context>,
         lineage: Lineage,
@@ -70,12 +70,13 @@ impl SourceCheck {
         Ok((check.assess()? == ReaderStep::Read).then_some(check))
     }
 
-    /// Whether a plain restore would give the cluster's state.
+    /// Whether a plain restore would produce the cluster's state.
     pub(super) fn is_current(&self) -> bool {
         matches!(self.status, SourceStatus::Current(_))
     }
 
-    /// Does the checks that are due. Returns the time until the next step; `None` after the reading.
+    /// Runs the checks that are due. Returns the time until the next step, or `None` once the reading phase has
+    /// ended.
     pub fn step(&mut self) -> Option<Duration> {
         let context = Arc::clone(&self.context);
         let now = || context.world.now();
@@ -114,7 +115,8 @@ impl SourceCheck {
             (UpkeepTask::ReadBack, SourceStatus::Current(last)) => self.read_back(&last)?,
             _ => true,
         };
-        // The source's own archiver may have let those objects expire.
+        // If the source has changed, missing objects are no proof of damage: its own archiver may have expired
+        // them.
         Ok(if is_whole || self.has_changed()? { ReaderStep::Read } else { ReaderStep::Write })
     }
 
@@ -130,7 +132,7 @@ impl SourceCheck {
             || (self.is_current() && self.source.has_record(known.end(*timeline).next_record)?))
     }
 
-    /// Takes a new survey.
+    /// Evaluates the survey in `self.ownership`, and updates the health and the schedule.
     fn assess(&mut self) -> anyhow::Result<ReaderStep> {
         let status = self.status()?;
         let (last, conflict) = match status {
@@ -178,7 +180,8 @@ impl SourceCheck {
         Ok(last.is_some_and(|last| !self.lineage.includes(last.to.position)))
     }
 
-    /// The claims know nothing of this cluster, which has the commits of its source up to its restore.
+    /// Describes the conflict with the `other` timeline. No claim mentions this cluster, which has the commits of
+    /// its source only up to its restore.
     fn conflict(&self, other: u64) -> anyhow::Result<Conflict> {
         let Log { store, timeline } = &self.source;
         let mut given_up = ownership::given_up(store, &self.ownership, *timeline);
@@ -193,7 +196,7 @@ impl SourceCheck {
         })
     }
 
-    /// A result that comes after the reader would overwrite that of the session.
+    /// Does nothing once the reading phase has ended: a late result would overwrite that of the session.
     fn update_health(&self, update: impl FnOnce(&mut ArchiverHealth)) {
         self.context.health(|health| {
             if !self.reading.has_ended() {

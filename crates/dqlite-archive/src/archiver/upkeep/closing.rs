@@ -1,6 +1,7 @@
-//! The upkeep that a stop waits for, once the last commits are stored. A program that always runs briefly has no other time.
+//! The upkeep that a stop waits for, once the last commits are stored. A program that only ever runs briefly has no
+//! other opportunity for it.
 //!
-//! Each task gets one attempt, and the end of the stop's time cuts any short.
+//! Each task gets one attempt, and is interrupted at the stop's deadline.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::write::Depth;
 /// How long a stop reads objects back.
 const READ_TIME: Duration = Duration::from_secs(1);
 
-/// The least time between two stops that wait for expiry, or for a regular base: that may be too large for any.
+/// The minimum time between two stops that wait for expiry or for a regular base. A base may be too large to finish
+/// in any stop.
 const PAUSE: Duration = Duration::from_secs(3600);
 
 /// The next task of a stop.
@@ -24,11 +26,11 @@ const PAUSE: Duration = Duration::from_secs(3600);
 pub enum Closing {
     Watch,
     Audit,
-    /// Until this time.
+    /// Read objects back until this time.
     ReadBack(Duration),
     Expire,
     Base,
-    /// Delete what the record of the base has announced.
+    /// Delete what the new base's record has declared expired.
     Sweep,
     Done,
 }
@@ -101,7 +103,7 @@ impl Upkeep {
         Closing::Expire
     }
 
-    /// In this order, the record of the base announces what has expired.
+    /// Expiry comes first, so that the record of the base can declare what has expired.
     fn expire_before_base(&mut self, last: &RecordHeader) -> Closing {
         let context = &self.context;
         let journal = self.context.journal();

@@ -26,7 +26,8 @@ use crate::store::Patience;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The slowest link for uploads: 300 kbit/s. A download may take any time, unless it falls silent.
+/// The slowest supported link for uploads: 300 kbit/s. A download may take any time, as long as data keeps
+/// arriving.
 const BYTES_PER_SECOND_MIN: u64 = 37_500;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,17 +35,18 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Limit for a response: more than any object or list has.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
-/// A download notes its progress after so many bytes.
+/// A download notes its progress after this many bytes.
 const PROGRESS_BYTES: u64 = 16 << 10;
 
-/// As many as read ahead.
+/// Enough connections for all threads that prefetch objects.
 const IDLE_CONNECTIONS: usize = 16;
 
-/// Marks a page of a listing that is not the last. object_store goes only by the token, which some stores leave out.
+/// Marks a page of a listing that is not the last. object_store relies only on the continuation token, which some
+/// stores omit.
 #[derive(Clone)]
 pub struct Truncated;
 
-/// It has a pool of connections for each [`Route`].
+/// An HTTP client with a connection pool for each [`Route`].
 #[derive(Clone, Debug)]
 pub struct Client {
     direct: Agent,
@@ -98,7 +100,8 @@ impl Client {
     fn exchange(&self, head: &request::Parts, body: &[u8]) -> Result<HttpResponse, Failure> {
         let host = proxy::host_and_port(&head.uri);
         let (usual, mut others) = self.proxies.routes(&head.uri);
-        // An issuer of credentials without TLS is local. Through a proxy, the answer would be for the proxy's machine.
+        // A credential service without TLS is local. Through a proxy, it would return the credentials of the
+        // proxy's machine.
         if !self.is_for_bucket && head.uri.scheme_str() != Some("https") {
             others.clear();
         }
@@ -113,7 +116,7 @@ impl Client {
         }
         if is_listing {
             let text = String::from_utf8_lossy(&body);
-            // object_store would take any other document, such as a login page, for an empty bucket.
+            // object_store would mistake any other document, such as a login page, for an empty bucket.
             if !["ListBucket", "ListObjects"].iter().any(|root| text.contains(root)) {
                 let text =
                     format!("{server}: a listing of S3 expected, found another page: check AWS_ENDPOINT_URL");
@@ -160,7 +163,7 @@ impl Client {
                 &self.forward
             }
         };
-        // The store is silent while the body is still in buffers on its way.
+        // Allow time for the upload: the store cannot respond while the body is still in network buffers.
         let silence = self.silence + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
         if [Method::PUT, Method::POST].contains(&head.method) {
             run(agent, Request::from_parts(head, body), silence)

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use http::response::Parts;
 
-/// Limit for a text of the store in a message.
+/// Limit for the store's own text when it is quoted in a message.
 const QUOTE_CHARS_MAX: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// No answer came.
+    /// The store did not respond.
     Unreachable,
     /// Throttling, or a fault of the store.
     Busy,
@@ -28,7 +28,7 @@ pub enum Kind {
     Unsupported,
     /// The answer does not fit the request.
     Unexpected,
-    /// Only the operator can change the answer.
+    /// A permanent failure, which only the operator can fix.
     Refused,
 }
 
@@ -64,7 +64,7 @@ impl Failure {
         own.unwrap_or_else(|| Self::new(Kind::Unexpected, error.to_string()))
     }
 
-    /// For an answer other than 2xx.
+    /// Classifies a response whose status is not 2xx.
     pub fn of_answer(server: &str, head: &Parts, body: &str) -> Self {
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let status = head.status.as_u16();
@@ -96,7 +96,7 @@ impl Failure {
         Self { retry_after: Duration::from_secs(retry_after), ..Self::new(kind, parts.join(": ")) }
     }
 
-    /// For a request without a whole answer.
+    /// Classifies a request that got no complete response.
     pub fn of_transport(server: &str, error: &ureq::Error) -> Self {
         let (kind, text) = match error {
             ureq::Error::Io(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {

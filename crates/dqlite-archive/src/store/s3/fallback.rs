@@ -44,7 +44,8 @@ impl Fallback {
                     ));
                 });
             } else if !outcome.as_ref().is_ok_and(|(head, _)| head.status == StatusCode::NOT_FOUND) {
-                // The caller finds out whose 404 it is.
+                // Try the next route. A 404 is returned instead: the caller determines whether the proxy or the
+                // store sent it.
                 return None;
             }
             Some(outcome.map(|answer| (*route, answer)))

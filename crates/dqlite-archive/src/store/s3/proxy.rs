@@ -16,7 +16,7 @@ use super::settings::Environment;
 #[derive(Clone, Copy)]
 pub enum Route<'a> {
     Direct,
-    /// With CONNECT.
+    /// Through a tunnel opened with CONNECT.
     Tunnel(&'a Proxy),
     /// The proxy gets the request itself.
     Forward(&'a Proxy),

@@ -10,7 +10,8 @@ use crate::store::Patience;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Counts the progress of all downloads from one store. On a slow link, some of them starve the others.
+/// Counts the progress of all downloads from one store together, because on a slow link some of them starve the
+/// others.
 #[derive(Clone, Debug, Default)]
 pub struct Downloads(Arc<AtomicUsize>);
 
@@ -36,7 +37,7 @@ impl Retries {
         Self { downloads, patience, has_answered: AtomicBool::new(false), has_warned: AtomicBool::new(false) }
     }
 
-    /// Repeats `attempt` while it fails for a reason that may pass: at least once, and then up to the time limit.
+    /// Retries `attempt` after a transient failure: at least once, and then up to the time limit.
     pub fn run<T>(&self, attempt: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
         let mut begun = Instant::now();
         let mut pause = PAUSE_MIN;
@@ -50,7 +51,8 @@ impl Retries {
             let Err(failure) = &outcome else { return outcome };
             let Some(limit) = self.limit(failure.kind()) else { return outcome };
             let has_progressed = std::mem::replace(&mut progress, self.downloads.progress()) != progress;
-            // The link works. An archiver reports the failure all the same.
+            // Other downloads progress, so the link works: restart the time limit. An archiver reports the failure
+            // anyway.
             if has_progressed && failure.kind() == Kind::Unreachable && limit > Patience::BRIEF {
                 begun = Instant::now();
             }

@@ -13,7 +13,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 /// The variable that, set to `false`, allows the credentials of the cloud's metadata service.
 const METADATA: &str = "AWS_EC2_METADATA_DISABLED";
 
-/// The keys of a profile, and the variables that they stand for. Of two for one variable, the first counts.
+/// The keys of a profile, and the variables that they stand for. If two keys map to one variable, the first wins.
 const PROFILE_KEYS: [(&str, &str); 7] = [
     ("aws_access_key_id", "AWS_ACCESS_KEY_ID"),
     ("aws_secret_access_key", "AWS_SECRET_ACCESS_KEY"),
@@ -34,7 +34,8 @@ impl Environment {
         let trimmed = variables.iter().map(|(name, value)| (name.clone(), trim(value).to_owned()));
         let mut all = Self(trimmed.filter(|(_, value)| !value.is_empty()).collect());
         let has_a_key = all.get("AWS_ACCESS_KEY_ID").or(all.get("AWS_SECRET_ACCESS_KEY")).is_some();
-        // Variables that are complete must not get another endpoint from a file that is meant for other programs.
+        // If the variables have credentials, ignore the profile: it may be meant for other programs, and set
+        // another endpoint.
         if !has_a_key && !all.names_credentials() {
             all.add_profile()?;
         }
@@ -152,7 +153,7 @@ impl Environment {
                 "the profile '{name}' has {key}, which is not supported: use aws configure export-credentials"
             );
         }
-        // It belongs to other keys.
+        // A token from the environment does not belong to the profile's keys.
         self.0.remove("AWS_SESSION_TOKEN");
         for (key, variable) in PROFILE_KEYS {
             let is_given = variable.to_ascii_lowercase().parse().is_ok_and(|key| self.has(&key));

@@ -27,10 +27,11 @@ const SYSTEM_CAS: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Variables of which the first that is set replaces the system's CAs.
+/// The first of these variables that is set replaces the system's CAs.
 const REPLACING: [&str; 2] = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"];
 
-/// Without those, these add to the system's CAs: they may be set for another program.
+/// If none of `REPLACING` is set, these add to the system's CAs. They do not replace them, since they may be meant
+/// for another program.
 const ADDING: [&str; 3] = ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_DIR"];
 
 const BUNDLE_BYTES_MAX: u64 = 16 << 20;

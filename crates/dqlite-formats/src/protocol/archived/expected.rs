@@ -1,8 +1,8 @@
-//! The archives that a node expects, and what their archivers have told it. Times are those of a monotonic clock.
+//! The archives that a node expects, and what their archivers have reported. Times come from a monotonic clock.
 //!
-//! Once an archiver has reported a location, that is expected until a request says otherwise. Invariant: good news hides
-//! neither the silence of another location nor the problem of another archiver. Archivers of releases 4 and 5 name no
-//! location, so their reports count for all that are silent.
+//! Once an archiver has reported a location, the node expects further reports until a request cancels that.
+//! Invariant: a healthy report hides neither the silence of another location nor the problem of another archiver.
+//! Archivers of releases 4 and 5 name no location, so their reports count for all silent locations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use super::{ArchiveHealth, ArchiveSummary, Archived, Branch};
 /// How long after a start the first report may take.
 const FIRST_REPORT: Duration = Duration::from_secs(10);
 
-/// An archiver that has not reported for so long has ended or stands by. Each reports every two seconds.
+/// An archiver that has not reported for this long has ended or stands by. Each reports every two seconds.
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// Limit for locations. Further ones share the entry without a name.
 const LOCATIONS_MAX: usize = 8;
 
-/// Limit for the archivers of one location. The oldest report gives way.
+/// Limit for the archivers of one location. Beyond it, the oldest report is evicted.
 const ARCHIVERS_MAX: usize = 8;
 
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ struct Expected {
     branch: Option<Branch>,
     /// When a report last had this location's name.
     named_at: Option<Duration>,
-    /// The last of each archiver, oldest first.
+    /// The last report of each archiver, oldest first.
     reports: Vec<Received>,
 }
 
@@ -61,7 +61,7 @@ impl Expected {
         all.filter(|(_, health)| health.seconds_left == 0)
     }
 
-    /// Without a report since the start, one has long been due.
+    /// The writer's times. If nothing was reported since the node started, the deadline is far in the past.
     fn times(&self) -> Archived {
         let times = self.writer().map_or(Archived { due: 1, ..Archived::default() }, |report| report.times);
         Archived {
@@ -83,7 +83,7 @@ impl Expected {
     }
 }
 
-/// All of them, by location.
+/// All archives that a node expects, by location.
 #[derive(Debug, Default)]
 pub struct ExpectedArchives {
     locations: BTreeMap<String, Expected>,
@@ -91,7 +91,7 @@ pub struct ExpectedArchives {
 }
 
 impl ExpectedArchives {
-    /// Continues with what [`Self::stored`] gave before a restart. Release 5 stored an empty text.
+    /// Loads the text that [`Self::stored`] returned before a restart. Release 5 stored an empty text.
     pub fn load(stored: &str, now: Duration) -> Self {
         let lines = stored.lines().filter_map(|line| line.split_once(' ')).take(LOCATIONS_MAX + 1);
         let expected = |branch| Expected { branch: Branch::parse(branch), ..Expected::default() };
@@ -103,7 +103,7 @@ impl ExpectedArchives {
         Self { locations, started: now }
     }
 
-    /// What must outlast a restart; `None` if no archive is expected.
+    /// The state to persist across restarts; `None` if no archive is expected.
     pub fn stored(&self) -> Option<String> {
         let line = |(name, expected): (&String, &Expected)| {
             format!("{} {name}\n", expected.branch.map_or("-".to_owned(), |branch| branch.to_string()))
@@ -111,7 +111,7 @@ impl ExpectedArchives {
         (!self.locations.is_empty()).then(|| self.locations.iter().map(line).collect())
     }
 
-    /// Takes the request ARCHIVED.
+    /// Handles the request ARCHIVED.
     pub fn handle_archived(&mut self, times: Archived, health: Option<ArchiveHealth>, now: Duration) {
         let (mut name, mut branch) =
             health.as_ref().map(|it| (it.location.clone(), it.branch)).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! The state of one archive in a node's report.
 //!
-//! Each location has its items with a suffix, from `.1` on. The worst also has them without one, which is all that releases
-//! 4 and 5 write and read.
+//! The items of each location have a suffix, starting with `.1`. Those of the least healthy location also appear
+//! without a suffix, which is the only form that releases 4 and 5 write and read.
 
 use super::{AGE_ITEM, ArchiveHealth, Archived, Branch, PROBLEM_ITEM, SECONDS_LEFT_ITEM};
 
@@ -14,7 +14,7 @@ const BRANCH_ITEM: &str = "archive_branch";
 pub struct ArchiveSummary {
     /// Empty if the archiver or the node is of release 4 or 5.
     pub location: String,
-    /// What the node remembers as archived there.
+    /// The branch that the node remembers as archived in this location.
     pub branch: Option<Branch>,
     pub times: Archived,
     /// `None` with an archiver of release 4.
@@ -39,7 +39,7 @@ impl ArchiveSummary {
         items
     }
 
-    /// The reverse, from a function that looks items up.
+    /// The inverse of [`Self::report_items`]. `item` looks up a value by name.
     pub fn from_report<'a>(item: impl Fn(&str) -> Option<&'a str>) -> Vec<Self> {
         let read = |number| Self::from_items(|name| item(&numbered(name, number)));
         if item(LOCATION_ITEM).is_some() { (1..).map_while(read).collect() } else { Vec::from_iter(read(0)) }
