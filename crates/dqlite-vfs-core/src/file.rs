@@ -173,7 +173,8 @@ impl MainFile {
                     }
                 }
             }
-            (at, rest) = (at.saturating_add(count as u64), next);
+            at = at.saturating_add(count as u64);
+            rest = next;
         }
         Ok(complete)
     }
@@ -219,8 +220,9 @@ impl MainFile {
         }
         let (page, within) = self.locate(offset);
         let size = self.page_size as usize;
-        let (Some(page), true) = (page, within + bytes.len() <= size) else {
-            return Err(VfsError::new(code::IOERR, "a write within one page expected"));
+        let page = match page {
+            Some(page) if within + bytes.len() <= size => page,
+            _ => return Err(VfsError::new(code::IOERR, "a write within one page expected")),
         };
         if bytes.len() == size {
             return self.write_page(page, bytes);

@@ -166,7 +166,7 @@ impl LeaderSession {
 
     /// `None` unless the leader can keep the write lock over a commit, without which there are no groups.
     pub fn leadership(&self) -> Option<Leadership> {
-        self.leader.leadership.filter(|_| self.leader.offers_flush)
+        if self.leader.offers_flush { self.leader.leadership } else { None }
     }
 
     /// False once the write lock is known to be gone.
@@ -224,8 +224,8 @@ impl LeaderSession {
 
     fn leave_parents_connection(&mut self) {
         if !self.is_own() {
-            (self.connection, self.forecast) =
-                (SharedConnection::new(std::process::id()), Forecast::default());
+            self.connection = SharedConnection::new(std::process::id());
+            self.forecast = Forecast::default();
             self.drop_connection();
         }
     }
@@ -312,14 +312,16 @@ impl LeaderSession {
             let releases = self.releases();
             let asked = Asked::now();
             self.counts.begins += 1;
-            (self.leader.is_pinned, self.leader.position) = (true, None);
+            self.leader.is_pinned = true;
+            self.leader.position = None;
             let answer = self
                 .connection
                 .ask(|leader| leader.begin_pages_with_deltas(access, known, wait, BEGIN_IMAGES, releases));
             match answer.ok_or_else(|| self.lost())? {
                 Ok(set) => {
                     self.advance(&set, Pages::new());
-                    (self.access, self.leader.has_granted_early) = (access, false);
+                    self.access = access;
+                    self.leader.has_granted_early = false;
                     self.current.set_validated((!self.is_provisional()).then_some(asked));
                     return Ok(());
                 }
@@ -363,7 +365,8 @@ impl LeaderSession {
     /// Asks for a page, if need be on the next leader.
     fn fetch(&mut self, page: u32) -> Result<(), VfsError> {
         self.check_own()?;
-        let (base, writes) = (self.current.get(), self.access != Access::Read);
+        let base = self.current.get();
+        let writes = self.access != Access::Read;
         match self.ask_for(page) {
             Err(_) if !self.is_connected() && self.begin_again(base, writes) == Ok(Resumed::Same) => {
                 self.ask_for(page)

@@ -53,13 +53,18 @@ pub fn table() -> Option<&'static Functions> {
     TABLE.get()
 }
 
+/// The functions to call on `db`. `None` if it is null, which means that the connection is unknown.
+fn table_for(db: *mut ffi::sqlite3) -> Option<&'static Functions> {
+    if db.is_null() { None } else { table() }
+}
+
 /// What the running statement of a connection is going to do. Unknown is a read: SQLite asks for the write lock then.
 ///
 /// # Safety
 /// `db` is null or the connection on which the calling VFS method runs.
 pub unsafe fn intent(db: *mut ffi::sqlite3) -> Intent {
     let Some(Functions { stmt_readonly: Some(only_reads), get_autocommit: Some(autocommit), .. }) =
-        table().filter(|_| !db.is_null())
+        table_for(db)
     else {
         return Intent::Read;
     };
@@ -78,7 +83,7 @@ pub unsafe fn intent(db: *mut ffi::sqlite3) -> Intent {
 /// # Safety
 /// As for [`intent`], for as long as the result lives.
 unsafe fn running(db: *mut ffi::sqlite3) -> impl Iterator<Item = *mut ffi::sqlite3_stmt> {
-    let functions = table().filter(|_| !db.is_null()).and_then(|table| table.next_stmt.zip(table.stmt_busy));
+    let functions = table_for(db).and_then(|table| table.next_stmt.zip(table.stmt_busy));
     // SAFETY: as in `intent`.
     functions.into_iter().flat_map(move |(next, is_busy)| unsafe {
         let after = move |last| Some(next(db, last)).filter(|it| !it.is_null());
@@ -103,7 +108,7 @@ unsafe fn text_of<'a>(statement: *mut ffi::sqlite3_stmt) -> Option<&'a [u8]> {
 pub unsafe fn probe(db: *mut ffi::sqlite3) -> Probe {
     if let Some(&Functions {
         db_mutex: Some(of), mutex_try: Some(enter), mutex_leave: Some(leave), ..
-    }) = table().filter(|_| !db.is_null())
+    }) = table_for(db)
         // SAFETY: by the contract above.
         && let mutex = unsafe { of(db) }.expose_provenance()
         && mutex != 0
@@ -130,8 +135,7 @@ pub unsafe fn probe(db: *mut ffi::sqlite3) -> Probe {
 /// # Safety
 /// As for [`intent`].
 unsafe fn writes_alone(db: *mut ffi::sqlite3) -> bool {
-    let Some(Functions { get_autocommit: Some(autocommit), column_count: Some(columns), .. }) =
-        table().filter(|_| !db.is_null())
+    let Some(Functions { get_autocommit: Some(autocommit), column_count: Some(columns), .. }) = table_for(db)
     else {
         return false;
     };
@@ -202,7 +206,7 @@ pub unsafe fn schemas(db: *mut ffi::sqlite3) -> Vec<CString> {
         ffi::SQLITE_OK
     }
     let mut names = Vec::new();
-    if let Some(exec) = table().and_then(|table| table.exec).filter(|_| !db.is_null()) {
+    if let Some(exec) = table_for(db).and_then(|table| table.exec) {
         // SAFETY: by the contract above; the list outlives the call.
         unsafe {
             exec(db, c"PRAGMA database_list".as_ptr(), Some(add), (&raw mut names).cast(), ptr::null_mut())
@@ -217,7 +221,7 @@ pub unsafe fn schemas(db: *mut ffi::sqlite3) -> Vec<CString> {
 /// As for [`intent`].
 pub unsafe fn has_file(db: *mut ffi::sqlite3, schema: &CStr, file: *mut ffi::sqlite3_file) -> bool {
     let mut found: *mut ffi::sqlite3_file = ptr::null_mut();
-    if let Some(control) = table().and_then(|table| table.file_control).filter(|_| !db.is_null()) {
+    if let Some(control) = table_for(db).and_then(|table| table.file_control) {
         // SAFETY: by the contract above, and a place for a pointer.
         unsafe { control(db, schema.as_ptr(), ffi::SQLITE_FCNTL_FILE_POINTER, (&raw mut found).cast()) };
     }

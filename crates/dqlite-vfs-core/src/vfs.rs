@@ -36,8 +36,10 @@ const START_BYTES: usize = 4096;
 /// Makes the VFS the default one of the program's SQLite. Returns SQLite's code.
 pub fn register() -> c_int {
     let default = sqlite::find_vfs(None);
-    let Some(register) = sqlite::table().and_then(|table| table.vfs_register).filter(|_| !default.is_null())
-    else {
+    if default.is_null() {
+        return ffi::SQLITE_ERROR;
+    }
+    let Some(register) = sqlite::table().and_then(|table| table.vfs_register) else {
         return ffi::SQLITE_ERROR;
     };
     let known = sqlite::find_vfs(Some(own_name()));
@@ -94,10 +96,10 @@ unsafe extern "C" fn open(
         Ok(None) => {
             // SAFETY: the arguments are SQLite's own; `to` has room for a file of the VFS below.
             let code = unsafe { below::open(vfs, name, to, flags, out_flags) };
-            let Some(text) = text.filter(|_| code == ffi::SQLITE_OK && flags & ffi::SQLITE_OPEN_MAIN_DB != 0)
-            else {
+            if code != ffi::SQLITE_OK || flags & ffi::SQLITE_OPEN_MAIN_DB == 0 {
                 return code;
-            };
+            }
+            let Some(text) = text else { return code };
             // SAFETY: that VFS has just opened the file.
             if !unsafe { close_stub(path_of(text), to) } {
                 return code;
@@ -234,8 +236,10 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
         return Some(Ok(File::SuperJournal));
     }
     // Others are files, also beside a stub: after a crash, ordinary databases of the transaction look for them.
-    (flags & ffi::SQLITE_OPEN_MAIN_JOURNAL != 0 && names::is_journal(name))
-        .then(|| Ok(File::Journal(Journal::default())))
+    if flags & ffi::SQLITE_OPEN_MAIN_JOURNAL != 0 && names::is_journal(name) {
+        return Some(Ok(File::Journal(Journal::default())));
+    }
+    None
 }
 
 unsafe extern "C" fn delete(vfs: *mut ffi::sqlite3_vfs, name: *const c_char, sync: c_int) -> c_int {
@@ -288,8 +292,12 @@ unsafe extern "C" fn full_pathname(
     let _must_not_reach_c = catch_unwind(|| marker::note_link(path_of(text)));
     // SAFETY: as SQLite called.
     let code = unsafe { below::full_pathname(vfs, name, room, out) };
-    let advice = (code & 0xff != ffi::SQLITE_OK).then(|| node_folder::explain_denial(path_of(text)));
-    advice.flatten().map_or(code, |advice| refuse(text, advice))
+    if code & 0xff != ffi::SQLITE_OK
+        && let Some(advice) = node_folder::explain_denial(path_of(text))
+    {
+        return refuse(text, advice);
+    }
+    code
 }
 
 #[cfg(test)]

@@ -12,8 +12,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 pub unsafe fn in_place_of(name: *const c_char) -> Option<CString> {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let servers = std::env::var("DQLITE_TEST_SERVERS").ok()?;
+    if name.is_null() {
+        return None;
+    }
     // SAFETY: by the contract above.
-    let name = (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) })?.to_str().ok()?;
+    let name = unsafe { CStr::from_ptr(name) }.to_str().ok()?;
     let target = || {
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         format!("dqlite://{servers}/test-{}-{count}", std::process::id())

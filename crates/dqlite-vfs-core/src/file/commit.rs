@@ -58,7 +58,7 @@ impl MainFile {
         self.send_commit(n_pages, pages)?;
         self.failures.siblings().note_commit();
         self.source.note_commit();
-        if let Some(version) = self.source.version().filter(|_| !is_converted) {
+        if !is_converted && let Some(version) = self.source.version() {
             self.transaction = Transaction::Ended;
             if is_as_shown {
                 self.shown.note_committed(version);
@@ -73,7 +73,9 @@ impl MainFile {
         let committed =
             if n_pages == 0 { source.leader().delete() } else { source.leader().commit(n_pages, pages) };
         // A statement with RETURNING may commit when it is reset, and Rust's bindings discard that result.
-        if let (Err(error), Some(_)) = (&committed, &source.target().directory) {
+        if let Err(error) = &committed
+            && source.target().directory.is_some()
+        {
             messages::print(format_args!(
                 "{:?}: a commit has failed: {}",
                 source.target().database,
@@ -81,7 +83,7 @@ impl MainFile {
             ));
         }
         if let Some(exclusive) = &mut self.exclusive {
-            exclusive.note_commit(source.version().filter(|_| committed.is_ok()));
+            exclusive.note_commit(if committed.is_ok() { source.version() } else { None });
         }
         committed
     }

@@ -75,7 +75,8 @@ impl MainFile {
                 self.journal_mode = Some("wal");
                 return Answer::Wal;
             }
-            Some(mode) => self.journal_mode = Some(mode).filter(|mode| *mode == "off"),
+            Some("off") => self.journal_mode = Some("off"),
+            Some(_) => self.journal_mode = None,
             None => {}
         }
         self.journal_mode.map_or(Answer::Pass, |mode| Answer::Text(mode.to_owned()))

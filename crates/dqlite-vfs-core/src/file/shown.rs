@@ -48,8 +48,11 @@ impl ShownHeader {
 
     /// SQLite commits with this counter, which stands for its pages also if the commit fails. `first` becomes the page 1 to store.
     pub fn note_written(&mut self, counter: u32, first: Option<&mut [u8]>) {
-        (self.counter, self.version) = (counter, None);
-        first.into_iter().for_each(|first| self.cookie.store(first));
+        self.counter = counter;
+        self.version = None;
+        if let Some(first) = first {
+            self.cookie.store(first);
+        }
     }
 
     /// The pages that SQLite has written are those of this version.

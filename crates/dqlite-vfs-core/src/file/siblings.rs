@@ -30,7 +30,9 @@ pub struct Siblings {
 impl Siblings {
     /// The file takes a lock, and has no write lock yet. With a shared cache, its connection can change.
     pub fn begin(&mut self, connection: Option<usize>) {
-        if let Some(key) = connection.filter(|_| connection != self.connection) {
+        if connection != self.connection
+            && let Some(key) = connection
+        {
             let mut all = CONNECTIONS.lock().unwrap_or_else(PoisonError::into_inner);
             all.retain(|_, shared| shared.strong_count() > 0);
             self.shared = all.get(&key).and_then(Weak::upgrade).unwrap_or_default();

@@ -102,9 +102,9 @@ impl<T: Transaction> Batch<T> {
 
     pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
         self.check()?;
-        match self.pages.get(&page).filter(|_| !has_bug(SeededBug::ReadsBelowBatch)) {
-            Some(image) => Ok(image),
-            None => self.transaction.read(page),
+        match self.pages.get(&page) {
+            Some(image) if !has_bug(SeededBug::ReadsBelowBatch) => Ok(image),
+            _ => self.transaction.read(page),
         }
     }
 
@@ -171,7 +171,7 @@ impl<T: Transaction> Batch<T> {
         // Also if the commit panics.
         self.has_failed = true;
         // The promised ID stays for the last commit: this one lacks the running statement.
-        let mut promised = self.promised.take_if(|_| has_bug(SeededBug::FlushesAsPromised));
+        let mut promised = if has_bug(SeededBug::FlushesAsPromised) { self.promised.take() } else { None };
         let mut ids = |random| announce(promised.take().unwrap_or(random), &statements);
         let result = checked.and_then(|()| self.transaction.write(self.n_pages, pages, true, &mut ids));
         self.has_failed = result.is_err();

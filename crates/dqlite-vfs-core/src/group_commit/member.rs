@@ -170,7 +170,7 @@ impl GroupMember {
 
     /// Begins a write: in a group, if it is provisional and others of this process are writing.
     pub fn begin_write(&mut self, is_single: bool, wait: Duration) -> Result<(), VfsError> {
-        let leadership = self.session.leadership().filter(|_| self.session.target().is_provisional);
+        let leadership = if self.session.target().is_provisional { self.session.leadership() } else { None };
         let Some(writers) = leadership.and_then(|leadership| self.writers(leadership)) else {
             return self.session.begin_write(is_single, wait);
         };
@@ -180,7 +180,8 @@ impl GroupMember {
             let role = Role::Alone { _counted: writers.count_alone() };
             self.retries_alone = true;
             self.session.begin_write(is_single, wait)?;
-            (self.role, self.retries_alone) = (role, false);
+            self.role = role;
+            self.retries_alone = false;
         }
         Ok(())
     }
@@ -280,7 +281,7 @@ impl GroupMember {
         if !self.session.is_own() {
             // The group stays with the parent.
             std::mem::forget(statement);
-            return changes.map_or(Ok(()), |_| self.session.check_own());
+            return if changes.is_some() { self.session.check_own() } else { Ok(()) };
         }
         let Statement { writers, group, reads_on, holds_queue, .. } = statement;
         let commits = changes.is_some();

@@ -70,7 +70,8 @@ impl<W, T> Queue<W, T> {
     }
 
     pub fn handle_opened(&mut self, now: Instant) {
-        (self.stage, self.advanced) = (Stage::Running { since: now }, now);
+        self.stage = Stage::Running { since: now };
+        self.advanced = now;
     }
 
     /// Another client has the write lock.
@@ -80,7 +81,8 @@ impl<W, T> Queue<W, T> {
     }
 
     pub fn handle_not_opened(&mut self, now: Instant) {
-        (self.stage, self.paused_until) = (Stage::Free, now + PAUSE);
+        self.stage = Stage::Free;
+        self.paused_until = now + PAUSE;
         self.handle_timeout(now);
     }
 
@@ -89,13 +91,15 @@ impl<W, T> Queue<W, T> {
     pub fn handle_statement_end(&mut self, group: Option<T>, now: Instant) -> bool {
         self.advanced = now;
         let has_time = matches!(self.stage, Stage::Running { since } if now < since + GROUP_MAX);
-        if let Some(group) = group.filter(|_| has_time || has_bug(SeededBug::EndlessGroup))
+        if let Some(group) = group
+            && (has_time || has_bug(SeededBug::EndlessGroup))
             && let Some((next, _)) = self.waiting.pop_front()
         {
             self.orders.push_back((next, Order::Run(group)));
             return true;
         }
-        (self.stage, self.committing) = (Stage::Free, self.committing + 1);
+        self.stage = Stage::Free;
+        self.committing += 1;
         self.handle_timeout(now);
         false
     }
@@ -116,7 +120,8 @@ impl<W, T> Queue<W, T> {
             && self.committing < GROUPS_MAX
             && let Some((first, _)) = self.waiting.pop_front()
         {
-            (self.stage, self.advanced) = (Stage::Opening, now);
+            self.stage = Stage::Opening;
+            self.advanced = now;
             self.orders.push_back((first, Order::Open));
         }
         let is_overdue = |since| now >= self.advanced.min(since) + STALL_MAX && !has_bug(SeededBug::NoStall);

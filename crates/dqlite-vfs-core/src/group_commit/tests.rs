@@ -249,7 +249,8 @@ impl World {
     }
 
     fn open(&mut self, thread: usize) -> Step {
-        let (mut cluster, queue) = (self.cluster.borrow_mut(), &mut self.queues[thread % 2]);
+        let mut cluster = self.cluster.borrow_mut();
+        let queue = &mut self.queues[thread % 2];
         if cluster.fault("no connection", 300) {
             queue.handle_not_opened(self.now);
             return Step::Ordered(Order::Alone);
@@ -273,7 +274,8 @@ impl World {
 
     /// Makes a new state of so many pages from the one that was read, and returns the changes.
     fn change(&self, mut state: Pages, n_pages: usize) -> (u32, Pages) {
-        let (mut cluster, n_pages) = (self.cluster.borrow_mut(), u32::try_from(n_pages).unwrap());
+        let mut cluster = self.cluster.borrow_mut();
+        let n_pages = u32::try_from(n_pages).unwrap();
         cluster.last_id += 1;
         let before = name_of(&state);
         let name = cluster.last_id;
@@ -326,7 +328,9 @@ impl World {
             Err(code) => {
                 cluster
                     .require(code != code::FULL || ended.written > PAGES_MAX, "refused for another's size");
-                self.failed.extend(ended.state.filter(|_| ended.written > 0));
+                if ended.written > 0 {
+                    self.failed.extend(ended.state);
+                }
             }
         }
         Step::Idle

@@ -52,7 +52,6 @@ pub struct LocalNode {
 impl LocalNode {
     /// `None` if the system cannot report forks.
     pub fn new(replica: impl Replica + 'static) -> Option<Arc<Self>> {
-        let [last_commit, unplaced, placed, awaited, overdue] = Default::default();
         let replica = Box::new(replica);
         let since = Uptime::now();
         let fork_generation = process::fork_generation()?;
@@ -60,11 +59,11 @@ impl LocalNode {
             replica,
             fork_generation,
             since,
-            last_commit,
-            unplaced,
-            placed,
-            awaited,
-            overdue,
+            last_commit: AtomicU64::new(0),
+            unplaced: AtomicU64::new(0),
+            placed: AtomicU64::new(0),
+            awaited: AtomicU64::new(0),
+            overdue: AtomicU64::new(0),
         }))
     }
 
@@ -150,7 +149,10 @@ impl LocalNode {
     }
 
     fn pin_matching(&self, theirs: &Version, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
-        let identity = theirs.position().1.filter(|_| theirs.is_committed())?;
+        if !theirs.is_committed() {
+            return None;
+        }
+        let identity = theirs.position().1?;
         let pinned = reader.pin_matching(theirs.entries(), identity.digest, APPLY_WAIT);
         if pinned.is_none() {
             self.check_applied(*theirs.entries().start());

@@ -74,9 +74,11 @@ impl LocalPages {
                 .zip(version)
                 .is_some_and(|(local, version)| version.matches(&local.into()));
         reader.release();
-        node.note_commit(index.filter(|_| is_placed));
+        node.note_commit(if is_placed { index } else { None });
         // Another thread may have passed the node's record on to its successor.
-        if let Some(directory) = target.directory.as_ref().filter(|_| node.replica().is_closed()) {
+        if let Some(directory) = &target.directory
+            && node.replica().is_closed()
+        {
             attached_commits::note(directory, index);
             self.node.attach_at_once(target);
             return false;

@@ -117,7 +117,8 @@ impl LocalReads {
     /// The session has had this version: later reads should not go back behind it.
     pub fn note_seen(&mut self, version: Option<Version>) {
         if let Some(version) = version {
-            (self.freshness.seen, self.freshness.seen_at) = (version.position().0, Some(Uptime::now()));
+            self.freshness.seen = version.position().0;
+            self.freshness.seen_at = Some(Uptime::now());
         }
     }
 
@@ -190,16 +191,23 @@ impl Freshness {
         let must_ask = std::mem::take(&mut self.must_ask) && self.has_leader();
         // A stale read waits for no commit, and makes no follower ask for a lease.
         let may_be_stale = !must_ask && self.allows_age(leader.target(), node) && node.has_own_commits(seen);
-        let pinned = (may_be_stale.then(|| self.pin_newest(reader)).flatten())
-            .or_else(|| (!must_ask).then(|| node.pin_leased(reader))?)
-            .or_else(|| self.pin_as_leader(leader, node, reader))
-            .or_else(|| {
-                reader.release();
-                (leader.target().allows_any_age && !self.has_leader() && node.has_own_commits(0))
-                    .then(|| self.pin_newest(reader))?
-            })?;
-        self.seen = 0;
-        Some(pinned)
+        let mut pinned = if may_be_stale { self.pin_newest(reader) } else { None };
+        if pinned.is_none() && !must_ask {
+            pinned = node.pin_leased(reader);
+        }
+        if pinned.is_none() {
+            pinned = self.pin_as_leader(leader, node, reader);
+        }
+        if pinned.is_none() {
+            reader.release();
+            if leader.target().allows_any_age && !self.has_leader() && node.has_own_commits(0) {
+                pinned = self.pin_newest(reader);
+            }
+        }
+        if pinned.is_some() {
+            self.seen = 0;
+        }
+        pinned
     }
 
     fn pin_newest(&self, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
@@ -237,7 +245,8 @@ impl Freshness {
             leader.release_position();
         }
         let (pinned, theirs) = found?;
-        (self.confirmed, self.matched) = (Some(asked), Some(theirs));
+        self.confirmed = Some(asked);
+        self.matched = Some(theirs);
         Some(pinned)
     }
 }

@@ -58,7 +58,8 @@ pub fn find(
         drop(state);
         let replica = backoff.attempt(|| SharedReplica::connect(directory));
         state = lock(&entry.state);
-        (state.backoff, own) = (backoff, find_own());
+        state.backoff = backoff;
+        own = find_own();
         if let (Some(replica), None, None) = (replica, &state.node, &own) {
             state.node = LocalNode::new(Arc::clone(&replica)).map(|node| (replica, node));
         }
@@ -71,7 +72,9 @@ pub fn find(
 /// A program may write, and then fork workers that read with `stale`.
 fn inherit_commits(own: &Entry, parents_node: Option<&LocalNode>) {
     let note = |index| attached_commits::note(&own.directory, index);
-    parents_node.into_iter().for_each(|node| note(node.last_seen()));
+    if let Some(node) = parents_node {
+        note(node.last_seen());
+    }
     let entries = std::iter::successors(FIRST.get(), |entry| entry.next.get());
     for entry in
         entries.filter(|it| it.directory == own.directory && it.fork_generation != own.fork_generation)

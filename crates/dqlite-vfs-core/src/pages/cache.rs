@@ -107,7 +107,11 @@ impl Cache {
         self.remove(page);
         let bytes = image.len();
         let (kept, image) = self.pool.add(image);
-        *if page == 1 { &mut self.first } else { &mut self.last_used } = Some(kept);
+        if page == 1 {
+            self.first = Some(kept);
+        } else {
+            self.last_used = Some(kept);
+        }
         self.entries += 1;
         self.bytes += bytes;
         self.pages.insert(page, Entry { number: self.entries, bytes, image });
@@ -133,10 +137,12 @@ impl Cache {
 
     /// Lets `update` change the image of a page. The page leaves if that returns false.
     pub fn update(&mut self, page: u32, update: impl FnOnce(&mut [u8]) -> bool) {
-        match self.get(page).map(Box::<[u8]>::from).and_then(|mut image| update(&mut image).then_some(image))
+        if let Some(mut image) = self.get(page).map(Box::<[u8]>::from)
+            && update(&mut image)
         {
-            Some(image) => self.insert(page, image),
-            None => self.remove(page),
+            self.insert(page, image);
+        } else {
+            self.remove(page);
         }
     }
 

@@ -71,7 +71,8 @@ impl LeaderSession {
         offers: u32,
     ) -> Result<(), VfsError> {
         let id = random_id().and_then(&mut *choose_id).inspect_err(|_| drop(self.end()))?;
-        let (base, asked) = (self.current.get(), Asked::now());
+        let base = self.current.get();
+        let asked = Asked::now();
         self.access = Access::Read;
         let images = pages.iter().map(|(page, image)| (*page, &**image));
         let next = self.expects_next().then(|| self.write_access());
@@ -93,7 +94,8 @@ impl LeaderSession {
         let error = match answer.ok_or_else(|| self.lost())? {
             Ok(set) => {
                 if keeps_lock {
-                    (self.access, self.leader.has_granted_early) = (EXACT, false);
+                    self.access = EXACT;
+                    self.leader.has_granted_early = false;
                 }
                 self.forecast.handle_commit(Instant::now());
                 self.advance(&set, pages);

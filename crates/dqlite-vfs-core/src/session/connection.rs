@@ -126,8 +126,12 @@ impl SharedConnection {
     pub fn set(&mut self, connection: Option<Connection>) {
         self.address = connection.as_ref().map(|connection| connection.address().to_owned());
         if let Some(mut state) = self.state() {
-            (state.connection, state.failure, state.early) = (connection, None, None);
-            (state.is_answer_due, state.granted, state.is_reading) = (false, None, false);
+            state.connection = connection;
+            state.failure = None;
+            state.early = None;
+            state.is_answer_due = false;
+            state.granted = None;
+            state.is_reading = false;
         }
     }
 
@@ -148,13 +152,17 @@ impl SharedConnection {
     pub fn ask_position(&self) -> Option<Result<PageSet, Error>> {
         let mut state = self.state()?;
         state.early.take_if(|it| it.purpose != Early::Next || it.until <= Instant::now());
-        let granted = state.read_due_answer().filter(|_| state.early.is_some());
+        let version = state.read_due_answer();
+        let granted = if state.early.is_some() { version } else { None };
         let has_lock = granted.is_some();
         let access = if has_lock { Access::Upgrade } else { Access::Read };
         // A reader promises no release, or a leader that hands over would hold its writers for a read that does not need it.
         let answer = state.ask(|leader| leader.begin_pages(access, None, Duration::ZERO, 0, has_lock));
-        state.early.take_if(|_| !has_lock);
-        (state.granted, state.is_reading) = (granted, has_lock);
+        if !has_lock {
+            state.early = None;
+        }
+        state.granted = granted;
+        state.is_reading = has_lock;
         answer
     }
 
@@ -189,7 +197,8 @@ impl SharedConnection {
     /// The write lock was taken early, or for [`Early::Next`] asked for. It is given back unless it is claimed soon.
     pub fn keep_early(&self, early: Early, since: Instant) {
         let Some(mut state) = self.state() else { return };
-        (state.early, state.is_answer_due) = (Some(EarlyLock::new(early, since)), early == Early::Next);
+        state.early = Some(EarlyLock::new(early, since));
+        state.is_answer_due = early == Early::Next;
         if !self.set_timer(&mut state) {
             state.give_back();
         }
@@ -208,7 +217,8 @@ impl SharedConnection {
         let EarlyLock { purpose, until, .. } = state.early.take()?;
         // A process that was suspended may have lost it long ago.
         let is_fresh = purpose == Early::Next && Instant::now() < until;
-        state.read_due_answer().filter(|_| is_fresh)
+        let granted = state.read_due_answer();
+        if is_fresh { granted } else { None }
     }
 
     /// Takes over the lock that is reserved for the open transaction. False if there is none any more.

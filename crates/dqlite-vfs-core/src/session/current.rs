@@ -178,7 +178,8 @@ impl CurrentVersion {
 
     /// Forgets the version, and so its pages.
     pub fn forget(&mut self) {
-        (self.version, self.validated) = (None, None);
+        self.version = None;
+        self.validated = None;
         self.clear_cache();
     }
 

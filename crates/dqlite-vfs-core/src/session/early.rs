@@ -91,7 +91,8 @@ impl LeaderSession {
         }
         if may_follow {
             self.forecast.handle_begin(true, Instant::now(), true);
-            (self.leader.is_pinned, self.leader.has_granted_early) = (true, true);
+            self.leader.is_pinned = true;
+            self.leader.has_granted_early = true;
             self.expire();
             self.counts.begins += 1;
         } else {

@@ -41,7 +41,8 @@ impl Forecast {
     }
 
     pub fn handle_conflict(&mut self, now: Instant) {
-        (self.conflict, self.credit) = (Some(now), self.credit.max(1));
+        self.conflict = Some(now);
+        self.credit = self.credit.max(1);
     }
 
     pub fn has_streak(&self) -> bool {
@@ -74,7 +75,8 @@ impl Forecast {
 
     /// The lock was not free in time: readers must not wait for it again.
     pub fn handle_not_reserved(&mut self) {
-        (self.conflict, self.credit) = (None, 0);
+        self.conflict = None;
+        self.credit = 0;
     }
 }
 

@@ -50,9 +50,13 @@ impl Positions for LeaderSession {
 impl LeaderSession {
     /// Continues a local read on the version that the leader has kept for it. False if there is none.
     pub fn continue_at_position(&mut self) -> bool {
-        let Some(set) = self.leader.position.take().filter(|_| self.is_own()) else { return false };
+        let Some(set) = self.leader.position.take() else { return false };
+        if !self.is_own() {
+            return false;
+        }
         self.current.forget();
-        (self.access, self.leader.is_pinned) = (Access::Read, true);
+        self.access = Access::Read;
+        self.leader.is_pinned = true;
         self.advance(&set, Pages::new());
         true
     }

@@ -158,9 +158,10 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
             // A database of one page; any may have changed, and none comes along.
             _ => (66, words(&[1, 2, entry, applied, 1 | 4096 << 32, u64::from(u32::MAX)])),
         };
-        answer.extend(
-            plan.digest.filter(|_| kind == 66).map(|digest| words(&[digest, 2, 3])).unwrap_or_default(),
-        );
+        answer.extend(match plan.digest {
+            Some(digest) if kind == 66 => words(&[digest, 2, 3]),
+            _ => Vec::new(),
+        });
         let mut message = u32::try_from(answer.len() / 8).unwrap().to_le_bytes().to_vec();
         message.extend([kind, 0, 0, 0]);
         message.extend(answer);
@@ -292,7 +293,7 @@ fn a_transaction_that_a_leader_refuses_since_it_hands_over_is_offered_to_the_nex
     for code in [10250, 12] {
         let (target, _) = leader(move |number| Plan {
             last: None,
-            refused: Some((COMMIT, code)).filter(|_| number == 0),
+            refused: (number == 0).then_some((COMMIT, code)),
             ..PLAN
         });
         let mut session = LeaderSession::open(&target).unwrap();

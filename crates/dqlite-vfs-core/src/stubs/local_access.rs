@@ -29,7 +29,9 @@ impl Connector for Dialer {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
         let socket = TcpStream::from(caller::connect(&self.directory, &self.own, address, timeout)?);
         // A Unix socket has no IP address, and no options of TCP.
-        socket.local_addr().map_or(Ok(()), |_| prepare_client(&socket))?;
+        if socket.local_addr().is_ok() {
+            prepare_client(&socket)?;
+        }
         Ok(Box::new(Socket::from(socket)))
     }
 

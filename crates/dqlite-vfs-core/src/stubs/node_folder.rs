@@ -47,10 +47,13 @@ impl EmbeddedStub {
                 .map_err(|it| io::Error::new(it.kind(), format!("{}: {it}", path.display())))?;
         }
         let needs_mark = check_embedded_stub(&text) == Ok(true);
-        match needs_mark.then(|| File::create_new(data.join(folder::COMMIT_MARK))) {
-            Some(Err(error)) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-            _ => Ok(path),
+        if needs_mark
+            && let Err(error) = File::create_new(data.join(folder::COMMIT_MARK))
+            && error.kind() != ErrorKind::AlreadyExists
+        {
+            return Err(error);
         }
+        Ok(path)
     }
 
     /// Its names, the preferred one last. One has a hash in place of the options: those may not fit into a name, and
@@ -64,7 +67,11 @@ impl EmbeddedStub {
         let hashed = format!("{stem:.*}{hash}.db", STEM_BYTES_MAX - hash.len());
         let fits = stem.len() + options.len() < STEM_BYTES_MAX
             && options.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'=' | b'&' | b'.'));
-        [hashed].into_iter().chain(fits.then(|| format!("{stem}.{}.db", options.replace('&', ",")))).collect()
+        let mut names = vec![hashed];
+        if fits {
+            names.push(format!("{stem}.{}.db", options.replace('&', ",")));
+        }
+        names
     }
 
     fn has_name(&self, name: &str) -> bool {
@@ -151,10 +158,10 @@ fn has_content(path: &Path) -> bool {
 fn write_file(path: &Path, text: &str) -> io::Result<()> {
     if has_content(path) {
         let refusal = "the database's stub expected, found another file: move it away; dqlite-node load imports SQLite files";
-        return stub::read(path)
-            .filter(|found| found == text.as_bytes())
-            .map(drop)
-            .ok_or_else(|| io::Error::other(refusal));
+        return match stub::read(path) {
+            Some(found) if found == text.as_bytes() => Ok(()),
+            _ => Err(io::Error::other(refusal)),
+        };
     }
     // Several processes may do this at once.
     let temporary = path.with_file_name(format!(".tmp{:016x}", getrandom::u64().map_err(io::Error::other)?));

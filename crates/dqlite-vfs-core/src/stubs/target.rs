@@ -51,8 +51,10 @@ impl Target {
     pub fn parse(text: &str, folder: &Path) -> Result<Self, String> {
         let url = stub::url(text)?;
         let expected = |what: &str| format!("dqlite://SERVER:PORT,.../DATABASE expected, {what} in {url:?}");
-        let rest = url.get(SCHEME.len()..).filter(|_| stub::is_url(url.as_bytes()));
-        let rest = rest.ok_or_else(|| expected("found something else"))?;
+        let rest = match url.get(SCHEME.len()..) {
+            Some(rest) if stub::is_url(url.as_bytes()) => rest,
+            _ => return Err(expected("found something else")),
+        };
         let (servers, database, options) = split(rest).ok_or_else(|| expected("no database"))?;
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         let servers = servers.map(str::to_owned).collect::<Vec<_>>();
@@ -63,9 +65,11 @@ impl Target {
         if database.is_empty() {
             return Err(expected("no database"));
         }
-        let directory = (servers == [EMBEDDED])
-            .then(|| folder.parent().map(Path::to_owned).ok_or_else(|| expected("no data directory")))
-            .transpose()?;
+        let directory = if servers == [EMBEDDED] {
+            Some(folder.parent().ok_or_else(|| expected("no data directory"))?.to_owned())
+        } else {
+            None
+        };
         let mut target = Self {
             servers,
             literal: literal(text)
@@ -100,10 +104,12 @@ impl Target {
         };
         match (name, value) {
             ("stale", "forever") if self.directory.is_some() => {
-                (self.stale, self.allows_any_age) = (Duration::ZERO, true)
+                self.stale = Duration::ZERO;
+                self.allows_any_age = true;
             }
             ("stale", _) => {
-                (self.stale, self.allows_any_age) = (ms("milliseconds or a duration such as 5s")?, false)
+                self.stale = ms("milliseconds or a duration such as 5s")?;
+                self.allows_any_age = false;
             }
             ("wait", _) => self.wait = ms("milliseconds or a duration such as 5s")?,
             ("connect", "forever") => self.connect = CONNECT_RANGE.1,

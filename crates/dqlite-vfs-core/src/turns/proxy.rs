@@ -244,7 +244,7 @@ fn finish(
     member.note_statement_end(|| reads_on);
     let result = end(member);
     member.note_result_for_worker(process);
-    let kept = member.version().filter(|_| result.is_ok());
+    let kept = if result.is_ok() { member.version() } else { None };
     if kept.is_none() {
         member.release();
     }

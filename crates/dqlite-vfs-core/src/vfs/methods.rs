@@ -182,7 +182,9 @@ fn code(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<(), VfsE
 /// `file` is null or open, and not borrowed.
 pub unsafe fn note_journal(file: *mut ffi::sqlite3_file) {
     let body = |file: &mut File| {
-        file.main().into_iter().for_each(|(file, _)| file.note_journal());
+        if let Some((file, _)) = file.main() {
+            file.note_journal();
+        }
         ffi::SQLITE_OK
     };
     // SAFETY: by the contract above; a file with these methods is one of ours.

@@ -48,7 +48,8 @@ impl ReplicaReader for Reader {
         Some(ReplicaVersion { id: (1, 1), entries, digest: 2, n_pages: 2, page_size: 512, schema_epoch: 0 })
     }
     fn pin_leased(&mut self) -> Option<ReplicaVersion> {
-        self.pin().filter(|_| self.has_lease)
+        let pinned = self.pin();
+        if self.has_lease { pinned } else { None }
     }
     fn watch(&mut self) -> bool {
         true

@@ -123,7 +123,10 @@ impl Addresses {
     ) -> Lookup {
         let generation = self.generation;
         let is_current = || state.get(Field::AddressGeneration) == generation && !state.is_closed();
-        let Some((slot, checksum)) = self.find(page).filter(|_| is_current()) else { return Lookup::Unknown };
+        let Some((slot, checksum)) = self.find(page) else { return Lookup::Unknown };
+        if !is_current() {
+            return Lookup::Unknown;
+        }
         if !self.file.as_ref().is_some_and(|file| file.read(slot, out, may_wait)) {
             return Lookup::Unreadable;
         }

@@ -109,7 +109,8 @@ impl Link {
         self.is_kept &= self.pin.begin();
         if self.database() != Some(database) {
             self.channel.queue(&ReplicaCall::Open(database.to_owned()));
-            (self.database, self.version) = (Some(database.to_owned()), None);
+            self.database = Some(database.to_owned());
+            self.version = None;
         }
     }
 
@@ -142,7 +143,9 @@ impl Link {
             return Some(kept);
         }
         let cached = self.version.map(|it| it.key).unwrap_or_default();
-        (self.is_kept, self.has_changed, self.window) = (false, true, Default::default());
+        self.is_kept = false;
+        self.has_changed = true;
+        self.window = Default::default();
         let ReplicaAnswer::Pinned { version, changed, images } =
             node.call(&mut self.channel, &ReplicaCall::Pin { newness, cached })
         else {
@@ -164,7 +167,8 @@ impl Link {
                 self.read_ahead = ReadAhead::default();
             }
         }
-        (self.version, self.is_kept) = (Some(version), true);
+        self.version = Some(version);
+        self.is_kept = true;
         self.version
     }
 

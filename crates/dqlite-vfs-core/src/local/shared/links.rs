@@ -64,7 +64,10 @@ impl LinkSet {
             return Some(self.others.remove(at));
         }
         let new = self.current.on_lane(self.others.len() + 1);
-        new.or_else(|| (!self.others.is_empty()).then(|| self.others.remove(0)))
+        if new.is_none() && !self.others.is_empty() {
+            return Some(self.others.remove(0));
+        }
+        new
     }
 
     fn current_suits(&self, database: &str) -> bool {

@@ -33,7 +33,8 @@ impl SharedReader {
         if link.is_none() && self.node.is_readable() {
             link.insert(self.node.take_link(Some(&self.database))?).begin(&self.node, &self.database);
         }
-        link.as_mut().filter(|_| self.node.is_readable()).map(LinkSet::current).and_then(work)
+        let links = link.as_mut()?;
+        if self.node.is_readable() { work(links.current()) } else { None }
     }
 
     fn pin_as(

@@ -125,7 +125,11 @@ impl SharedReplica {
         loop {
             let has_room = || idle.iter().map(LinkSet::capacity).sum::<usize>() >= DATABASES_MAX;
             let suiting = idle.iter().rposition(|links| database.is_none_or(|name| links.suits(name)));
-            let at = suiting.or_else(|| has_room().then_some(0))?;
+            let at = match suiting {
+                Some(at) => at,
+                None if has_room() => 0,
+                None => return None,
+            };
             let links = idle.remove(at);
             if links.try_reclaim() {
                 return Some(links);
@@ -152,7 +156,11 @@ impl SharedReplica {
         if idle.len() == IDLE_MAX {
             idle.remove(0);
         }
-        idle.extend((!self.is_lost.load(SeqCst)).then_some(link));
+        if self.is_lost.load(SeqCst) {
+            drop(link);
+        } else {
+            idle.push(link);
+        }
     }
 
     /// A failure ends this process's use of the run, and the connection.
