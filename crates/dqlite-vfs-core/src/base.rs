@@ -3,7 +3,6 @@
 pub mod error;
 pub mod memory;
 pub mod messages;
-pub mod outcome;
 pub mod process;
 pub mod program;
 

@@ -35,8 +35,8 @@ mod stubs;
 mod turns;
 mod vfs;
 
+pub use base::error::Outcome;
 pub use base::messages::print;
-pub use base::outcome::Outcome;
 pub use host::Host;
 #[cfg(feature = "linked")]
 pub use host::register_linked;

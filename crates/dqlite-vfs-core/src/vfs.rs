@@ -17,7 +17,6 @@ use crate::stubs::{marker, node_folder, route, stub};
 
 mod below;
 mod journal;
-mod journal_owners;
 mod methods;
 mod names;
 mod pragma;
@@ -115,7 +114,7 @@ unsafe extern "C" fn open(
     if let Ok(File::Main { file, journal_owner, .. }) = &mut file {
         if file.is_provisional() {
             // SAFETY: the name of a main file, as SQLite passed it.
-            *journal_owner = Some(journal_owners::note(unsafe { sqlite::journal_name(name) }, to));
+            *journal_owner = Some(names::note_journal_owner(unsafe { sqlite::journal_name(name) }, to));
         }
         // SAFETY: the name of a main file, as SQLite passed it.
         if [c"immutable", c"nolock"].iter().any(|parameter| unsafe { sqlite::has_parameter(name, parameter) })
@@ -129,7 +128,7 @@ unsafe extern "C" fn open(
     }
     if let Ok(File::Journal(_)) = file {
         // SAFETY: only open files are found. This one belongs to the calling pager, so none of its methods is running.
-        unsafe { methods::note_journal(journal_owners::find(name)) };
+        unsafe { methods::note_journal(names::find_journal_owner(name)) };
     }
     let (raw, code) = match file {
         Ok(file) => {

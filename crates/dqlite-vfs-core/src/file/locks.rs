@@ -1,5 +1,6 @@
 //! SQLite's locks on a main file, as transactions on the leader.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use dqlite_wire::Access;
@@ -189,5 +190,36 @@ impl MainFile {
         };
         self.source.leader().watch(None);
         self.source.leader().end()
+    }
+}
+
+const KNOWN_WRITES_MAX: usize = 64;
+
+/// Statements that looked as if they might only read the database, but turned out to write it, oldest first.
+/// The next time, they begin with the write lock.
+#[derive(Default)]
+pub struct KnownWrites(VecDeque<StatementKey>);
+
+impl KnownWrites {
+    /// `can_restart`: SQLite is known to begin a change of rows again after a conflict.
+    pub fn resolve(&self, intent: Intent, can_restart: bool) -> Intent {
+        match intent {
+            Intent::MayWrite(key) if self.0.contains(&key) || (key.writes_again && !can_restart) => {
+                Intent::Write { is_single: true }
+            }
+            _ => intent,
+        }
+    }
+
+    pub fn add(&mut self, key: StatementKey) {
+        if self.0.len() == KNOWN_WRITES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(key);
+    }
+
+    /// A statement has got the write lock.
+    pub fn note_locked(&mut self) {
+        self.0.retain(|key| key.writes_again);
     }
 }

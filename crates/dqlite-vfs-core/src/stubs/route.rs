@@ -1,14 +1,16 @@
 //! The way from a target to its cluster.
 
-use std::path::Path;
-use std::sync::OnceLock;
+use std::io;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dqlite_os::access::file::AccessFile;
-use dqlite_wire::{Cluster, Connection, Error};
+use dqlite_os::access::{caller, stored_members};
+use dqlite_wire::{Cluster, Connection, Connector, Error, Socket, Stream, prepare_client};
 
-use super::local_access;
 use super::target::Target;
 
 type ClusterOf = fn(&Path) -> Result<Cluster, String>;
@@ -35,7 +37,7 @@ pub fn cluster(target: &Target) -> Result<(Cluster, bool), String> {
     if let Some(directory) = &target.directory {
         let cluster = match CLUSTER_OF.get() {
             Some(cluster_of) => cluster_of(directory)?,
-            None => local_access::cluster(directory).map_err(|error| error.to_string())?,
+            None => local_cluster(directory).map_err(|error| error.to_string())?,
         };
         return Ok((cluster, false));
     }
@@ -94,6 +96,38 @@ impl NodeRun {
             *self = run;
         }
         !is_same
+    }
+}
+
+/// The cluster of the node that runs in the directory, for a program that does not embed that node, such as
+/// one under `dqlite-run`.
+fn local_cluster(directory: &Path) -> io::Result<Cluster> {
+    let stopped =
+        || format!("no node runs in {}: start the program that embeds the node", directory.display());
+    let own = caller::open(directory)?.ok_or_else(|| io::Error::other(stopped()))?.1.address;
+    // A spare cannot name the others itself.
+    let others = stored_members::read(directory).into_iter().map(|it| it.0).filter(|it| *it != own);
+    let servers: Vec<_> = std::iter::once(own.clone()).chain(others).collect();
+    Ok(Cluster::new(Arc::new(LocalConnector { directory: directory.to_owned(), own }), &servers))
+}
+
+struct LocalConnector {
+    directory: PathBuf,
+    own: String,
+}
+
+impl Connector for LocalConnector {
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        let socket = TcpStream::from(caller::connect(&self.directory, &self.own, address, timeout)?);
+        // A Unix socket has no IP address, and no options of TCP.
+        if socket.local_addr().is_ok() {
+            prepare_client(&socket)?;
+        }
+        Ok(Box::new(Socket::from(socket)))
+    }
+
+    fn local_member(&self) -> Option<&str> {
+        Some(&self.own)
     }
 }
 

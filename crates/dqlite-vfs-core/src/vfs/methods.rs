@@ -10,7 +10,7 @@ use std::sync::Arc;
 use libsqlite3_sys as ffi;
 
 use super::journal::Journal;
-use super::journal_owners::JournalOwner;
+use super::names::JournalOwner;
 use super::{name_of, names, pragma};
 use crate::base::error::{self, VfsError};
 use crate::base::messages;

@@ -2,7 +2,15 @@
 //! may be gone by then, or unreadable.
 
 use std::cell::RefCell;
+use std::ffi::c_char;
+use std::ptr;
+use std::sync::atomic::AtomicPtr;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use libsqlite3_sys::sqlite3_file;
+
+use crate::base::lock;
 
 /// One for each connection; those of closed ones are dead.
 static OPEN: Mutex<Vec<Weak<[u8]>>> = Mutex::new(Vec::new());
@@ -51,6 +59,32 @@ pub fn is_open(name: &[u8]) -> bool {
 /// Whether this is the name of a journal of an open main file.
 pub fn is_journal(name: &[u8]) -> bool {
     ["-journal", "-wal"].iter().any(|suffix| name.strip_suffix(suffix.as_bytes()).is_some_and(is_open))
+}
+
+/// The main file to which a journal belongs, by the address of the journal's name.
+///
+/// `sqlite3_database_file_object` would crash on a copy of the name, which APSW's VFS passes when it is on top of this one.
+pub struct JournalOwner {
+    name_address: usize,
+    file: AtomicPtr<sqlite3_file>,
+}
+
+/// Those of closed files are dead.
+static OWNERS: Mutex<Vec<Weak<JournalOwner>>> = Mutex::new(Vec::new());
+
+/// Notes a main file, for as long as the result lives.
+pub fn note_journal_owner(journal: *const c_char, file: *mut sqlite3_file) -> Arc<JournalOwner> {
+    let owner = Arc::new(JournalOwner { name_address: journal.addr(), file: AtomicPtr::new(file) });
+    let mut owners = lock(&OWNERS);
+    owners.retain(|owner| owner.strong_count() > 0);
+    owners.push(Arc::downgrade(&owner));
+    owner
+}
+
+/// Null if the journal's main file was not noted, or the name is a copy.
+pub fn find_journal_owner(journal: *const c_char) -> *mut sqlite3_file {
+    let owner = lock(&OWNERS).iter().filter_map(Weak::upgrade).find(|it| it.name_address == journal.addr());
+    owner.map_or(ptr::null_mut(), |owner| owner.file.load(Relaxed))
 }
 
 #[cfg(test)]
