@@ -80,7 +80,7 @@ impl MainFile {
 
     /// SQLite announces that this transaction is a VACUUM.
     pub fn note_vacuum(&mut self) -> Result<(), VfsError> {
-        self.lock_unasked(Lock::Reserved)?;
+        self.lock_if_lockless(Lock::Reserved)?;
         if let Transaction::Writing(writes) = &mut self.transaction {
             writes.note_vacuum();
         }
@@ -115,7 +115,7 @@ impl MainFile {
     }
 
     pub fn size(&mut self) -> Result<u64, VfsError> {
-        self.lock_unasked(Lock::Shared)?;
+        self.lock_if_lockless(Lock::Shared)?;
         Ok(u64::from(self.n_pages()) * u64::from(self.page_size))
     }
 
@@ -127,7 +127,7 @@ impl MainFile {
             self.unlock(Lock::None);
         }
         if (offset, out.len()) != READ_AT_OPEN {
-            self.lock_unasked(Lock::Shared)?;
+            self.lock_if_lockless(Lock::Shared)?;
         }
         // SQLite asks for the lock to write after it has read page 1 alone: this statement writes another database.
         if self.transaction.lock() == Lock::Shared && offset >= u64::from(self.page_size) {
@@ -177,7 +177,7 @@ impl MainFile {
     }
 
     fn show_header(&mut self, part: &mut [u8], within: usize, cookie: u32) {
-        if self.source.take_doubt() {
+        if self.source.take_schema_doubt() {
             self.shown.doubt_schema();
         }
         let is_written = self.transaction.writes().is_some_and(|writes| writes.get(1).is_some());
@@ -205,7 +205,7 @@ impl MainFile {
             return Ok(());
         }
         self.source.leader().note_use();
-        self.lock_unasked(Lock::Reserved)?;
+        self.lock_if_lockless(Lock::Reserved)?;
         if !self.transaction.has_write_lock() {
             // After the restore of an empty file with larger pages, SQLite pads this one to the size of such a page.
             if offset >= self.size()? && bytes.iter().all(|byte| *byte == 0) {

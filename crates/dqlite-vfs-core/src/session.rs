@@ -31,7 +31,7 @@ use crate::stubs::target::Target;
 pub use commit::{ChooseId, random_id};
 use connection::SharedConnection;
 use current::{Asked, CurrentVersion};
-use dialer::{Dialer, is_another_leaders};
+use dialer::{Dialer, is_leader_lost};
 use forecast::Forecast;
 pub use idle::close_shared_connections;
 use wait::WaitConnection;
@@ -43,7 +43,7 @@ pub const EXACT: Access = Access::Write { shows_no_row: false };
 pub const PROVISIONAL: Access = Access::Write { shows_no_row: true };
 
 /// How long to wait for the write lock of a new leader, for a transaction that the old one has lost.
-const TRY_AGAIN: Duration = Duration::from_secs(2);
+const RESUME_LOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// Images that come along with the start of a transaction, or deltas of that size.
 const BEGIN_IMAGES: u64 = 16;
@@ -325,7 +325,7 @@ impl LeaderSession {
                     self.current.set_validated((!self.is_provisional()).then_some(asked));
                     return Ok(());
                 }
-                Err(error) if is_another_leaders(&error) => {
+                Err(error) if is_leader_lost(&error) => {
                     self.leave_leader();
                     if Instant::now() >= *deadline {
                         return Err(self.failed(error.into()));
@@ -340,7 +340,7 @@ impl LeaderSession {
     fn begin_again(&mut self, base: Option<Version>, writes: bool) -> Result<Resumed, VfsError> {
         let Some(base) = base.filter(Version::is_committed) else { return Ok(Resumed::Lost) };
         let access = if writes { EXACT } else { Access::Read };
-        self.begin(access, TRY_AGAIN)?;
+        self.begin(access, RESUME_LOCK_WAIT)?;
         let resumed = match self.current.get() {
             Some(version) if version.is_same_as(&base) => return Ok(Resumed::Same),
             Some(version) if version.was_changed_after(&base) => Resumed::Overtaken,
@@ -388,7 +388,7 @@ impl LeaderSession {
                 Ok(())
             }
             Err(error) => {
-                if !matches!(error, Error::Refused { .. }) || is_another_leaders(&error) {
+                if !matches!(error, Error::Refused { .. }) || is_leader_lost(&error) {
                     self.drop_connection();
                 }
                 // The transaction cannot go on, whatever the leader's code: after others SQLite would keep it open.

@@ -272,13 +272,13 @@ unsafe extern "C" fn access(
 unsafe extern "C" fn full_pathname(
     vfs: *mut ffi::sqlite3_vfs,
     name: *const c_char,
-    room: c_int,
+    capacity: c_int,
     out: *mut c_char,
 ) -> c_int {
     // SAFETY: SQLite passes a C string.
     let text = unsafe { name_of(name) }.unwrap_or_default();
     if stub::is_url(text) {
-        if usize::try_from(room).unwrap_or(0) <= text.len() {
+        if usize::try_from(capacity).unwrap_or(0) <= text.len() {
             return ffi::SQLITE_CANTOPEN;
         }
         // SAFETY: `out` has room for so many bytes, and the text is shorter.
@@ -290,7 +290,7 @@ unsafe extern "C" fn full_pathname(
     }
     let _must_not_reach_c = catch_unwind(|| marker::note_link(path_of(text)));
     // SAFETY: as SQLite called.
-    let code = unsafe { below::full_pathname(vfs, name, room, out) };
+    let code = unsafe { below::full_pathname(vfs, name, capacity, out) };
     if code & 0xff != ffi::SQLITE_OK
         && let Some(advice) = node_folder::explain_denial(path_of(text))
     {

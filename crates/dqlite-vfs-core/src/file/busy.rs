@@ -6,7 +6,7 @@ use crate::base::error::{VfsError, code};
 use crate::base::program::Program;
 
 /// How long one try waits for the write lock. Then the program's busy handler is asked.
-pub const TRY: Duration = Duration::from_millis(50);
+pub const LOCK_ATTEMPT: Duration = Duration::from_millis(50);
 
 pub struct BusyWait {
     /// How long to wait for a program without a busy handler.

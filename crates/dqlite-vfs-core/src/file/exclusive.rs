@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::busy::TRY;
+use super::busy::LOCK_ATTEMPT;
 use crate::base::error::{VfsError, code};
 use crate::base::messages;
 use crate::pages::version::Version;
@@ -56,7 +56,7 @@ impl Exclusive {
                 Ok(())
             }
             Err(error) if error.code == code::BUSY => {
-                std::thread::sleep(TRY);
+                std::thread::sleep(LOCK_ATTEMPT);
                 Err(VfsError::new(
                     code::BUSY,
                     "another connection has written with locking_mode=EXCLUSIVE, and is open",

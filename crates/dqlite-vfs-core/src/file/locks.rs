@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dqlite_wire::Access;
 
-use super::busy::TRY;
+use super::busy::LOCK_ATTEMPT;
 use super::{Exclusive, Lock, MainFile, Transaction, Writes};
 use crate::base::error::{VfsError, code};
 use crate::base::program::{Intent, Probe, Program, StatementKey};
@@ -90,7 +90,7 @@ impl MainFile {
     }
 
     /// Takes a lock that SQLite would have asked for, if it took any.
-    pub(super) fn lock_unasked(&mut self, level: Lock) -> Result<(), VfsError> {
+    pub(super) fn lock_if_lockless(&mut self, level: Lock) -> Result<(), VfsError> {
         if self.is_lockless { self.lock(level, &mut Lockless) } else { Ok(()) }
     }
 
@@ -113,12 +113,12 @@ impl MainFile {
             Intent::Read | Intent::MayWrite(_) => self.begin(Access::Read, program)?,
             Intent::Deferred => self.source.session()?.begin_deferred()?,
             Intent::Write { is_single } if self.exclusive.is_none() => {
-                self.busy.retry(program, || self.source.leader().begin_write(is_single, TRY))?;
+                self.busy.retry(program, || self.source.leader().begin_write(is_single, LOCK_ATTEMPT))?;
             }
             Intent::Write { is_single } => {
                 // First, so that the holder does not wait for one who waits for it.
                 self.exclude_others(program)?;
-                self.busy.retry(program, || self.source.session()?.begin_write(is_single, TRY))?;
+                self.busy.retry(program, || self.source.session()?.begin_write(is_single, LOCK_ATTEMPT))?;
             }
         }
         self.transaction = match intent {
@@ -141,7 +141,7 @@ impl MainFile {
 
     /// Begins a transaction on the leader.
     pub(super) fn begin(&mut self, access: Access, program: &mut dyn Program) -> Result<(), VfsError> {
-        self.busy.retry(program, || self.source.session()?.begin(access, TRY))
+        self.busy.retry(program, || self.source.session()?.begin(access, LOCK_ATTEMPT))
     }
 
     /// With `locking_mode=EXCLUSIVE`, makes sure that no other such connection writes.
@@ -159,8 +159,8 @@ impl MainFile {
     }
 
     /// SQLite is about to commit or to give up a lock.
-    pub fn note_statement_end(&mut self, reads_on: impl FnOnce() -> bool) {
-        self.source.leader().note_statement_end(reads_on);
+    pub fn note_statement_end(&mut self, keeps_reading: impl FnOnce() -> bool) {
+        self.source.leader().note_statement_end(keeps_reading);
     }
 
     pub fn unlock(&mut self, level: Lock) {

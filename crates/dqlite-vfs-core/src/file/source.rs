@@ -176,7 +176,7 @@ impl Source {
     }
 
     /// Whether the schema cookie may have come to stand for another schema since the last call.
-    pub fn take_doubt(&mut self) -> bool {
+    pub fn take_schema_doubt(&mut self) -> bool {
         std::mem::take(&mut self.is_doubted)
     }
 

@@ -109,7 +109,7 @@ impl<T: Transaction> Batch<T> {
     }
 
     /// The same if it needs no request.
-    pub fn page_at_hand(&mut self, page: u32) -> Option<&[u8]> {
+    pub fn cached_page(&mut self, page: u32) -> Option<&[u8]> {
         if self.pages.contains_key(&page) || self.transaction.has(page) { self.page(page).ok() } else { None }
     }
 
@@ -147,7 +147,7 @@ impl<T: Transaction> Batch<T> {
             self.n_pages = n_pages;
             self.is_unchanged = false;
         } else if has_bug(SeededBug::EarlyResult) {
-            tell([statement], &Ok(None));
+            send_results([statement], &Ok(None));
             return receipt;
         }
         self.statements.push(statement);
@@ -175,7 +175,7 @@ impl<T: Transaction> Batch<T> {
         let mut ids = |random| announce(promised.take().unwrap_or(random), &statements);
         let result = checked.and_then(|()| self.transaction.write(self.n_pages, pages, true, &mut ids));
         self.has_failed = result.is_err();
-        tell(statements, &result);
+        send_results(statements, &result);
     }
 
     /// Returns once all that the running statement has read is committed. `confirm` does that for the transaction's version.
@@ -200,7 +200,7 @@ impl<T: Transaction> Batch<T> {
             }
         };
         ended(self.transaction, result.is_err());
-        tell(self.statements, &result);
+        send_results(self.statements, &result);
     }
 
     fn check(&self) -> Result<(), VfsError> {
@@ -222,7 +222,7 @@ fn announce(id: CommitId, statements: &[Waiting]) -> Result<CommitId, VfsError> 
     Err(VfsError::new(code::IOERR, "not committed: a worker of its group takes no messages: run it again"))
 }
 
-fn tell(statements: impl IntoIterator<Item = Waiting>, result: &StatementResult) {
+fn send_results(statements: impl IntoIterator<Item = Waiting>, result: &StatementResult) {
     for statement in statements {
         let _gone_only_after_a_panic = statement.result.send(result.clone());
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use dqlite_formats::btree::header::{COOKIE, field};
 
-use super::writers::{CHECK, Group, Writers};
+use super::writers::{Group, POLL_INTERVAL, Writers};
 use super::{Order, Receipt, Transaction};
 use crate::base::error::{VfsError, code};
 use crate::base::lock;
@@ -52,12 +52,12 @@ struct Statement {
     /// The page that was read last.
     image: Vec<u8>,
     /// Whether SQLite may read after it has given the write lock back.
-    reads_on: bool,
+    keeps_reading: bool,
     /// The process's other writers wait for this statement in the queue, and not at the leader.
     holds_queue: bool,
 }
 
-fn left() -> VfsError {
+fn statement_ended() -> VfsError {
     VfsError::new(code::IOERR, "the statement has ended, and its version is no longer kept")
 }
 
@@ -85,7 +85,7 @@ impl GroupMember {
 
     /// Fails while the open transaction is a group's.
     pub fn session_mut(&mut self) -> Result<&mut LeaderSession, VfsError> {
-        if self.is_joined() { Err(left()) } else { Ok(&mut self.session) }
+        if self.is_joined() { Err(statement_ended()) } else { Ok(&mut self.session) }
     }
 
     pub fn counts(&self) -> Counts {
@@ -133,9 +133,9 @@ impl GroupMember {
             let Role::Running(Statement { writers, group, holds_queue, .. }) =
                 std::mem::replace(&mut self.role, Role::Left)
             else {
-                return Err(left());
+                return Err(statement_ended());
             };
-            let batch = lock(&group.batch).take().ok_or_else(left)?;
+            let batch = lock(&group.batch).take().ok_or_else(statement_ended)?;
             self.session.exchange(&mut batch.into_transaction());
             self.role = Role::None;
             if holds_queue {
@@ -149,7 +149,7 @@ impl GroupMember {
     pub fn confirm(&mut self) -> Result<(), VfsError> {
         let Role::Running(statement) = &self.role else { return self.session_mut()?.confirm() };
         self.session.check_own()?;
-        lock(&statement.group.batch).as_mut().ok_or_else(left)?.confirm(LeaderSession::confirm)
+        lock(&statement.group.batch).as_mut().ok_or_else(statement_ended)?.confirm(LeaderSession::confirm)
     }
 
     /// See [`LeaderSession::end`].
@@ -202,7 +202,8 @@ impl GroupMember {
             Order::Busy => return Err(self.session.failed(VfsError::new(code::BUSY, "database is locked"))),
         };
         let Some(group) = group else { return Ok(false) };
-        let version = group.base.changed_in_group(lock(&group.batch).as_ref().ok_or_else(left)?.n_pages());
+        let version =
+            group.base.changed_in_group(lock(&group.batch).as_ref().ok_or_else(statement_ended)?.n_pages());
         let writers = Arc::clone(writers);
         let since = Instant::now();
         let image = Vec::new();
@@ -212,7 +213,7 @@ impl GroupMember {
             version,
             since,
             image,
-            reads_on: true,
+            keeps_reading: true,
             holds_queue: true,
         });
         self.session.expire();
@@ -228,10 +229,10 @@ impl GroupMember {
         self.writers.clone()
     }
 
-    /// SQLite commits or rolls back. `reads_on` tells whether it may read before its next transaction.
-    pub fn note_statement_end(&mut self, reads_on: impl FnOnce() -> bool) {
+    /// SQLite commits or rolls back. `keeps_reading` tells whether it may read before its next transaction.
+    pub fn note_statement_end(&mut self, keeps_reading: impl FnOnce() -> bool) {
         if let Role::Running(statement) = &mut self.role {
-            statement.reads_on = reads_on();
+            statement.keeps_reading = keeps_reading();
         }
     }
 
@@ -260,11 +261,11 @@ impl GroupMember {
             return self.session.page(page);
         }
         self.session.check_own()?;
-        let Role::Running(statement) = &mut self.role else { return Err(left()) };
+        let Role::Running(statement) = &mut self.role else { return Err(statement_ended()) };
         let mut batch = lock(&statement.group.batch);
-        let batch = batch.as_mut().ok_or_else(left)?;
+        let batch = batch.as_mut().ok_or_else(statement_ended)?;
         // Those that wait hardly get the mutex from a statement that fetches page after page.
-        if statement.since.elapsed() >= CHECK {
+        if statement.since.elapsed() >= POLL_INTERVAL {
             batch.flush();
         }
         let before = batch.transaction().counts().reads;
@@ -276,25 +277,25 @@ impl GroupMember {
     /// Ends the statement, and waits until its changes and all that it has read are committed.
     fn leave_group(&mut self, changes: Option<(u32, Pages)>) -> Result<(), VfsError> {
         let Role::Running(statement) = std::mem::replace(&mut self.role, Role::Left) else {
-            return Err(left());
+            return Err(statement_ended());
         };
         if !self.session.is_own() {
             // The group stays with the parent.
             std::mem::forget(statement);
             return if changes.is_some() { self.session.check_own() } else { Ok(()) };
         }
-        let Statement { writers, group, reads_on, holds_queue, .. } = statement;
+        let Statement { writers, group, keeps_reading, holds_queue, .. } = statement;
         let commits = changes.is_some();
         // With `stale`, a later read must not go back behind what a statement without changes has found.
-        let reads_on = reads_on || (!commits && !self.session.releases());
+        let keeps_reading = keeps_reading || (!commits && !self.session.releases());
         let added = lock(&group.batch).as_mut().map(|batch| (batch.add(changes), batch.takes_more()));
-        let (receipt, takes_more) = added.ok_or_else(left)?;
-        let next = (takes_more && !reads_on).then(|| Arc::clone(&group));
+        let (receipt, takes_more) = added.ok_or_else(statement_ended)?;
+        let next = (takes_more && !keeps_reading).then(|| Arc::clone(&group));
         let is_passed_on = holds_queue && writers.handle(|queue, now| queue.handle_statement_end(next, now));
         if !is_passed_on {
-            let batch = lock(&group.batch).take().ok_or_else(left)?;
+            let batch = lock(&group.batch).take().ok_or_else(statement_ended)?;
             batch.finish(|mut session, has_failed| {
-                if reads_on && !has_failed {
+                if keeps_reading && !has_failed {
                     self.session.exchange(&mut session);
                     self.role = Role::None;
                 }
@@ -312,7 +313,7 @@ impl GroupMember {
 
     fn wait_for_result(&self, group: &Group, receipt: &Receipt) -> Result<Option<Version>, VfsError> {
         loop {
-            match receipt.recv_timeout(CHECK) {
+            match receipt.recv_timeout(POLL_INTERVAL) {
                 Ok(result) => return result,
                 Err(RecvTimeoutError::Timeout) => {
                     if let Ok(Some(batch)) = group.batch.try_lock().as_deref_mut() {

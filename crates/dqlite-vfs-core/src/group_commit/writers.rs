@@ -14,7 +14,7 @@ use crate::session::{LeaderSession, Leadership, PROVISIONAL};
 use crate::stubs::target::Target;
 
 /// How often a statement that waits for another checks on it.
-pub(super) const CHECK: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a group looks for the leader, to which its statements are connected already.
 const CONNECT: Duration = Duration::from_secs(1);
@@ -135,7 +135,7 @@ impl Writers {
         let (waiter, orders) = sync_channel(1);
         self.handle(|queue, now| queue.handle_arrival(waiter, now));
         loop {
-            match orders.recv_timeout(CHECK) {
+            match orders.recv_timeout(POLL_INTERVAL) {
                 Ok(order) => return order,
                 Err(_) => self.handle(Queue::handle_timeout),
             }

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
 /// Stands for a commit whose log entry is not known.
-const UNPLACED: u64 = u64::MAX;
+const UNKNOWN_INDEX: u64 = u64::MAX;
 
 /// A list with one item for each data directory. It has no mutex, which a fork could leave locked.
 struct Item {
@@ -25,7 +25,7 @@ pub fn note(directory: &Path, index: Option<u64>) {
     while item.directory != directory {
         item = item.next.get_or_init(new);
     }
-    item.index.fetch_max(index.unwrap_or(UNPLACED), SeqCst);
+    item.index.fetch_max(index.unwrap_or(UNKNOWN_INDEX), SeqCst);
 }
 
 /// The record is cleared only afterwards, so that no other thread finds it in neither place.
@@ -33,7 +33,7 @@ pub fn hand_over(directory: &Path, note_commit: impl FnOnce(Option<u64>)) {
     let mut items = std::iter::successors(FIRST.get(), |item| item.next.get());
     if let Some(item) = items.find(|item| item.directory == directory) {
         let index = item.index.load(SeqCst);
-        note_commit(Some(index).filter(|index| *index != UNPLACED));
+        note_commit(Some(index).filter(|index| *index != UNKNOWN_INDEX));
         let _a_later_commit_stays = item.index.compare_exchange(index, 0, SeqCst, SeqCst);
     }
 }

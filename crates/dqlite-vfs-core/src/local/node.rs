@@ -41,8 +41,8 @@ pub struct LocalNode {
     /// The log entry that covers all commits of this process, except unplaced ones.
     last_commit: AtomicU64,
     /// The number of commits whose entry in this node's log is unknown, and how many of them were placed since.
-    unplaced: AtomicU64,
-    placed: AtomicU64,
+    unindexed: AtomicU64,
+    resolved: AtomicU64,
     /// The leader's entry after the last `PRAGMA dqlite_wait`, which all connections should see.
     awaited: AtomicU64,
     /// An entry that was not applied in time. Nobody waits for the node again until it is.
@@ -60,8 +60,8 @@ impl LocalNode {
             fork_generation,
             since,
             last_commit: AtomicU64::new(0),
-            unplaced: AtomicU64::new(0),
-            placed: AtomicU64::new(0),
+            unindexed: AtomicU64::new(0),
+            resolved: AtomicU64::new(0),
             awaited: AtomicU64::new(0),
             overdue: AtomicU64::new(0),
         }))
@@ -91,13 +91,13 @@ impl LocalNode {
     pub(crate) fn note_commit(&self, index: Option<u64>) {
         match index {
             Some(index) => self.last_commit.fetch_max(index, SeqCst),
-            None => self.unplaced.fetch_add(1, SeqCst),
+            None => self.unindexed.fetch_add(1, SeqCst),
         };
     }
 
     /// The entry that covers all commits of this process, if it is known.
     fn last_commit(&self) -> Option<u64> {
-        (self.placed.load(SeqCst) == self.unplaced.load(SeqCst)).then(|| self.last_commit.load(SeqCst))
+        (self.resolved.load(SeqCst) == self.unindexed.load(SeqCst)).then(|| self.last_commit.load(SeqCst))
     }
 
     /// The same with what `PRAGMA dqlite_wait` has reported. It reads only atomics, so a forked child may call it.
@@ -136,41 +136,45 @@ impl LocalNode {
     }
 
     /// Asks the leader for its version, and pins the same one here. Returns both. The caller releases the position.
-    pub(crate) fn pin_as_leader(
+    pub(crate) fn pin_leader_version(
         &self,
         leader: &mut dyn Positions,
         reader: &mut dyn ReplicaReader,
     ) -> Option<(ReplicaVersion, Version)> {
-        let unplaced = self.unplaced.load(SeqCst);
-        let theirs = self.ask_position(leader)?;
-        let pinned = self.pin_matching(&theirs, reader)?;
-        self.place(unplaced, theirs.position().0);
-        Some((pinned, theirs))
+        let unindexed = self.unindexed.load(SeqCst);
+        let leader_version = self.ask_position(leader)?;
+        let pinned = self.pin_matching(&leader_version, reader)?;
+        self.resolve_unindexed(unindexed, leader_version.position().0);
+        Some((pinned, leader_version))
     }
 
-    fn pin_matching(&self, theirs: &Version, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
-        if !theirs.is_committed() {
+    fn pin_matching(
+        &self,
+        leader_version: &Version,
+        reader: &mut dyn ReplicaReader,
+    ) -> Option<ReplicaVersion> {
+        if !leader_version.is_committed() {
             return None;
         }
-        let identity = theirs.position().1?;
-        let pinned = reader.pin_matching(theirs.entries(), identity.digest, APPLY_WAIT);
+        let identity = leader_version.position().1?;
+        let pinned = reader.pin_matching(leader_version.entries(), identity.digest, APPLY_WAIT);
         if pinned.is_none() {
-            self.check_applied(*theirs.entries().start());
+            self.check_applied(*leader_version.entries().start());
         }
         pinned
     }
 
     /// Pins the newest version, if the node has a lease.
     pub(crate) fn pin_leased(&self, reader: &mut dyn ReplicaReader) -> Option<ReplicaVersion> {
-        let unplaced = self.unplaced.load(SeqCst);
-        reader.pin_leased().inspect(|pinned| self.place(unplaced, pinned.entries.1))
+        let unindexed = self.unindexed.load(SeqCst);
+        reader.pin_leased().inspect(|pinned| self.resolve_unindexed(unindexed, pinned.entries.1))
     }
 
-    /// A linearizable read has shown that entry `applied` covers the first `unplaced` commits without a known entry.
-    fn place(&self, unplaced: u64, applied: u64) {
-        if unplaced > self.placed.load(SeqCst) {
+    /// A linearizable read has shown that entry `applied` covers the first `unindexed` commits without a known entry.
+    fn resolve_unindexed(&self, unindexed: u64, applied: u64) {
+        if unindexed > self.resolved.load(SeqCst) {
             self.note_commit(Some(applied));
-            self.placed.fetch_max(unplaced, SeqCst);
+            self.resolved.fetch_max(unindexed, SeqCst);
         }
     }
 

@@ -68,13 +68,13 @@ impl LocalPages {
         }
         let Some((node, reader)) = self.node.attach_at_once(target) else { return false };
         // If the node had this entry before the commit, either no page has changed, or its log has another history.
-        let is_placed = index > Some(self.applied[1])
+        let is_index_known = index > Some(self.applied[1])
             || reader
                 .pin_at_once()
                 .zip(version)
                 .is_some_and(|(local, version)| version.matches(&local.into()));
         reader.release();
-        node.note_commit(if is_placed { index } else { None });
+        node.note_commit(if is_index_known { index } else { None });
         // Another thread may have passed the node's record on to its successor.
         if let Some(directory) = &target.directory
             && node.replica().is_closed()

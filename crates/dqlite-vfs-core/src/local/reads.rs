@@ -188,7 +188,7 @@ impl Freshness {
     ) -> Option<ReplicaVersion> {
         let seen = self.seen.max(node.awaited());
         // Later no statement is being repeated, and the node may be cut off.
-        let must_ask = std::mem::take(&mut self.must_ask) && self.has_leader();
+        let must_ask = std::mem::take(&mut self.must_ask) && self.used_leader_recently();
         // A stale read waits for no commit, and makes no follower ask for a lease.
         let may_be_stale = !must_ask && self.allows_age(leader.target(), node) && node.has_own_commits(seen);
         let mut pinned = if may_be_stale { self.pin_newest(reader) } else { None };
@@ -196,11 +196,11 @@ impl Freshness {
             pinned = node.pin_leased(reader);
         }
         if pinned.is_none() {
-            pinned = self.pin_as_leader(leader, node, reader);
+            pinned = self.pin_leader_version(leader, node, reader);
         }
         if pinned.is_none() {
             reader.release();
-            if leader.target().allows_any_age && !self.has_leader() && node.has_own_commits(0) {
+            if leader.target().allows_any_age && !self.used_leader_recently() && node.has_own_commits(0) {
                 pinned = self.pin_newest(reader);
             }
         }
@@ -218,7 +218,7 @@ impl Freshness {
         pinned
     }
 
-    fn has_leader(&self) -> bool {
+    fn used_leader_recently(&self) -> bool {
         self.seen_at.is_some_and(|at| at.elapsed() < LEADER_PREFERRED)
     }
 
@@ -228,7 +228,7 @@ impl Freshness {
             || (!target.stale.is_zero() && (node.is_younger_than(target.stale) || is_confirmed()))
     }
 
-    fn pin_as_leader(
+    fn pin_leader_version(
         &mut self,
         leader: &mut dyn Positions,
         node: &LocalNode,
@@ -239,7 +239,7 @@ impl Freshness {
         }
         let asked = Uptime::now();
         self.requests += 1;
-        let found = node.pin_as_leader(leader, reader);
+        let found = node.pin_leader_version(leader, reader);
         // A node in another process can end within the transaction, which then needs the leader's copy of the version.
         if found.is_none() || node.replica().is_in_process() {
             leader.release_position();

@@ -49,8 +49,9 @@ impl ReadAhead {
         let region = pages(REGION_BYTES / limits.page_size);
         self.misses = self.misses.saturating_add(1);
         // Pages at the end of a window may have been cached, or belong to another table.
-        let goes_on = |&(next, window): &(u32, u32)| (next..=next.saturating_add(window / 2)).contains(&page);
-        let scan = self.scans.iter().position(goes_on).and_then(|at| self.scans.remove(at));
+        let continues_scan =
+            |&(next, window): &(u32, u32)| (next..=next.saturating_add(window / 2)).contains(&page);
+        let scan = self.scans.iter().position(continues_scan).and_then(|at| self.scans.remove(at));
         let window = scan.map_or(1, |(_, window)| (window * 2).min(region).min(pages(limits.capacity / 4)));
         let mut range = page..page.saturating_add(window);
         let block =

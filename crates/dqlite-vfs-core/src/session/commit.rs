@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use dqlite_wire::{Access, CommitId, Error};
 
 use super::connection::Early;
-use super::{Asked, EXACT, LeaderSession, Resumed, is_another_leaders};
+use super::{Asked, EXACT, LeaderSession, Resumed, is_leader_lost};
 use crate::base::error::{VfsError, code};
 use crate::pages::Pages;
 use crate::pages::version::Version;
@@ -113,7 +113,7 @@ impl LeaderSession {
                 self.note_commit(asked);
                 return Ok(());
             }
-        } else if is_another_leaders(&error) {
+        } else if is_leader_lost(&error) {
             // It hands over: nothing of the transaction is in the log. But the next leader lets those go first that ask.
             if let Err(error) = self.is_committed(id, base)
                 && !self.is_connected()
@@ -178,9 +178,7 @@ impl LeaderSession {
             let answer = self.connection.ask(|leader| leader.commit_outcome(id, entry, identity));
             match answer.ok_or_else(|| self.lost())? {
                 Ok(committed) => return Ok(committed),
-                Err(again) if is_another_leaders(&again) && Instant::now() < *deadline => {
-                    self.drop_connection()
-                }
+                Err(again) if is_leader_lost(&again) && Instant::now() < *deadline => self.drop_connection(),
                 Err(unknown) => return Err(unknown.into()),
             }
         }

@@ -45,7 +45,7 @@ impl Dialer {
                 }
                 // It has ceased to lead since.
                 Err(error)
-                    if is_another_leaders(&error)
+                    if is_leader_lost(&error)
                         && !error.is_refusal_for_good()
                         && Instant::now() + PAUSE < deadline =>
                 {
@@ -63,7 +63,7 @@ impl Dialer {
 }
 
 /// Whether another server leads now, or this one cannot be reached.
-pub(super) fn is_another_leaders(error: &Error) -> bool {
+pub(super) fn is_leader_lost(error: &Error) -> bool {
     match error {
         Error::Io { .. } => true,
         // 12: the database was closed with the end of the leadership.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::{Access, PageSet};
 
-use super::{LeaderSession, is_another_leaders, leadership_of};
+use super::{LeaderSession, is_leader_lost, leadership_of};
 use crate::base::error::VfsError;
 use crate::local::node::Positions;
 use crate::pages::Pages;
@@ -76,7 +76,7 @@ impl LeaderSession {
     fn request_position(&mut self) -> Option<PageSet> {
         match self.connection.ask_position()? {
             Ok(set) => return Some(set),
-            Err(error) if is_another_leaders(&error) => self.leave_leader(),
+            Err(error) if is_leader_lost(&error) => self.leave_leader(),
             Err(_) => self.drop_connection(),
         }
         None

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::{Connection, Error, Value};
 
-use super::dialer::{Dialer, PAUSE, is_another_leaders};
+use super::dialer::{Dialer, PAUSE, is_leader_lost};
 
 /// The connection of a session's waits, with the process that made it.
 #[derive(Default)]
@@ -19,7 +19,7 @@ impl WaitConnection {
         loop {
             match self.ask(dialer, limit, argument) {
                 Err(error)
-                    if is_another_leaders(&error)
+                    if is_leader_lost(&error)
                         && !error.is_refusal_for_good()
                         && Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + limit) =>
                 {

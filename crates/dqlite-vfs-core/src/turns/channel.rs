@@ -70,7 +70,7 @@ impl Receiver {
             match (&*self.socket).read(self.buffer.get_mut(self.filled..).unwrap_or_default()) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.filled += count,
-                Err(error) if is_pause(&error) => return Ok(None),
+                Err(error) if is_retryable(&error) => return Ok(None),
                 Err(error) => return Err(error),
             }
         }
@@ -86,12 +86,12 @@ fn counts(received: &[u8]) -> io::Result<(usize, usize)> {
     }
 }
 
-/// Sends all bytes. `goes_on` is asked after each timeout of the socket, and each signal.
-pub fn send(socket: &UnixStream, mut bytes: &[u8], mut goes_on: impl FnMut() -> bool) -> io::Result<()> {
+/// Sends all bytes. `keep_waiting` is asked after each timeout of the socket, and each signal.
+pub fn send(socket: &UnixStream, mut bytes: &[u8], mut keep_waiting: impl FnMut() -> bool) -> io::Result<()> {
     while !bytes.is_empty() {
         match platform::send(socket.as_fd(), bytes).map_err(io::Error::from) {
             Ok(count) => bytes = bytes.get(count..).unwrap_or_default(),
-            Err(error) if is_pause(&error) && goes_on() => {}
+            Err(error) if is_retryable(&error) && keep_waiting() => {}
             Err(error) => return Err(error),
         }
     }
@@ -110,10 +110,10 @@ pub fn send_at_once(socket: &UnixStream, frame: &Frame) -> io::Result<()> {
 }
 
 /// Whether the other process has closed the connection, or has ended.
-pub fn is_end(error: &io::Error) -> bool {
+pub fn is_disconnect(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
 }
 
-fn is_pause(error: &io::Error) -> bool {
+fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted)
 }

@@ -103,23 +103,28 @@ impl Link {
     /// A call outside a turn. `None` if it has no answer in time: then the link is of no further use.
     pub fn ask(&mut self, call: &Call<'_>) -> Option<Answer> {
         let asked = Instant::now();
-        let goes_on = || asked.elapsed() < TIMEOUT;
-        self.shared.send(&call.encode().to_bytes(), goes_on).ok()?;
-        receive(&mut self.receiver, goes_on).ok()
+        let keep_waiting = || asked.elapsed() < TIMEOUT;
+        self.shared.send(&call.encode().to_bytes(), keep_waiting).ok()?;
+        receive(&mut self.receiver, keep_waiting).ok()
     }
 
-    /// Sends calls without an answer. `patience`: how long the program looks for a leader.
-    pub fn tell(&self, calls: &[u8], patience: Duration) -> Result<(), Broken> {
-        self.shared.send(calls, while_alive(&self.directory, &self.run, patience))
+    /// Sends calls without an answer. `connect_timeout`: how long the program looks for a leader.
+    pub fn send_only(&self, calls: &[u8], connect_timeout: Duration) -> Result<(), Broken> {
+        self.shared.send(calls, while_alive(&self.directory, &self.run, connect_timeout))
     }
 
     /// Sends calls, of which the last one has an answer. That may take as long as an election. `id` follows the
     /// announcements that precede it.
-    pub fn call(&mut self, calls: &[u8], patience: Duration, id: &mut CommitId) -> Result<Answer, Broken> {
-        self.tell(calls, patience)?;
-        let mut goes_on = while_alive(&self.directory, &self.run, patience);
+    pub fn call(
+        &mut self,
+        calls: &[u8],
+        connect_timeout: Duration,
+        id: &mut CommitId,
+    ) -> Result<Answer, Broken> {
+        self.send_only(calls, connect_timeout)?;
+        let mut keep_waiting = while_alive(&self.directory, &self.run, connect_timeout);
         loop {
-            match receive(&mut self.receiver, &mut goes_on)? {
+            match receive(&mut self.receiver, &mut keep_waiting)? {
                 Answer::Announced(announced) => *id = announced,
                 answer => return Ok(answer),
             }
@@ -157,9 +162,9 @@ impl Drop for Link {
 }
 
 impl Shared {
-    fn send(&self, calls: &[u8], goes_on: impl FnMut() -> bool) -> Result<(), Broken> {
+    fn send(&self, calls: &[u8], keep_waiting: impl FnMut() -> bool) -> Result<(), Broken> {
         let _no_keepalive_meanwhile = lock(&self.timer);
-        channel::send(&self.socket, calls, goes_on).map_err(|_| Broken::NotSent)
+        channel::send(&self.socket, calls, keep_waiting).map_err(|_| Broken::NotSent)
     }
 
     fn run_timer(&self) {
@@ -177,19 +182,19 @@ impl Shared {
     }
 }
 
-fn receive(receiver: &mut Receiver, mut goes_on: impl FnMut() -> bool) -> Result<Answer, Broken> {
+fn receive(receiver: &mut Receiver, mut keep_waiting: impl FnMut() -> bool) -> Result<Answer, Broken> {
     loop {
         match receiver.receive() {
             Ok(Some(frame)) => return Answer::decode(&frame).ok_or(Broken::Silent),
-            Ok(None) if goes_on() => {}
-            Err(error) if channel::is_end(&error) => return Err(Broken::Ended),
+            Ok(None) if keep_waiting() => {}
+            Err(error) if channel::is_disconnect(&error) => return Err(Broken::Ended),
             Ok(None) | Err(_) => return Err(Broken::Silent),
         }
     }
 }
 
 /// Tells whether to go on waiting. A node that admits connections has its own limits for whatever it waits for.
-fn while_alive(directory: &Path, run: &str, patience: Duration) -> impl FnMut() -> bool {
+fn while_alive(directory: &Path, run: &str, connect_timeout: Duration) -> impl FnMut() -> bool {
     let mut heard = Instant::now();
     let mut checked = heard;
     move || {
@@ -200,7 +205,7 @@ fn while_alive(directory: &Path, run: &str, patience: Duration) -> impl FnMut() 
                 heard = checked;
             }
         }
-        checked < heard + SILENCE_MAX + patience
+        checked < heard + SILENCE_MAX + connect_timeout
     }
 }
 

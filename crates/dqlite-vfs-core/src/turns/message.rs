@@ -42,7 +42,7 @@ pub struct LockCall {
     pub pages: Vec<u32>,
 }
 
-/// The last three have no answer. `reads_on`: SQLite may read before its next transaction.
+/// The last three have no answer. `keeps_reading`: SQLite may read before its next transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call<'a> {
     /// Begins a turn.
@@ -52,9 +52,9 @@ pub enum Call<'a> {
     /// Answered once all that the statement can read is committed.
     Confirm,
     /// Ends the turn with the pages of [`Call::Write`].
-    Commit { n_pages: u32, reads_on: bool },
+    Commit { n_pages: u32, keeps_reading: bool },
     /// Ends the turn without changes.
-    End { reads_on: bool },
+    End { keeps_reading: bool },
     /// Ends the turn, and deletes the database.
     Delete,
     /// Some of the changed pages.
@@ -94,8 +94,8 @@ impl<'a> Call<'a> {
             }
             Self::Read(pages) => [1].into_iter().chain(pages.iter().copied().map(u64::from)).collect(),
             Self::Confirm => vec![2],
-            Self::Commit { n_pages, reads_on } => vec![3, (*n_pages).into(), (*reads_on).into()],
-            Self::End { reads_on } => vec![4, (*reads_on).into()],
+            Self::Commit { n_pages, keeps_reading } => vec![3, (*n_pages).into(), (*keeps_reading).into()],
+            Self::End { keeps_reading } => vec![4, (*keeps_reading).into()],
             Self::Delete => vec![5],
             Self::Write(images) => return with_images(vec![6], images.iter().copied()),
             Self::KeepAlive => vec![7],
@@ -124,10 +124,10 @@ impl<'a> Call<'a> {
             }
             [1, ref pages @ ..] => Self::Read(page_numbers(pages)?),
             [2] => Self::Confirm,
-            [3, n_pages, reads_on] => {
-                Self::Commit { n_pages: n_pages.try_into().ok()?, reads_on: reads_on == 1 }
+            [3, n_pages, keeps_reading] => {
+                Self::Commit { n_pages: n_pages.try_into().ok()?, keeps_reading: keeps_reading == 1 }
             }
-            [4, reads_on] => Self::End { reads_on: reads_on == 1 },
+            [4, keeps_reading] => Self::End { keeps_reading: keeps_reading == 1 },
             [5] => Self::Delete,
             [6, ref pages @ ..] => Self::Write(images(pages, &frame.bytes)?),
             [7] => Self::KeepAlive,

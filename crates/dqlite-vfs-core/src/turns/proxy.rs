@@ -88,14 +88,14 @@ impl Proxy {
             (Call::Confirm, Stage::Writing(_), Some(member)) => {
                 member.confirm().map(|()| Answer::Done { committed: None, kept: None })
             }
-            (Call::Commit { n_pages, reads_on }, Stage::Writing(written), Some(member)) => {
+            (Call::Commit { n_pages, keeps_reading }, Stage::Writing(written), Some(member)) => {
                 let written = std::mem::replace(written, Ok(Pages::new()));
                 self.stage = Stage::Idle;
-                finish(member, self.process, reads_on, |member| commit(member, n_pages, written))
+                finish(member, self.process, keeps_reading, |member| commit(member, n_pages, written))
             }
-            (Call::End { reads_on }, Stage::Writing(_), Some(member)) => {
+            (Call::End { keeps_reading }, Stage::Writing(_), Some(member)) => {
                 self.stage = Stage::Idle;
-                finish(member, self.process, reads_on, GroupMember::end)
+                finish(member, self.process, keeps_reading, GroupMember::end)
             }
             (Call::Delete, Stage::Writing(_), Some(member)) => {
                 self.stage = Stage::Idle;
@@ -146,7 +146,7 @@ impl Proxy {
         self.stage = Stage::Writing(Ok(Pages::new()));
         // Only the worker's calls show that its statement works.
         member.watch(Some(Box::new(|| false)));
-        Ok(Answer::Granted(grant, pages_at_hand(member, Pages::new(), &call.pages)))
+        Ok(Answer::Granted(grant, cached_pages(member, Pages::new(), &call.pages)))
     }
 
     /// Its target equals that of this process's own connections with the same options, so they share groups.
@@ -184,7 +184,7 @@ impl Drop for Proxy {
 pub fn announcer(socket: Arc<UnixStream>) -> Announce {
     Box::new(move |id| match channel::send_at_once(&socket, &Answer::Announced(id).encode()) {
         Ok(()) => true,
-        Err(error) => channel::is_end(&error),
+        Err(error) => channel::is_disconnect(&error),
     })
 }
 
@@ -192,15 +192,15 @@ fn read(member: &mut GroupMember, pages: &[u32]) -> Result<Answer, VfsError> {
     member.note_use();
     let Some((first, others)) = pages.split_first() else { return Ok(Answer::Pages(Pages::new())) };
     let found = Pages::from([(*first, Box::from(member.page(*first)?))]);
-    Ok(Answer::Pages(pages_at_hand(member, found, others)))
+    Ok(Answer::Pages(cached_pages(member, found, others)))
 }
 
 /// Adds those of the `wanted` pages that need no request and fit into the answer.
-fn pages_at_hand(member: &mut GroupMember, mut found: Pages, wanted: &[u32]) -> Pages {
+fn cached_pages(member: &mut GroupMember, mut found: Pages, wanted: &[u32]) -> Pages {
     let Some(version) = member.version() else { return found };
     let room = (BYTES_MAX / version.page_size as usize).saturating_sub(found.len());
     let existing = wanted.iter().copied().filter(|page| *page <= version.n_pages).take(room);
-    found.extend(existing.filter_map(|page| Some((page, member.page_at_hand(page)?))));
+    found.extend(existing.filter_map(|page| Some((page, member.cached_page(page)?))));
     found
 }
 
@@ -237,11 +237,11 @@ pub fn check_end(n_pages: u32, pages: Pages) -> Result<Pages, VfsError> {
 fn finish(
     member: &mut GroupMember,
     process: u64,
-    reads_on: bool,
+    keeps_reading: bool,
     end: impl FnOnce(&mut GroupMember) -> Result<(), VfsError>,
 ) -> Result<Answer, VfsError> {
     member.watch(None);
-    member.note_statement_end(|| reads_on);
+    member.note_statement_end(|| keeps_reading);
     let result = end(member);
     member.note_result_for_worker(process);
     let kept = if result.is_ok() { member.version() } else { None };

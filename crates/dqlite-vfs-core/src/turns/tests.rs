@@ -46,8 +46,8 @@ fn calls_and_answers_are_read_back_and_no_part_of_one_panics() {
         lock_call(),
         Call::Read(vec![3, 2]),
         Call::Confirm,
-        Call::Commit { n_pages: 9, reads_on: true },
-        Call::End { reads_on: false },
+        Call::Commit { n_pages: 9, keeps_reading: true },
+        Call::End { keeps_reading: false },
         Call::Delete,
         Call::Write(vec![(2, &[5; 512]), (3, &[6; 512])]),
         Call::KeepAlive,
@@ -136,7 +136,7 @@ fn a_node_that_takes_no_turns_closes_the_link() {
 #[test]
 fn a_call_outside_its_turn_ends_the_connection() {
     let service = TurnService::new(Path::new(NOWHERE));
-    let commit = Call::Commit { n_pages: 1, reads_on: false };
+    let commit = Call::Commit { n_pages: 1, keeps_reading: false };
     for call in [Call::Read(vec![1]), Call::Write(vec![(1, &[0; 512])]), commit, Call::Delete] {
         let (mut link, node) = link();
         service.accept(node);

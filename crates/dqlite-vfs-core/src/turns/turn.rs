@@ -44,7 +44,7 @@ pub struct Turn {
     grant: Grant,
     version: Version,
     /// How long the program looks for a leader.
-    patience: Duration,
+    connect_timeout: Duration,
     pages: Pages,
     read_ahead: ReadAhead,
     /// The first pages that were read.
@@ -79,7 +79,7 @@ impl Turn {
                     link,
                     grant,
                     version: grant.base.changed_in_group(grant.n_pages),
-                    patience: target.connect,
+                    connect_timeout: target.connect,
                     pages,
                     read_ahead: ReadAhead::default(),
                     read: Vec::new(),
@@ -147,17 +147,19 @@ impl Turn {
     }
 
     /// Hands the changed pages over, and waits for their commit.
-    pub fn commit(&mut self, n_pages: u32, pages: &Pages, reads_on: bool) -> Result<Ended, Failure> {
+    pub fn commit(&mut self, n_pages: u32, pages: &Pages, keeps_reading: bool) -> Result<Ended, Failure> {
         self.n_written = pages.len();
         let images: Vec<_> = pages.iter().map(|(page, image)| (*page, &**image)).collect();
         let mut calls = Vec::new();
         for part in images.chunks(BYTES_MAX / self.version.page_size as usize) {
             if !calls.is_empty() {
-                self.link.tell(&std::mem::take(&mut calls), self.patience).map_err(Failure::Broken)?;
+                self.link
+                    .send_only(&std::mem::take(&mut calls), self.connect_timeout)
+                    .map_err(Failure::Broken)?;
             }
             Call::Write(part.to_vec()).encode().append_to(&mut calls);
         }
-        Call::Commit { n_pages, reads_on }.encode().append_to(&mut calls);
+        Call::Commit { n_pages, keeps_reading }.encode().append_to(&mut calls);
         self.await_done(&calls)
     }
 
@@ -174,21 +176,22 @@ impl Turn {
     }
 
     fn call(&mut self, calls: &[u8]) -> Result<Answer, Failure> {
-        match self.link.call(calls, self.patience, &mut self.grant.id) {
+        match self.link.call(calls, self.connect_timeout, &mut self.grant.id) {
             Ok(Answer::Failed(error)) => Err(Failure::Refused(error)),
             answer => answer.map_err(Failure::Broken),
         }
     }
 
     /// The turn has ended, and the node's process keeps this version for further reads.
-    pub fn read_on(&mut self, version: Version) {
+    pub fn keep_reading(&mut self, version: Version) {
         self.version = version;
         self.pages.clear();
     }
 
-    /// Gives up the version of [`Self::read_on`].
+    /// Gives up the version of [`Self::keep_reading`].
     pub fn release(self, target: &Target) {
-        if self.process.is_own() && self.link.tell(&Call::Release.encode().to_bytes(), self.patience).is_ok()
+        if self.process.is_own()
+            && self.link.send_only(&Call::Release.encode().to_bytes(), self.connect_timeout).is_ok()
         {
             self.close(target);
         }

@@ -41,7 +41,7 @@ pub struct Writer {
     stage: Stage,
     process: Option<Arc<ProcessTurns>>,
     /// Whether SQLite may read after it has ended the turn.
-    reads_on: bool,
+    keeps_reading: bool,
     /// The version on which the turn of the open transaction began.
     base: Option<Version>,
     /// Counts the open write among those of its thread.
@@ -54,7 +54,7 @@ fn lost() -> VfsError {
     VfsError::new(code::IOERR, format!("{NODE_LOST}, and the transaction is lost: begin it again"))
 }
 
-fn left() -> VfsError {
+fn statement_ended() -> VfsError {
     VfsError::new(code::IOERR, "the statement has ended, and its version is no longer kept")
 }
 
@@ -70,7 +70,7 @@ impl Writer {
             member,
             stage: Stage::Own,
             process: None,
-            reads_on: true,
+            keeps_reading: true,
             base: None,
             write: None,
             counts: Counts::default(),
@@ -95,7 +95,7 @@ impl Writer {
                 session.continue_read(&turn.version())?;
                 self.release_turn();
             }
-            Stage::Writing(_) | Stage::Left => return Err(left()),
+            Stage::Writing(_) | Stage::Left => return Err(statement_ended()),
         }
         self.member.session_mut()
     }
@@ -142,7 +142,7 @@ impl Writer {
             self.member.session_mut()?.expire();
             self.base = Some(turn.grant().base);
             self.stage = Stage::Writing(Box::new(turn));
-            self.reads_on = true;
+            self.keeps_reading = true;
             self.counts.begins += 1;
             return Ok(());
         }
@@ -170,8 +170,8 @@ impl Writer {
         self.process.clone()
     }
 
-    /// SQLite commits or rolls back. `reads_on` tells whether it may read before its next transaction.
-    pub fn note_statement_end(&mut self, reads_on: impl FnOnce() -> bool) {
+    /// SQLite commits or rolls back. `keeps_reading` tells whether it may read before its next transaction.
+    pub fn note_statement_end(&mut self, keeps_reading: impl FnOnce() -> bool) {
         // The group's next statement may need the lock of the thread's other database, and both would wait for a flush.
         // A statement that reads on ends its group instead.
         let has_other_write = self.write.as_ref().is_some_and(|write| Arc::strong_count(write) > 2);
@@ -179,10 +179,10 @@ impl Writer {
             // Turns that share no commit only cost time.
             process.handle(self.session().target(), |choice, now| choice.pause(AFTER_FAILURE, now));
         }
-        let reads_on = || has_other_write || reads_on();
+        let keeps_reading = || has_other_write || keeps_reading();
         match &self.stage {
-            Stage::Own => self.member.note_statement_end(reads_on),
-            Stage::Writing(_) => self.reads_on = reads_on(),
+            Stage::Own => self.member.note_statement_end(keeps_reading),
+            Stage::Writing(_) => self.keeps_reading = keeps_reading(),
             Stage::Reading(_) | Stage::Left => {}
         }
     }
@@ -217,7 +217,7 @@ impl Writer {
         match &self.stage {
             Stage::Own => self.member.page(page),
             Stage::Writing(turn) | Stage::Reading(turn) => Ok(turn.loaded(page)),
-            Stage::Left => Err(left()),
+            Stage::Left => Err(statement_ended()),
         }
     }
 
@@ -234,7 +234,7 @@ impl Writer {
                     Err(Failure::Broken(_)) => self.continue_alone(),
                 }
             }
-            Stage::Reading(_) | Stage::Left => Err(left()),
+            Stage::Reading(_) | Stage::Left => Err(statement_ended()),
         }
     }
 
@@ -243,7 +243,7 @@ impl Writer {
         let (base, probe, writes) = match std::mem::replace(&mut self.stage, Stage::Left) {
             Stage::Writing(turn) => (own_base(turn.grant()), turn.link().watch(None), true),
             Stage::Reading(turn) => (Some(turn.version()), None, false),
-            Stage::Own | Stage::Left => return Err(left()),
+            Stage::Own | Stage::Left => return Err(statement_ended()),
         };
         if self.member.session_mut()?.resume(base, writes) != Ok(true) {
             return Err(lost());
@@ -256,7 +256,7 @@ impl Writer {
     /// Replaces pages. The new version is the current one, unless it is lost or stays with a group.
     pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
         let Some(mut turn) = self.take_turn()? else { return self.member.commit(n_pages, pages) };
-        let result = turn.commit(n_pages, &pages, self.reads_on);
+        let result = turn.commit(n_pages, &pages, self.keeps_reading);
         let grant = turn.grant();
         let committed = match self.end_turn(turn, result) {
             Ok(committed) => committed,
@@ -301,7 +301,7 @@ impl Writer {
             return Ok(());
         }
         let Some(mut turn) = self.take_turn()? else { return self.member.end() };
-        let result = turn.ask(&Call::End { reads_on: self.reads_on });
+        let result = turn.ask(&Call::End { keeps_reading: self.keeps_reading });
         let grant = turn.grant();
         match self.end_turn(turn, result) {
             Ok(_) => Ok(()),
@@ -347,7 +347,7 @@ impl Writer {
             return Ok(None);
         }
         let Stage::Writing(turn) = std::mem::replace(&mut self.stage, Stage::Left) else {
-            return Err(left());
+            return Err(statement_ended());
         };
         self.member.session_mut()?.check_own()?;
         turn.link().watch(None);
@@ -362,7 +362,7 @@ impl Writer {
     ) -> Result<Option<Version>, Failure> {
         match &result {
             Ok(Ended { kept: Some(version), .. }) => {
-                turn.read_on(*version);
+                turn.keep_reading(*version);
                 self.stage = Stage::Reading(turn);
             }
             Ok(_) | Err(Failure::Refused(_)) => turn.close(self.session().target()),

@@ -84,15 +84,15 @@ forward! {
         = ffi::SQLITE_CANTOPEN;
     0 xDelete delete(name: *const c_char, sync: c_int) -> c_int = ffi::SQLITE_OK;
     0 xAccess access(name: *const c_char, flags: c_int, out: *mut c_int) -> c_int = ffi::SQLITE_IOERR_ACCESS;
-    0 xFullPathname full_pathname(name: *const c_char, room: c_int, out: *mut c_char) -> c_int = ffi::SQLITE_CANTOPEN;
+    0 xFullPathname full_pathname(name: *const c_char, capacity: c_int, out: *mut c_char) -> c_int = ffi::SQLITE_CANTOPEN;
     0 xDlOpen dl_open(name: *const c_char) -> *mut c_void = ptr::null_mut();
-    0 xDlError dl_error(room: c_int, out: *mut c_char) -> () = ();
+    0 xDlError dl_error(capacity: c_int, out: *mut c_char) -> () = ();
     0 xDlSym dl_sym(library: *mut c_void, name: *const c_char) -> Symbol = None;
     0 xDlClose dl_close(library: *mut c_void) -> () = ();
     0 xRandomness randomness(count: c_int, out: *mut c_char) -> c_int = 0;
     0 xSleep sleep(microseconds: c_int) -> c_int = 0;
     0 xCurrentTime current_time(out: *mut f64) -> c_int = ffi::SQLITE_ERROR;
-    0 xGetLastError last_error(room: c_int, out: *mut c_char) -> c_int = 0;
+    0 xGetLastError last_error(capacity: c_int, out: *mut c_char) -> c_int = 0;
     2 xCurrentTimeInt64 current_time_ms(out: *mut ffi::sqlite3_int64) -> c_int = ffi::SQLITE_ERROR;
     3 xSetSystemCall set_system_call(name: *const c_char, call: ffi::sqlite3_syscall_ptr) -> c_int
         = ffi::SQLITE_NOTFOUND;

@@ -294,7 +294,7 @@ unsafe extern "C" fn sync(_file: *mut ffi::sqlite3_file, _flags: c_int) -> c_int
 
 unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, out: *mut i64) -> c_int {
     // SAFETY: SQLite gives a place for the size.
-    let tell = |size: u64| match (i64::try_from(size), unsafe { out.as_mut() }) {
+    let write_size = |size: u64| match (i64::try_from(size), unsafe { out.as_mut() }) {
         (Ok(size), Some(out)) => {
             *out = size;
             ffi::SQLITE_OK
@@ -302,9 +302,9 @@ unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, out: *mut i64) -> c
         _ => ffi::SQLITE_IOERR_FSTAT,
     };
     let body = |file: &mut File| match file {
-        File::Main { file, .. } => run(file, |file| file.size().map(tell)),
-        File::Journal(journal) => tell(journal.size()),
-        File::SuperJournal => tell(0),
+        File::Main { file, .. } => run(file, |file| file.size().map(write_size)),
+        File::Journal(journal) => write_size(journal.size()),
+        File::SuperJournal => write_size(0),
     };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, ffi::SQLITE_IOERR_FSTAT, body) }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dqlite_wire::CommitId;
 
-use super::{GroupMember, Role, left};
+use super::{GroupMember, Role, statement_ended};
 use crate::base::error::VfsError;
 use crate::base::lock;
 use crate::group_commit::Announce;
@@ -39,9 +39,9 @@ impl GroupMember {
         if !writers.note_write(process) || !self.join(&writers, writers.wait_in_queue(), wait)? {
             return Ok(None);
         }
-        let Role::Running(statement) = &self.role else { return Err(left()) };
+        let Role::Running(statement) = &self.role else { return Err(statement_ended()) };
         let mut batch = lock(&statement.group.batch);
-        let batch = batch.as_mut().ok_or_else(left)?;
+        let batch = batch.as_mut().ok_or_else(statement_ended)?;
         Ok(Some(Grant {
             base: statement.group.base,
             is_on_base: batch.is_unchanged(),
@@ -58,10 +58,10 @@ impl GroupMember {
     }
 
     /// A page of the current version, if it needs no request.
-    pub fn page_at_hand(&mut self, page: u32) -> Option<Box<[u8]>> {
+    pub fn cached_page(&mut self, page: u32) -> Option<Box<[u8]>> {
         match &self.role {
             Role::Running(statement) => {
-                lock(&statement.group.batch).as_mut()?.page_at_hand(page).map(Box::from)
+                lock(&statement.group.batch).as_mut()?.cached_page(page).map(Box::from)
             }
             Role::None if self.session.has_page(page) => self.session.page(page).ok().map(Box::from),
             Role::None | Role::Alone { .. } | Role::Left => None,
@@ -86,7 +86,7 @@ impl GroupMember {
     /// Ends a running statement without changes, although its worker may have sent some.
     pub fn abandon(&mut self) {
         let Role::Running(statement) = &mut self.role else { return };
-        statement.reads_on = false;
+        statement.keeps_reading = false;
         if let Some(batch) = &mut *lock(&statement.group.batch) {
             batch.withdraw_promise();
         }

@@ -279,7 +279,7 @@ impl World {
         let mut guard = group.borrow_mut();
         let batch = guard.as_mut().unwrap();
         *self.workers[n].known_id.lock().unwrap() = batch.promise(random, announce);
-        let Some(rows) = batch.page_at_hand(1).map(<[u8]>::to_vec) else {
+        let Some(rows) = batch.cached_page(1).map(<[u8]>::to_vec) else {
             drop(guard);
             return self.end(group, None);
         };
