@@ -1,4 +1,4 @@
-//! What all layers use.
+//! Basic types and helpers for all layers.
 
 pub mod error;
 pub mod memory;
@@ -8,7 +8,7 @@ pub mod program;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Also after a panic of the last holder.
+/// Locks the mutex, even if it is poisoned.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -45,9 +45,9 @@ pub struct MainFile {
     known_writes: KnownWrites,
     /// SQLite takes no locks: `immutable=1` or `nolock=1`.
     is_lockless: bool,
-    /// The journal mode that is only answered; `None` for one that SQLite really has.
+    /// The journal mode that we report without SQLite using it. `None` if SQLite's real mode is reported.
     journal_mode: Option<&'static str>,
-    /// With `PRAGMA locking_mode=EXCLUSIVE`.
+    /// Set while `PRAGMA locking_mode=EXCLUSIVE` is in effect.
     exclusive: Option<Exclusive>,
 }
 
@@ -101,7 +101,7 @@ impl MainFile {
         self.source.target().is_read_only
     }
 
-    /// SQLite is told of a failure, with the returned code: `PRAGMA dqlite_status` has its reason.
+    /// Records a failure for `PRAGMA dqlite_status`, and returns the code to report to SQLite.
     pub fn note_failure(&mut self, error: &VfsError) -> i32 {
         self.failures.report(error, &self.transaction)
     }
@@ -122,21 +122,23 @@ impl MainFile {
     /// Fills `out` from `offset` on. Returns whether all of it lies within the file; the rest is zeros.
     pub fn read(&mut self, offset: u64, out: &mut [u8]) -> Result<bool, VfsError> {
         self.source.leader().note_use();
-        // Without locks, only the check of its cache shows that SQLite begins a transaction.
+        // Without locks, the cache check is the only sign that SQLite is beginning a transaction.
         if self.is_lockless && (offset, out.len()) == CACHE_CHECK {
             self.unlock(Lock::None);
         }
         if (offset, out.len()) != READ_AT_OPEN {
             self.lock_if_lockless(Lock::Shared)?;
         }
-        // SQLite asks for the lock to write after it has read page 1 alone: this statement writes another database.
+        // SQLite reads only page 1 before it asks for the write lock. If it reads further, the statement must
+        // be writing some other database, and does not need our write lock.
         if self.transaction.lock() == Lock::Shared && offset >= u64::from(self.page_size) {
             self.end_write()?;
         }
         if self.transaction.lock() > Lock::None && self.source.version().is_none() {
             return Err(VfsError::new(code::IOERR, "the version that was read is lost with its leader"));
         }
-        // SQLite has kept its lock after a converted commit, and with it pages that fit the stored ones no more.
+        // SQLite has kept its lock after a converted commit, so its cached pages no longer match the stored
+        // ones.
         if matches!(self.transaction, Transaction::Unreadable) {
             return Err(VfsError::new(
                 code::IOERR,
@@ -184,7 +186,7 @@ impl MainFile {
         self.shown.show(part, within, (!is_written).then_some(cookie));
     }
 
-    /// The page at an offset, and the place within it.
+    /// The page that contains a file offset, and the offset within that page.
     fn locate(&self, offset: u64) -> (Option<u32>, usize) {
         let size = u64::from(self.page_size);
         let within = usize::try_from(offset % size).unwrap_or_default();
@@ -241,7 +243,7 @@ impl MainFile {
 
     pub fn truncate(&mut self, bytes: u64) -> Result<(), VfsError> {
         let n_pages = u32::try_from(bytes.div_ceil(u64::from(self.page_size))).unwrap_or(u32::MAX);
-        // SQLite cuts the file once more after the commit, which has done so.
+        // SQLite truncates the file after a commit, but our commit has already done that.
         if n_pages >= self.n_pages() || self.transaction.ignores_writes() {
             return Ok(());
         }
@@ -255,7 +257,8 @@ fn not_writing() -> VfsError {
     VfsError::new(code::IOERR, "a write transaction expected")
 }
 
-/// Zeros in place of missing bytes would be written back with the next change of the page.
+/// Returns a range of a page. A short page is an error: if we padded it, SQLite would write the zeros back
+/// with its next change to the page.
 fn part_of(image: &[u8], page: u32, range: std::ops::Range<usize>) -> Result<&[u8], VfsError> {
     let expected = range.end;
     let found = image.len();

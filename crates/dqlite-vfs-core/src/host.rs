@@ -19,7 +19,7 @@ pub struct Host {
 }
 
 impl LocalNode {
-    /// The node has stopped: the connections that readers have kept for position requests are closed.
+    /// Call this when the node has stopped. Closes the connections that readers kept for position requests.
     pub fn close(&self) {
         crate::session::close_shared_connections();
     }

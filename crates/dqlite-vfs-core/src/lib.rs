@@ -1,8 +1,9 @@
 //! SQLite in a program, its databases in a dqlite cluster.
 //!
-//! This crate adds a VFS to the program's own SQLite. A file that is a stub, one line with servers and a name, stands
-//! for a database of the cluster: SQLite runs here, over pages that the leader serves, and a commit sends the changed
-//! pages to it. All other files go to the VFS that was there before.
+//! This crate adds a VFS to the program's own SQLite. A *stub* is a one-line file that names servers and a
+//! database, and stands for that database in the cluster. SQLite runs in the program, on pages that the
+//! leader serves, and a commit sends the changed pages to the leader. All other files go to the previous
+//! default VFS.
 //!
 //! Each layer imports only those above it in this table:
 //!

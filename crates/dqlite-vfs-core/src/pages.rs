@@ -6,5 +6,5 @@ pub mod pool;
 pub mod read_ahead;
 pub mod version;
 
-/// Images by the numbers of their pages.
+/// Page images by page number.
 pub type Pages = std::collections::BTreeMap<u32, Box<[u8]>>;

@@ -1,8 +1,8 @@
 //! Session: a connection to the leader, its transaction, and the version of the database that it read last.
 //!
-//! Invariants: between transactions a lost leader is replaced without a word; within one, too, if nobody has written since
-//! the transaction began. Else its loss is an error. The leader is told when a transaction is over, unless the next one may
-//! begin without asking it.
+//! Invariants: between transactions, a lost leader is replaced transparently. The same holds within a
+//! transaction if nobody has written since it began; otherwise the loss is an error. The leader is notified
+//! when a transaction ends, unless the next one may begin without asking it.
 
 mod commit;
 mod connection;
@@ -45,10 +45,11 @@ pub const PROVISIONAL: Access = Access::Write { shows_no_row: true };
 /// How long to wait for the write lock of a new leader, for a transaction that the old one has lost.
 const RESUME_LOCK_WAIT: Duration = Duration::from_secs(2);
 
-/// Images that come along with the start of a transaction, or deltas of that size.
+/// How many page images the response to a begin may carry, or deltas of the same total size.
 const BEGIN_IMAGES: u64 = 16;
 
-/// The instance of a database, and the term and run of its leader. Within one, a schema cookie stands for one schema.
+/// The instance of a database, and the term and run of its leader. Within one leadership, a schema cookie
+/// identifies one schema.
 pub type Leadership = (u64, u64, u64);
 
 /// What a session has done.
@@ -63,7 +64,7 @@ pub struct Counts {
 /// What a transaction finds on the next leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Resumed {
-    /// Its version: it goes on.
+    /// The same version, so the transaction continues.
     Same,
     /// Another program has written since.
     Overtaken,
@@ -74,7 +75,7 @@ enum Resumed {
 /// What is known of the other end of the connection.
 #[derive(Default)]
 struct Leader {
-    /// `None` before its first version, and from leaders that do not know the request to release one.
+    /// `None` until the leader has sent a version, and for leaders that do not support the release request.
     leadership: Option<Leadership>,
     /// It can keep the write lock over a commit.
     offers_flush: bool,
@@ -84,7 +85,8 @@ struct Leader {
     has_granted_early: bool,
     /// Its answer to the position request of the open transaction.
     position: Option<PageSet>,
-    /// Set if the connection is in the pool between transactions. Each session that has put it there last has a clone.
+    /// Set if the connection returns to the pool between transactions. Each session with a claim on it holds
+    /// a clone.
     shared: Option<Arc<()>>,
 }
 
@@ -109,7 +111,8 @@ impl LeaderSession {
     /// A session without a connection, for one of the names that the target may stand for.
     pub fn new(target: &Target, database: &str) -> Result<Self, VfsError> {
         let (dialer, only_reads) = Dialer::new(target, database)?;
-        // Else a statement that writes another file, as VACUUM INTO does, would ask for the write lock.
+        // A read-only certificate makes the target read-only. Otherwise a statement that writes another file,
+        // such as VACUUM INTO, would request the write lock.
         let limited = Target { is_read_only: target.is_read_only || only_reads, ..target.clone() };
         Ok(Self::with(limited, dialer, NodeRun::of(target), Cache::of_process()))
     }
@@ -131,7 +134,7 @@ impl LeaderSession {
         }
     }
 
-    /// Whether this process may use the connection: not one that was forked since.
+    /// Whether the connection belongs to this process, rather than being inherited through a fork.
     pub fn is_own(&self) -> bool {
         self.connection.is_own()
     }
@@ -164,7 +167,7 @@ impl LeaderSession {
         &self.last_error
     }
 
-    /// `None` unless the leader can keep the write lock over a commit, without which there are no groups.
+    /// `None` unless the leader can keep the write lock across a commit, which group commit requires.
     pub fn leadership(&self) -> Option<Leadership> {
         if self.leader.offers_flush { self.leader.leadership } else { None }
     }
@@ -178,12 +181,12 @@ impl LeaderSession {
         self.connection.address().is_some()
     }
 
-    /// Keeps the leader from taking the transaction for an idle one while the probe shows work. `None` ends that.
+    /// Prevents the leader's idle timeout for as long as the probe reports activity. `None` stops that.
     pub fn watch(&self, probe: Option<Probe>) {
         self.connection.watch(probe);
     }
 
-    /// SQLite reads or writes a page: that is work too.
+    /// Records that SQLite has read or written a page, which also counts as activity.
     pub fn note_use(&self) {
         self.connection.note_use();
     }
@@ -203,7 +206,7 @@ impl LeaderSession {
         !stale.is_zero() && self.is_own() && self.is_connected() && self.current.is_younger_than(stale)
     }
 
-    /// The program has read elsewhere, so the current version may be older than what it has seen.
+    /// Makes the next read ask the leader, since the program may have seen a newer version elsewhere.
     pub fn expire(&mut self) {
         self.current.set_validated(None);
     }
@@ -281,8 +284,9 @@ impl LeaderSession {
         begun
     }
 
-    /// As [`LeaderSession::begin`]. The deadline to find a leader is asked for once there is none: noticing that the machine of the
-    /// old one has vanished may take as long.
+    /// Like [`LeaderSession::begin`], with a deadline for finding a leader. `deadline` is only evaluated once
+    /// there is no leader, because noticing that the old leader's machine has vanished may take as long as
+    /// the whole limit.
     pub fn begin_by(
         &mut self,
         access: Access,
@@ -293,7 +297,8 @@ impl LeaderSession {
         let deadline = LazyCell::new(deadline);
         let base = self.current.get();
         if access == Access::Upgrade && base.is_none() {
-            // The leader would take the newest version for the one of which SQLite has pages.
+            // Without a base, the leader would assume that SQLite's cached pages belong to the newest
+            // version.
             return Err(self.lost());
         }
         loop {
@@ -301,7 +306,7 @@ impl LeaderSession {
                 if access == Access::Upgrade {
                     return match self.begin_again(base, true)? {
                         Resumed::Same => Ok(()),
-                        // As it would have on the last leader.
+                        // The upgrade would have failed in the same way on the previous leader.
                         Resumed::Overtaken => Err(self.overtaken()),
                         Resumed::Lost => Err(self.lost()),
                     };
@@ -336,7 +341,7 @@ impl LeaderSession {
         }
     }
 
-    /// Begins a transaction anew that was lost with its leader.
+    /// Begins a transaction again on the new leader, after losing the old one.
     fn begin_again(&mut self, base: Option<Version>, writes: bool) -> Result<Resumed, VfsError> {
         let Some(base) = base.filter(Version::is_committed) else { return Ok(Resumed::Lost) };
         let access = if writes { EXACT } else { Access::Read };
@@ -391,7 +396,8 @@ impl LeaderSession {
                 if !matches!(error, Error::Refused { .. }) || is_leader_lost(&error) {
                     self.drop_connection();
                 }
-                // The transaction cannot go on, whatever the leader's code: after others SQLite would keep it open.
+                // The transaction cannot continue. Always report an I/O error, since SQLite would keep it
+                // open after other codes.
                 Err(self.failed(VfsError::new(code::IOERR, error.to_string())))
             }
         }
@@ -407,12 +413,12 @@ impl LeaderSession {
         self.is_provisional() || (self.access == EXACT && self.leader.has_granted_early)
     }
 
-    /// Waits until the version is committed and known to be the newest. The write lock stays.
+    /// Waits until the version is committed and known to be the newest. Keeps the write lock.
     pub fn confirm(&mut self) -> Result<(), VfsError> {
         if self.is_unconfirmed() { self.begin(Access::Upgrade, Duration::ZERO) } else { Ok(()) }
     }
 
-    /// Gives the write lock back. Fails if the version cannot be confirmed.
+    /// Releases the write lock. Fails if the version cannot be confirmed.
     pub fn end(&mut self) -> Result<(), VfsError> {
         let is_unconfirmed = self.is_unconfirmed();
         let base = self.current.get();
@@ -449,7 +455,8 @@ impl LeaderSession {
         }
     }
 
-    /// The version of this response is the current one now. `written` has the pages of the commit that made it.
+    /// Makes the version in this response the current one. `written` has the pages of the commit that created
+    /// it.
     fn advance(&mut self, set: &PageSet, written: Pages) {
         self.leader.leadership = leadership_of(set);
         self.current.advance(&self.target, self.connection.address().unwrap_or_default(), set, written);

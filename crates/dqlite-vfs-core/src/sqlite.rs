@@ -17,17 +17,17 @@ pub use functions::Functions;
 
 static TABLE: OnceLock<Functions> = OnceLock::new();
 
-/// Takes the table over. False: that of another SQLite of this process is in use, for whose connections this one is
-/// wrong.
+/// Installs the function table. Returns false if the table of a different SQLite in this process is already
+/// in use, since the two cannot be mixed.
 ///
 /// # Safety
-/// `table` has the functions of one SQLite, which stays as long as the process.
+/// `table` has the functions of one SQLite, which stays loaded for the life of the process.
 pub unsafe fn set_table(table: Functions) -> bool {
     if TABLE.set(table).is_ok() {
         return true;
     }
-    // One SQLite may have two tables, but has one default VFS.
-    // SAFETY: by the contract above; a null name asks for that VFS.
+    // Two tables may belong to the same SQLite, so compare their default VFS.
+    // SAFETY: by the contract above; a null name asks for the default VFS.
     table.vfs_find.is_some_and(|find| unsafe { find(ptr::null()) } == find_vfs(None))
 }
 
@@ -48,7 +48,7 @@ pub unsafe fn has_parameter(name: ffi::sqlite3_filename, parameter: &CStr) -> bo
     boolean.is_some_and(|boolean| unsafe { boolean(name, parameter.as_ptr(), 0) } != 0)
 }
 
-/// The table, once SQLite gave it.
+/// The function table, once it has been set.
 pub fn table() -> Option<&'static Functions> {
     TABLE.get()
 }
@@ -58,7 +58,8 @@ fn table_for(db: *mut ffi::sqlite3) -> Option<&'static Functions> {
     if db.is_null() { None } else { table() }
 }
 
-/// What the running statement of a connection is going to do. Unknown is a read: SQLite asks for the write lock then.
+/// What a connection's running statement is going to do. If that is unknown, it counts as a read, and SQLite
+/// requests the write lock when it needs it.
 ///
 /// # Safety
 /// `db` is null or the connection on which the calling VFS method runs.
@@ -100,8 +101,9 @@ unsafe fn text_of<'a>(statement: *mut ffi::sqlite3_stmt) -> Option<&'a [u8]> {
     unsafe { Some(sql(statement)).filter(|text| !text.is_null()).map(|text| CStr::from_ptr(text).to_bytes()) }
 }
 
-/// Tells whether a connection that takes the write lock is within a call of SQLite: then its mutex is held. A connection
-/// without a mutex is known to be, only if its statement commits by itself.
+/// Returns a probe for a connection that is taking the write lock. The probe reports whether the connection
+/// is inside an SQLite call, by testing its mutex. Without a mutex, that is only known if the statement
+/// commits before it returns.
 ///
 /// # Safety
 /// As for [`intent`], and the probe is dropped before the connection is closed.
@@ -197,7 +199,7 @@ pub unsafe fn schemas(db: *mut ffi::sqlite3) -> Vec<CString> {
         row: *mut *mut c_char,
         _: *mut *mut c_char,
     ) -> c_int {
-        // SAFETY: the list below, and a row of so many texts.
+        // SAFETY: `names` is the vector below, and `row` has `count` strings.
         unsafe {
             if count > 1 && !row.add(1).read().is_null() {
                 (*names.cast::<Vec<CString>>()).push(CStr::from_ptr(row.add(1).read()).to_owned());
@@ -247,7 +249,7 @@ pub unsafe fn run_pragma(db: *mut ffi::sqlite3, schema: &CStr, pragma: &str) -> 
     }
 }
 
-/// A copy of the text in memory of SQLite's, which frees it; null without memory.
+/// Copies the text into memory from `sqlite3_malloc`, for SQLite to free. Returns null if out of memory.
 pub fn text(text: &str) -> *mut c_char {
     let Some(Functions { malloc: Some(malloc), .. }) = table() else {
         return ptr::null_mut();

@@ -1,7 +1,9 @@
 //! Turns: the provisional writes of workers, in the groups of the process that runs their node.
 //!
-//! A *turn* is one statement of a worker in such a group. The worker runs SQLite. A thread in the node's process is a
-//! member of the group in its place: it queues, serves pages, takes the changed ones and passes the result back.
+//! A *worker* is a process that uses a node which another process on the machine runs. A *turn* is one
+//! statement of a worker in a group of the node's process. The worker runs SQLite, while a thread in the
+//! node's process joins the group on its behalf: it queues, serves pages, receives the changed ones and
+//! returns the result.
 //!
 //! | Module | Process | Job |
 //! |---|---|---|
@@ -11,7 +13,7 @@
 //! | `link` | the worker | one connection, with its keep-alives and its limits for a silent node |
 //! | `choice` | the worker | when to ask for a turn, and the idle connections |
 //! | `turn` | the worker | the pages and calls of one turn |
-//! | `writer` | the worker | one SQLite connection, which goes on by itself if the node is lost |
+//! | `writer` | the worker | one SQLite connection, which continues by itself if the node is lost |
 
 mod channel;
 mod choice;

@@ -24,7 +24,8 @@ mod pragma;
 use journal::Journal;
 use methods::{Busy, File, METHODS, RawFile};
 
-/// The name under which the VFS can be asked for. A program with a host may have loaded `libdqlitevfs.so` too.
+/// The name under which the VFS is registered. It differs with a host, because the program may have loaded
+/// `libdqlitevfs.so` too.
 fn own_name() -> &'static CStr {
     if route::has_host() { c"dqlite-embed" } else { c"dqlite" }
 }
@@ -76,7 +77,7 @@ fn path_of(name: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(name))
 }
 
-/// SQLite has no text of its own for this, and nobody could guess the reason.
+/// Refuses to open a file, and prints the reason, which nobody could guess from SQLite's generic message.
 fn refuse(name: &[u8], reason: &str) -> c_int {
     messages::print(format_args!("{}: {reason}", path_of(name).display()));
     ffi::SQLITE_CANTOPEN
@@ -139,7 +140,7 @@ unsafe extern "C" fn open(
             (RawFile { base: ffi::sqlite3_file { pMethods: ptr::null() }, file: ptr::null_mut() }, code)
         }
     };
-    // SAFETY: SQLite gives `szOsFile` bytes, aligned, and null or a place for the flags.
+    // SAFETY: `to` points to `szOsFile` aligned bytes, and `out_flags` is null or writable.
     unsafe {
         to.cast::<RawFile>().write(raw);
         if let Some(out) = out_flags.as_mut() {
@@ -149,18 +150,20 @@ unsafe extern "C" fn open(
     code
 }
 
-/// Closes a file of the VFS below if it is a stub, too long to be read as one. Returns whether it is.
+/// Closes a file of the underlying VFS if it looks like a stub but is too long for one. Returns whether it
+/// did.
 ///
 /// # Safety
 /// The VFS below has opened `file`.
 unsafe fn close_stub(path: &Path, file: *mut ffi::sqlite3_file) -> bool {
-    // A database is made of pages: the VFS below, which may be the program's, gets no call about one.
+    // Skip files whose size could be a whole number of pages. The underlying VFS may be the program's own,
+    // and should see no extra calls for a real database.
     if !std::fs::metadata(path).is_ok_and(|found| found.len() > stub::BYTES_MAX && found.len() % 1024 != 0) {
         return false;
     }
     let mut start = vec![0; START_BYTES];
-    // SAFETY: the file's own methods, and a buffer of that length. They close a descriptor only when no lock is lost with
-    // it.
+    // SAFETY: these are the file's own methods, and the buffer has that length. The methods close a
+    // descriptor only when that loses no lock.
     unsafe {
         let Some(ffi::sqlite3_io_methods { xRead: Some(read), xClose: Some(close), .. }) =
             (*file).pMethods.as_ref()
@@ -178,19 +181,21 @@ unsafe fn close_stub(path: &Path, file: *mut ffi::sqlite3_file) -> bool {
 fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
     let path = path_of(name);
     if route::has_host() {
-        // The program has not asked for other stubs: a file of its users must not make it dial.
+        // Accept only stubs of embedded nodes. The program has not opted in to others, and a user-supplied
+        // file must not make it open network connections.
         if let Some(content) = stub::read(path)
             && let Ok(target) = Target::parse(&stub::decode(&content), path.parent().unwrap_or(path))
             && target.directory.is_some()
         {
-            // Equal stubs of two nodes are no copies.
+            // Do not warn of copies: identical stubs of two nodes open different databases.
             marker::record(path, &content);
             return Ok(Some(target));
         }
     } else if stub::is_url(name) {
         return Target::parse(&String::from_utf8_lossy(name), Path::new("")).map(Some);
     } else if let Some(content) = stub::read(path) {
-        // Before the cluster is asked: programs take its absence for a damaged file.
+        // Write the marker before contacting the cluster, since programs mistake an unreachable cluster for a
+        // damaged file.
         let target = Target::parse(&stub::decode(&content), path.parent().unwrap_or(path));
         match &target {
             Ok(Target { directory: Some(_), .. }) => _ = marker::record(path, &content),
@@ -199,7 +204,7 @@ fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
         return target.map(Some);
     }
     marker::check_local(path)?;
-    // Its journal would be taken for one of ours.
+    // The local file's journal would be mistaken for the stub's in-memory journal.
     if names::is_open(name) {
         return Err("the stub that had this name is still in use here: close its database first".to_owned());
     }
@@ -234,7 +239,8 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     if flags & ffi::SQLITE_OPEN_SUPER_JOURNAL != 0 && stub::is_url(name) {
         return Some(Ok(File::SuperJournal));
     }
-    // Others are files, also beside a stub: after a crash, ordinary databases of the transaction look for them.
+    // Other super-journals are real files, even next to a stub: after a crash, the transaction's ordinary
+    // databases look for them.
     if flags & ffi::SQLITE_OPEN_MAIN_JOURNAL != 0 && names::is_journal(name) {
         return Some(Ok(File::Journal(Journal::default())));
     }
@@ -244,11 +250,12 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
 unsafe extern "C" fn delete(vfs: *mut ffi::sqlite3_vfs, name: *const c_char, sync: c_int) -> c_int {
     // SAFETY: SQLite passes a C string.
     let text = unsafe { name_of(name) }.unwrap_or_default();
-    // What lies beside a stub is no journal of it. A failure here would be one of a COMMIT that has succeeded.
+    // A stub's journal is in memory, so a file of that name is not ours to delete. An error here would also
+    // fail a COMMIT that has already succeeded.
     if stub::is_url(text) || names::is_journal(text) {
         return ffi::SQLITE_OK;
     }
-    // SAFETY: as SQLite called.
+    // SAFETY: SQLite's arguments are passed on unchanged.
     unsafe { below::delete(vfs, name, sync) }
 }
 
@@ -265,7 +272,7 @@ unsafe extern "C" fn access(
         *answer = 0;
         return ffi::SQLITE_OK;
     }
-    // SAFETY: as SQLite called.
+    // SAFETY: SQLite's arguments are passed on unchanged.
     unsafe { below::access(vfs, name, flags, answer) }
 }
 
@@ -281,7 +288,7 @@ unsafe extern "C" fn full_pathname(
         if usize::try_from(capacity).unwrap_or(0) <= text.len() {
             return ffi::SQLITE_CANTOPEN;
         }
-        // SAFETY: `out` has room for so many bytes, and the text is shorter.
+        // SAFETY: `out` has `capacity` bytes, and the text is shorter.
         unsafe {
             ptr::copy_nonoverlapping(text.as_ptr(), out.cast(), text.len());
             out.add(text.len()).write(0);
@@ -289,7 +296,7 @@ unsafe extern "C" fn full_pathname(
         return ffi::SQLITE_OK;
     }
     let _must_not_reach_c = catch_unwind(|| marker::note_link(path_of(text)));
-    // SAFETY: as SQLite called.
+    // SAFETY: SQLite's arguments are passed on unchanged.
     let code = unsafe { below::full_pathname(vfs, name, capacity, out) };
     if code & 0xff != ffi::SQLITE_OK
         && let Some(advice) = node_folder::explain_denial(path_of(text))

@@ -1,5 +1,5 @@
-//! Tests of other projects, unchanged, on a cluster: each database in memory and each new file becomes a database there.
-//! `DQLITE_TEST_SERVERS` names the servers. Never part of a release.
+//! Runs the unchanged tests of other projects on a cluster, by diverting every in-memory database and every
+//! new file to it. `DQLITE_TEST_SERVERS` names the servers. Never part of a release.
 #![expect(unsafe_code, reason = "names come from SQLite")]
 
 use std::ffi::{CStr, CString, c_char};

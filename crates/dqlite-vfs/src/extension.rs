@@ -6,8 +6,8 @@ use std::ffi::{c_char, c_int, c_void};
 use dqlite_vfs_core::{self as vfs, Functions};
 use libsqlite3_sys as ffi;
 
-/// Entry point as an extension: `.load libdqlitevfs`, `load_extension("libdqlitevfs")`. All later connections of the
-/// process know stubs.
+/// The extension's entry point: `.load libdqlitevfs`, `load_extension("libdqlitevfs")`. All connections that
+/// the process opens afterwards can open stubs.
 ///
 /// # Safety
 /// Called by SQLite.
@@ -17,7 +17,8 @@ pub unsafe extern "C" fn sqlite3_dqlitevfs_init(
     _error: *mut *mut c_char,
     table: *const *mut c_void,
 ) -> c_int {
-    // SAFETY: SQLite gives its table. That of an older release is shorter, but lacks only the function that is skipped.
+    // SAFETY: SQLite passes its function table. An older release has a shorter table, but it lacks only the
+    // function that is skipped.
     let functions = unsafe {
         let version: Option<unsafe extern "C" fn() -> c_int> =
             std::mem::transmute(vfs::extension_function(table, c"sqlite3_libversion_number"));
@@ -28,7 +29,7 @@ pub unsafe extern "C" fn sqlite3_dqlitevfs_init(
         })
     };
     let Some(functions) = functions else { return ffi::SQLITE_ERROR };
-    // SAFETY: they are those of the calling SQLite, which stays.
+    // SAFETY: the functions belong to the calling SQLite, which stays loaded.
     if !unsafe { vfs::set_table(functions) } {
         vfs::print("one SQLite in a process expected, found a second one: only the first opens stubs");
         return ffi::SQLITE_ERROR;

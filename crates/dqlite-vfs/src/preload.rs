@@ -21,7 +21,7 @@ const LIBRARY: &CStr = c"libsqlite3.so.0";
 type OpenV2 = unsafe extern "C" fn(*const c_char, *mut *mut ffi::sqlite3, c_int, *const c_char) -> c_int;
 type Open = unsafe extern "C" fn(*const c_void, *mut *mut ffi::sqlite3) -> c_int;
 
-/// A function of a library. Unlike this library's `dlsym`, it gives the real ones.
+/// Looks up a function in a library. Unlike our replacement for `dlsym`, this never returns a wrapper.
 ///
 /// # Safety
 /// `library` is a handle of `dlopen`.
@@ -54,25 +54,25 @@ fn of_system(name: &CStr) -> *mut c_void {
     }
 }
 
-/// The object of the process that has this address.
+/// The loaded object (executable or shared library) that contains this address.
 fn object_at(address: *const c_void) -> Option<libc::Dl_info> {
     let mut object = MaybeUninit::uninit();
     // SAFETY: any address may be asked about, and an object that is found is described in full.
     unsafe { (libc::dladdr(address, object.as_mut_ptr()) != 0).then(|| object.assume_init()) }
 }
 
-/// A function as the object that called this library sees it without the library, such as a module of Python that has a
-/// SQLite of its own; null if it sees none.
+/// Looks up a function as our caller's shared object would see it without this library; null if there is
+/// none. The caller may be a Python module that has its own SQLite, for example.
 fn of_caller(name: &CStr) -> *mut c_void {
     let mut frames = [std::ptr::null_mut(); 16];
-    // SAFETY: room for so many addresses. Those that are not needed stay null.
+    // SAFETY: the array has 16 elements. The unused ones stay null.
     unsafe { libc::backtrace(frames.as_mut_ptr(), 16) };
     let own = object_at(at_start as *const c_void).map(|object| object.dli_fbase);
     let mut callers = frames.iter().filter_map(|frame| object_at(*frame));
     let Some(caller) = callers.find(|object| Some(object.dli_fbase) != own) else {
         return std::ptr::null_mut();
     };
-    // SAFETY: C strings; the caller's object stays while its call lasts.
+    // SAFETY: the names are C strings, and the caller's object stays loaded during its call.
     unsafe {
         let object = libc::dlopen(caller.dli_fname, libc::RTLD_LAZY | libc::RTLD_NOLOAD);
         if object.is_null() {
@@ -84,11 +84,11 @@ fn of_caller(name: &CStr) -> *mut c_void {
     }
 }
 
-/// The function that the program has called, now that the VFS is registered if it is one of the system's SQLite. Null if
-/// there is none.
+/// Returns the real function that the program meant to call, or null. If it belongs to the system's SQLite,
+/// the VFS is registered first.
 fn called(name: &CStr) -> *mut c_void {
     let system = of_system(name);
-    // SAFETY: a C string. First comes what the whole program sees, as for any call.
+    // SAFETY: the name is a C string. The global scope is searched first, as for any call.
     let mut function = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) };
     if function.is_null() {
         function = of_caller(name);
@@ -102,16 +102,18 @@ fn called(name: &CStr) -> *mut c_void {
     function
 }
 
-/// Registers the VFS in the system's SQLite, unless it is the default one there. Others load the extension.
+/// Registers the VFS in the system's SQLite, unless it is already the default. Any other copy of SQLite has
+/// to load the extension.
 fn register() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // SQLite gives its own table only to an extension, and opening a connection for that would run the program's.
+        // SQLite passes its function table only to extensions, and opening a connection to obtain it would
+        // run the program's extensions too.
         // SAFETY: these are SQLite's functions, and its library is never closed.
         let Some(table) = (unsafe { Functions::by_name(of_system) }) else { return };
         // SAFETY: as above.
         let _is_first = unsafe { vfs::set_table(table) };
-        // In here, so that no other thread opens a stub before the VFS is known.
+        // Register inside the `Once`, so that no other thread opens a stub before the VFS exists.
         vfs::register();
     });
     // The program may have called `sqlite3_shutdown` since.
@@ -170,8 +172,9 @@ pub unsafe extern "C" fn sqlite3_open16(name: *const c_void, db: *mut *mut ffi::
     unsafe { transmute::<*mut c_void, Open>(open)(name, db) }
 }
 
-/// PHP binds its extensions so that they do not see preloaded functions, but a VFS that is registered already: there,
-/// and where `DQLITE_EAGER` is set, the program's start does it. Not everywhere: a program may have a SQLite of its own.
+/// Registers the VFS at program start, for PHP and if `DQLITE_EAGER` is set. PHP binds its extensions so that
+/// they bypass preloaded functions, but they do see a VFS that is already registered. This is not done for
+/// all programs, because a program may have its own SQLite.
 extern "C" fn at_start() {
     let program = std::env::current_exe().ok();
     if program.is_some_and(|program| runs_php(&program)) || std::env::var_os("DQLITE_EAGER").is_some() {

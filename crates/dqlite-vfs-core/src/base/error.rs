@@ -1,8 +1,8 @@
-//! What SQLite is told when something fails.
+//! The errors that the VFS reports to SQLite, and what they mean for a transaction.
 
 use dqlite_wire::Error;
 
-/// Codes of SQLite.
+/// SQLite's result codes.
 pub mod code {
     pub const ERROR: i32 = 1;
     pub const BUSY: i32 = 5;
@@ -21,8 +21,8 @@ pub mod code {
     pub const IN_DOUBT: i32 = 7690;
 }
 
-/// A failure: SQLite's code, and a text. SQLite has no room for texts of a VFS: the last one is in `PRAGMA
-/// dqlite_status`.
+/// An SQLite result code and a message. A VFS cannot pass messages to SQLite, so `PRAGMA dqlite_status` shows
+/// the last one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VfsError {
     pub code: i32,
@@ -39,7 +39,7 @@ impl From<Error> for VfsError {
     fn from(error: Error) -> Self {
         let text = error.to_string();
         match error {
-            // The codes of SQLite itself; those of the protocol have more bits.
+            // Pass on only SQLite's own codes. Those that the protocol adds are larger.
             Error::Refused { code, .. } if code & 0xff != 0 && code < 1000 => {
                 Self::new(i32::try_from(code).unwrap_or(code::IOERR), text)
             }
@@ -55,8 +55,8 @@ impl From<Error> for VfsError {
 pub enum Outcome {
     /// It was not committed, and may succeed if it is rolled back and run again. Limit the attempts.
     Retry,
-    /// The commit was sent, and no leader has told its result; or only some attached databases have committed.
-    /// Running it again may apply it twice.
+    /// The commit was sent, but no leader has reported its result; or only some attached databases have
+    /// committed. Running it again may apply it twice.
     MayHaveCommitted,
     /// It failed as it would on a file, for example on a constraint or a full disk.
     Failed,

@@ -1,4 +1,4 @@
-//! Messages for people.
+//! Human-readable messages, which go to stderr or to the host's logger.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -7,10 +7,10 @@ use std::sync::OnceLock;
 /// Set by the host, which then gets the messages in place of stderr.
 pub static PRINT: OnceLock<fn(&str)> = OnceLock::new();
 
-/// Prints a line for people. `eprintln!` would panic where nothing can be printed.
+/// Prints one line. Unlike `eprintln!`, it does not panic if stderr cannot be written.
 pub fn print(text: impl Display) {
     if let Some(print) = PRINT.get() {
-        // Callers are methods of the VFS, and the logger is the program's.
+        // The program's logger may panic, which must not unwind from a VFS method into SQLite.
         let text = text.to_string();
         let _must_not_reach_c = std::panic::catch_unwind(|| print(&text));
         return;

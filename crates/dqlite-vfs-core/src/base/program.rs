@@ -1,27 +1,28 @@
 //! What the VFS asks of the program that calls it.
 
-/// Tells, on any thread, whether SQLite is running a statement of the connection.
+/// Returns whether SQLite is running a statement on the connection. Any thread may call it.
 pub type Probe = Box<dyn Fn() -> bool + Send>;
 
 /// What the statement that asks for a lock is going to do. It decides when the write lock is taken, never what may be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
     Read,
-    /// It is the first read of an explicit transaction, which may write later.
+    /// The first read of an explicit transaction, which may write later.
     Deferred,
-    /// It may only read this database, outside a transaction.
+    /// A write outside a transaction, which may turn out to only read this database.
     MayWrite(StatementKey),
     Write {
-        /// It is a transaction of its own.
+        /// The statement is a transaction by itself (autocommit).
         is_single: bool,
     },
 }
 
-/// Stands for statements with the same kind and target.
+/// Identifies statements of the same kind and with the same target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatementKey {
     pub hash: u64,
-    /// If one of them writes a database, the next one will. `CREATE TABLE IF NOT EXISTS` will not.
+    /// If one such statement has written a database, the next one will too. This is false for
+    /// `CREATE TABLE IF NOT EXISTS`, for example.
     pub writes_again: bool,
 }
 
@@ -30,10 +31,10 @@ pub trait Program {
     /// What its running statement is going to do.
     fn intent(&self) -> Intent;
 
-    /// Asks its busy handler whether to go on waiting; false if it has none.
+    /// Asks the program's busy handler whether to keep waiting; false if there is none.
     fn busy(&mut self) -> bool;
 
-    /// Tells whether a statement is running, until the write lock is given up.
+    /// Returns a probe for running statements, which is valid until the write lock is released.
     fn probe(&self) -> Probe;
 
     /// A number for its SQLite connection, if that is known.

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use crate::base::error::{VfsError, code};
 use crate::base::program::Program;
 
-/// How long one try waits for the write lock. Then the program's busy handler is asked.
+/// How long one attempt waits for the write lock before the program's busy handler is called.
 pub const LOCK_ATTEMPT: Duration = Duration::from_millis(50);
 
 pub struct BusyWait {
-    /// How long to wait for a program without a busy handler.
+    /// How long to wait if the program has no busy handler.
     limit: Duration,
-    /// Whether the program has a busy handler that ever said to go on.
+    /// Whether the program's busy handler has ever asked to keep waiting.
     has_handler: bool,
 }
 
@@ -24,7 +24,8 @@ impl BusyWait {
         self.has_handler
     }
 
-    /// Tries to get a lock. SQLite asks a busy handler between its tries by itself; for a program without one this waits.
+    /// Tries to take a lock. If the program has a busy handler, SQLite does the retrying. Otherwise this
+    /// retries until the time limit.
     pub fn retry(
         &mut self,
         program: &mut dyn Program,

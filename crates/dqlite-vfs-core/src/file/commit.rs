@@ -12,8 +12,8 @@ impl MainFile {
     /// SQLite has written all pages of a transaction, or of its rollback.
     pub fn commit(&mut self, program: &dyn Program) -> Result<(), VfsError> {
         self.commit_writes().map_err(|error| {
-            // After a COMMIT that finds the database locked, SQLite keeps the transaction open, and the program may
-            // repeat the COMMIT. But this transaction is lost.
+            // If a COMMIT fails with `SQLITE_BUSY`, SQLite keeps the transaction open so that the program can
+            // repeat the COMMIT. This transaction is lost, though, so report a rollback instead.
             let repeats = error.code & 0xff == code::BUSY
                 && matches!(program.intent(), Intent::Read | Intent::Deferred);
             VfsError { code: if repeats { code::ABORT_ROLLBACK } else { error.code }, ..error }
@@ -31,13 +31,14 @@ impl MainFile {
         }
         let Transaction::Writing(writes) = &mut self.transaction else { return Ok(()) };
         let Some(first) = writes.get(1).filter(|first| !self.shown.is_rollback(first)) else { return Ok(()) };
-        // SQLite has only "disk I/O error" for a failure, and no retry helps.
+        // Print the reason: SQLite will only report "disk I/O error", and retrying will not help.
         let converted =
             convert::convert(writes, self.page_size).inspect_err(|it| messages::print(&it.text))?;
         let is_converted = converted.is_some();
-        // After a restore from a file in WAL mode: with that page 1 in its cache SQLite would look for a WAL.
+        // This is false after a restore from a file in WAL mode. SQLite must not keep that page 1 cached, or
+        // it would look for a WAL.
         let is_as_shown = first.get(header::FORMATS..header::RESERVED) == Some(&[1, 1]);
-        // SQLite cuts the file after the commit: its new size is in page 1.
+        // SQLite truncates the file only after the commit, so take the new size from page 1.
         let counter = field(first, header::COUNTER);
         let n_pages = field(first, header::PAGE_COUNT);
         if writes.is_deletion()? {
@@ -52,7 +53,7 @@ impl MainFile {
         let n_pages = writes.n_pages();
         let mut pages = std::mem::take(writes).into_pages();
         self.shown.note_written(counter, pages.get_mut(&1).map(|first| &mut **first));
-        // The leader ends the transaction, whatever comes of it.
+        // The leader ends the transaction whether or not the commit succeeds.
         self.transaction = Transaction::Unreadable;
         self.source.leader().watch(None);
         self.send_commit(n_pages, pages)?;
@@ -67,7 +68,7 @@ impl MainFile {
         Ok(())
     }
 
-    /// A commit that leaves no page deletes the database.
+    /// Sends the commit to the leader. A page count of 0 deletes the database.
     pub(super) fn send_commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
         let source = &mut self.source;
         let committed =

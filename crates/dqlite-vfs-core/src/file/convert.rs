@@ -1,4 +1,4 @@
-//! Conversion of a commit that has another page size than the database, or reserved bytes.
+//! Converts a commit whose page size differs from the database's, or whose pages have reserved bytes.
 //!
 //! The backup API and VACUUM copy their source byte by byte over a file, whatever its pages were before. Such a commit
 //! has the whole database, so its b-trees can be repacked without asking the leader for a page.
@@ -11,10 +11,11 @@ use dqlite_formats::btree::{Checked, Pages, header};
 use super::writes::{Writes, check_size};
 use crate::base::error::{VfsError, code};
 
-/// The same database in pages of `page_size` bytes, with a notice for people. `None` if it has such pages already.
+/// Repacks the database into pages of `page_size` bytes, and returns it with a notice for the user. `None` if
+/// no conversion is needed.
 pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String)>, VfsError> {
     let Some(first) = writes.get(1) else { return Ok(None) };
-    // The leader refuses what is no database.
+    // If this is not a database, leave it to the leader to refuse it.
     let Some(size) = header::page_size(first) else { return Ok(None) };
     let reserved = header::reserved_bytes(first);
     if (size, reserved) == (page_size, 0) {
@@ -42,7 +43,7 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
             error.text
         })
     };
-    // The count sizes an allocation.
+    // Check first that the last page exists, because the page count determines the size of an allocation.
     read(source.count.max(1))
         .and_then(|_| dqlite_formats::btree::repack(source, page_size, &mut write))
         .map_err(|text| VfsError::new(code, format!("the database cannot be converted {change}: {text}")))?;
@@ -50,7 +51,7 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
     Ok(Some((Writes::new(n_pages, pages), format!("the database is converted {change}"))))
 }
 
-/// A page of `size` bytes out of the file that `writes` has in parts of `part_size` bytes.
+/// Reads a page of `size` bytes from the file that `writes` holds in chunks of `part_size` bytes.
 fn read(writes: &Writes, part_size: u32, size: u32, page: u32) -> Checked<Arc<[u8]>> {
     let start = u64::from(page.saturating_sub(1)) * u64::from(size);
     let part_size = u64::from(part_size);

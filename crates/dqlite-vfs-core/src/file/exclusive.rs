@@ -1,9 +1,11 @@
-//! Exclusive locking mode: of all connections that ask for it, one has the database, from its first write until it
-//! closes. Programs keep a second instance out that way. Other writers cannot be kept out: after one of them, the next
-//! transaction fails, since the program may rely on what it has read.
+//! Exclusive locking mode. Among the connections that use this mode, one owns the database from its first
+//! write until it closes. Programs use this to keep out a second instance of themselves. Writers in normal
+//! mode cannot be kept out. After one has written, the owner's next transaction fails, since the program may
+//! rely on what it read earlier.
 //!
-//! Each commit ends the database's write lock, so this holds that of a companion database, which is never written and
-//! so never stored. SQLite itself stays in normal mode, and its cache stays right whoever writes.
+//! Every commit releases the database's write lock, so the owner holds the write lock of a companion database
+//! instead, which is never written and therefore never stored. SQLite itself stays in normal mode, so its
+//! cache stays correct when others write.
 
 use std::time::{Duration, Instant};
 
@@ -14,10 +16,10 @@ use crate::pages::version::Version;
 use crate::session::{EXACT, LeaderSession};
 use crate::stubs::target::Target;
 
-/// Follows the database's name in that of its companion.
+/// Appended to a database's name to form the name of its companion.
 const SUFFIX: &str = ".dqlite-exclusive";
 
-/// How long the lock counts as held without asking, on one leader.
+/// How long we assume that the lock is still held without asking, as long as the leader stays the same.
 const TRUSTED: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -25,12 +27,14 @@ pub struct Exclusive {
     companion: Option<LeaderSession>,
     /// When the lock was last confirmed, and how often the database's session had connected by then.
     held: Option<(Instant, u64)>,
-    /// The version with which the last transaction ended; `None` before the first, and where a leader took it along.
+    /// The version at the end of the last transaction. `None` before the first, or if it was lost with a
+    /// leader.
     last: Option<Version>,
 }
 
 impl Exclusive {
-    /// Takes the lock for the database of `session`, or confirms it: it is lost with a leader.
+    /// Takes the lock for the database of `session`, or confirms that it is still held: a leader change loses
+    /// it.
     pub fn hold(&mut self, session: &LeaderSession) -> Result<(), VfsError> {
         let connects = session.counts().connects;
         let is_trusted = self.held.is_some_and(|(at, then)| then == connects && at.elapsed() < TRUSTED);
@@ -49,7 +53,7 @@ impl Exclusive {
                 })?)
             }
         };
-        // The leader rolls an idle holder back only for those who wait in its queue.
+        // Do not wait at the leader: it would roll back the idle holder in favour of a queued waiter.
         match companion.begin(EXACT, Duration::ZERO) {
             Ok(()) => {
                 self.held = Some((Instant::now(), connects));
@@ -66,24 +70,27 @@ impl Exclusive {
         }
     }
 
-    /// Refuses the first read while another connection has the lock. Readers do not keep it: on a file they share one.
+    /// Refuses the first read while another connection holds the lock. A reader does not keep the lock,
+    /// because readers of an ordinary file can share it.
     pub fn admit_reader(&mut self, session: &LeaderSession) -> Result<(), VfsError> {
         if self.last.is_some() || self.held.is_some() {
             return Ok(());
         }
         match self.hold(session) {
             Err(error) if error.code == code::BUSY => return Err(error),
-            // A program that may only read cannot ask. `check_begin` tells it of a writer.
+            // A read-only program may not request the lock. It learns of a writer from `check_begin`.
             Ok(()) | Err(_) => self.release(),
         }
         Ok(())
     }
 
-    /// A transaction begins on this version. Fails, once, if the last one ended with another: on a file it could not.
+    /// Called when a transaction begins on `version`. Fails once if the database has changed since the last
+    /// transaction, which could not happen with an ordinary file.
     pub fn check_begin(&mut self, version: Option<Version>) -> Result<(), VfsError> {
         let differs = |(last, now): (Version, Version)| match now.has_content_of(&last) {
             Some(is_same) => !is_same,
-            // Leaders of earlier releases give no digest, and each has numbers of its own.
+            // Leaders of earlier releases send no digest, and version numbers are only comparable on one
+            // leader.
             None => last.id.0 == now.id.0 && last.id.1 != now.id.1,
         };
         if !std::mem::replace(&mut self.last, version).zip(version).is_some_and(differs) {
@@ -101,7 +108,7 @@ impl Exclusive {
     }
 
     fn release(&mut self) {
-        // Else the next holder may ask before the leader has noticed the end of the connection.
+        // Release explicitly, or the next holder might ask before the leader notices the closed connection.
         if let (Some(mut companion), Some(_)) = (self.companion.take(), self.held.take()) {
             let _ends_with_the_connection_anyway = companion.end();
         }

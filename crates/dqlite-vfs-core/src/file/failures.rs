@@ -1,4 +1,5 @@
-//! What a main file has told SQLite of its failures, for `PRAGMA dqlite_status` and `PRAGMA dqlite_last_code`.
+//! The failures that a main file has reported to SQLite, for `PRAGMA dqlite_status` and
+//! `PRAGMA dqlite_last_code`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,7 +13,7 @@ use crate::base::error::{VfsError, code};
 pub struct Failures {
     /// The reason of the last failure, or a notice.
     text: String,
-    /// That failure has ended the open transaction: later ones follow from it.
+    /// That failure ended the open transaction, so later failures are only its consequences.
     is_final: bool,
     siblings: Siblings,
 }
@@ -34,7 +35,7 @@ impl Failures {
         self.text = text;
     }
 
-    /// Returns the code for SQLite.
+    /// Records a failure, and returns the code to report to SQLite.
     pub fn report(&mut self, error: &VfsError, transaction: &Transaction) -> i32 {
         // SQLite repeats the statement, and the program learns nothing of it.
         if error.code == code::SCHEMA {
@@ -53,7 +54,8 @@ impl Failures {
 
 static CONNECTIONS: Mutex<BTreeMap<usize, Weak<Shared>>> = Mutex::new(BTreeMap::new());
 
-/// SQLite uses a connection on one thread at a time.
+/// The state that siblings share. Relaxed ordering suffices, as SQLite uses a connection on one thread at a
+/// time.
 #[derive(Default)]
 struct Shared {
     commits: AtomicU32,
@@ -73,7 +75,8 @@ pub struct Siblings {
 }
 
 impl Siblings {
-    /// The file takes a lock, and has no write lock yet. With a shared cache, its connection can change.
+    /// Called when the file takes a lock while it has no write lock. With a shared cache, the connection may
+    /// differ between calls.
     pub fn begin(&mut self, connection: Option<usize>) {
         if connection != self.connection
             && let Some(key) = connection

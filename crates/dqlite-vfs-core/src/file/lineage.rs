@@ -1,9 +1,9 @@
-//! Lineage: whether the version of a transaction belongs to the same history as that of the last one. Only then does a
-//! schema cookie stand for one schema.
+//! Tracks whether a transaction's version belongs to the same history as the previous transaction's. Only
+//! then do equal schema cookies imply equal schemas.
 
 use crate::pages::version::{ReplicaVersion, Version};
 
-/// Where a version came from. All versions of one origin have one history.
+/// Where a version came from. All versions from one origin share a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The number of a session's connection to a leader.
@@ -22,9 +22,10 @@ impl From<ReplicaVersion> for Origin {
 pub(super) struct Lineage {
     /// The last version of which SQLite may have parsed the schema.
     last: Option<(Origin, Version)>,
-    /// The origin before that one, if both have one history. Reads and writes alternate between the two.
+    /// The previous origin, if it shares its history with the last one. Reads and writes alternate between
+    /// the two.
     twin: Option<Origin>,
-    /// An origin on the local node, and a version of a leader that it has had.
+    /// An origin on the local node, and a leader's version that the node is known to have had.
     proof: Option<(Origin, Version)>,
 }
 
@@ -47,12 +48,14 @@ impl Lineage {
         self.twin == Some(origin) || self.last.is_some_and(|last| last.0 == origin)
     }
 
-    /// While others write, two transactions may never have the same content.
+    /// Records that a local origin shares the leader's history. Comparing digests is not enough: while others
+    /// are writing, two consecutive transactions may never see the same content.
     pub(super) fn note_proof(&mut self, own: Origin, theirs: Version) {
         self.proof = Some((own, theirs));
     }
 
-    /// A commit has made this version. On the next leader too, it was made on the same content.
+    /// Records the version that a commit created. It continues the history even if the commit went to a new
+    /// leader, because it was applied to the same content.
     pub(super) fn note_commit(&mut self, origin: Origin, version: Version) {
         self.last = Some((origin, version));
     }

@@ -17,7 +17,7 @@ struct Lockless;
 
 impl Program for Lockless {
     fn intent(&self) -> Intent {
-        // SQLite would not tell of the rollback that has to end an early lock.
+        // Never lock early: SQLite would not report the rollback that has to release the lock.
         Intent::Read
     }
 
@@ -33,7 +33,8 @@ impl Program for Lockless {
 impl MainFile {
     pub fn lock(&mut self, level: Lock, program: &mut dyn Program) -> Result<(), VfsError> {
         let before = self.transaction.lock();
-        // Programs on other stubs keep the codes that they know.
+        // Track siblings only for embedded nodes. Programs that use other stubs rely on the plain error
+        // codes.
         if before < Lock::Reserved && self.source.target().directory.is_some() {
             self.failures.siblings().begin(program.connection());
         }
@@ -64,7 +65,8 @@ impl MainFile {
         Ok(())
     }
 
-    /// A COMMIT without changes here may store elsewhere what it has read, and SQLite would then ignore a later failure.
+    /// Confirms a provisional version before a COMMIT that changes nothing in this database. The transaction
+    /// may store what it read in another database, and SQLite would then ignore a later failure here.
     fn confirm(&mut self, program: &dyn Program) -> Result<(), VfsError> {
         if !self.source.target().is_provisional
             || !matches!(program.intent(), Intent::Read | Intent::Deferred)
@@ -74,8 +76,9 @@ impl MainFile {
         self.source.leader().confirm().map_err(|error| VfsError { code: code::IOERR, ..error })
     }
 
-    /// A statement that began as a read writes after all. It has done nothing yet, so after a conflict SQLite can begin it
-    /// again: for a busy handler by itself, and otherwise as after a change of the schema.
+    /// Takes the write lock for a statement that began as a read. The statement has done nothing yet, so
+    /// SQLite can restart it after a conflict. With a busy handler, SQLite does that by itself. Without one,
+    /// we make it do so by reporting a schema change.
     fn upgrade_or_restart(&mut self, key: StatementKey, program: &mut dyn Program) -> Result<(), VfsError> {
         self.known_writes.add(key);
         self.transaction = Transaction::Reading;
@@ -89,7 +92,7 @@ impl MainFile {
         })
     }
 
-    /// Takes a lock that SQLite would have asked for, if it took any.
+    /// If SQLite takes no locks on this file, takes the lock that it would have requested.
     pub(super) fn lock_if_lockless(&mut self, level: Lock) -> Result<(), VfsError> {
         if self.is_lockless { self.lock(level, &mut Lockless) } else { Ok(()) }
     }
@@ -97,7 +100,8 @@ impl MainFile {
     fn begin_transaction(&mut self, program: &mut dyn Program) -> Result<(), VfsError> {
         self.failures.note_begin();
         self.source.session()?.leave_earlier_node()?;
-        // Without a handler that takes `sqlite3_prepare_v2`. Bindings use it, but an old program on a stub may not.
+        // Without a busy handler, a restart requires `sqlite3_prepare_v2`. Bindings use it, but an old
+        // program that opens a stub may not.
         let can_restart = self.busy.has_handler() || self.source.target().directory.is_some();
         let intent = if self.is_read_only() {
             Intent::Read
@@ -116,7 +120,7 @@ impl MainFile {
                 self.busy.retry(program, || self.source.leader().begin_write(is_single, LOCK_ATTEMPT))?;
             }
             Intent::Write { is_single } => {
-                // First, so that the holder does not wait for one who waits for it.
+                // Take the exclusive lock before the write lock, to avoid a deadlock with its current holder.
                 self.exclude_others(program)?;
                 self.busy.retry(program, || self.source.session()?.begin_write(is_single, LOCK_ATTEMPT))?;
             }
@@ -174,7 +178,7 @@ impl MainFile {
         }
     }
 
-    /// Ends a transaction that has changed nothing. Fails if what it found is lost.
+    /// Ends a write transaction that changed nothing. Fails if the version that it read has been lost.
     pub fn end_write(&mut self) -> Result<(), VfsError> {
         self.transaction = match self.transaction {
             Transaction::Undecided(_) => {
@@ -201,7 +205,8 @@ const KNOWN_WRITES_MAX: usize = 64;
 pub struct KnownWrites(VecDeque<StatementKey>);
 
 impl KnownWrites {
-    /// `can_restart`: SQLite is known to begin a change of rows again after a conflict.
+    /// Turns `MayWrite` into `Write` if the statement should begin with the write lock. `can_restart` means
+    /// that SQLite is known to restart a row-changing statement after a conflict.
     pub fn resolve(&self, intent: Intent, can_restart: bool) -> Intent {
         match intent {
             Intent::MayWrite(key) if self.0.contains(&key) || (key.writes_again && !can_restart) => {
@@ -218,7 +223,7 @@ impl KnownWrites {
         self.0.push_back(key);
     }
 
-    /// A statement has got the write lock.
+    /// Called when a statement has taken the write lock. Forgets statements that are unlikely to write again.
     pub fn note_locked(&mut self) {
         self.0.retain(|key| key.writes_again);
     }

@@ -12,10 +12,10 @@ use crate::session::EXACT;
 /// In the order in which SQLite matches abbreviations.
 const JOURNAL_MODES: [&str; 6] = ["delete", "persist", "off", "truncate", "memory", "wal"];
 
-/// What becomes of a PRAGMA.
+/// How a PRAGMA is to be handled.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// SQLite runs it.
+    /// SQLite runs it as usual.
     Pass,
     /// SQLite runs it with the value 0, which changes nothing.
     PassZero,
@@ -57,7 +57,8 @@ impl MainFile {
         writes.mark_deletion(field(self.source.page(1)?, header::USER_VERSION)).map(Answer::SetUserVersion)
     }
 
-    /// SQLite gives a VFS no way to answer with an integer, so the position is a text.
+    /// Handles `PRAGMA dqlite_wait`. The position is returned as text, because a VFS cannot return an
+    /// integer.
     fn wait(&mut self, argument: &str, program: &dyn Program) -> Result<Answer, VfsError> {
         if self.transaction.lock() > Lock::None || program.intent() != Intent::Read {
             let text = "dqlite_wait: not possible within a transaction, which would never see the change";
@@ -67,8 +68,9 @@ impl MainFile {
         Ok(position.map_or(Answer::Pass, |position| Answer::Text(position.to_string())))
     }
 
-    /// The journal is in memory, and commits are atomic, whatever the mode. SQLite cannot have `wal` here, and with `off`
-    /// a failed statement could damage the database for all programs: those two are only answered.
+    /// In every mode, the journal is in memory and commits are atomic. Two modes are reported but never
+    /// passed to SQLite: `wal` cannot work here, and with `off` a failed statement could corrupt the database
+    /// for all programs.
     fn set_journal_mode(&mut self, value: Option<&str>) -> Answer {
         match value.and_then(|value| JOURNAL_MODES.into_iter().find(|mode| mode.starts_with(value))) {
             Some("wal") => {
@@ -82,7 +84,7 @@ impl MainFile {
         self.journal_mode.map_or(Answer::Pass, |mode| Answer::Text(mode.to_owned()))
     }
 
-    /// SQLite never learns of exclusive mode, in which it would leave the change counter as it is.
+    /// Exclusive mode is never passed to SQLite, which would stop updating the change counter.
     fn set_locking_mode(&mut self, value: Option<&str>) -> Answer {
         match value {
             Some("exclusive") => drop(self.exclusive.get_or_insert_default()),
@@ -92,7 +94,8 @@ impl MainFile {
         if self.exclusive.is_some() { Answer::Text("exclusive".to_owned()) } else { Answer::Pass }
     }
 
-    /// Another size is ignored, as in WAL mode. SQLite would keep the wish for the next VACUUM, which would fail.
+    /// Ignores a different page size, as WAL mode does. Otherwise SQLite would remember it for the next
+    /// VACUUM, which would fail.
     fn set_page_size(&mut self, value: &str) -> Answer {
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
         let is_valid = |size: &u32| size.is_power_of_two() && (512..=65536).contains(size);
@@ -106,8 +109,8 @@ impl MainFile {
         Answer::PassZero
     }
 
-    /// SQLite switches auto-vacuum on only in an empty file, and a new database of a cluster has a page already. So this
-    /// commits the header that SQLite would have.
+    /// SQLite enables auto-vacuum only in an empty file, but a new database in a cluster already has one
+    /// page. So this commits the header that SQLite would have written.
     fn set_auto_vacuum(&mut self, value: &str, program: &mut dyn Program) -> Result<Answer, VfsError> {
         let is_incremental = match (value, integer(value)) {
             ("full", _) | (_, Some(1)) => false,

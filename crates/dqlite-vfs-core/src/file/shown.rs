@@ -1,7 +1,7 @@
 //! The fields of page 1 by which SQLite decides whether its cached pages and schema are still valid.
 //!
-//! Invariant: the change counter that SQLite is shown never names two contents, and grows when the current version is not
-//! the one that it saw last.
+//! Invariant: a change counter shown to SQLite never identifies two different contents. It increases whenever
+//! the current version differs from the one that SQLite saw last.
 
 use dqlite_formats::btree::header::{self, COOKIE, field, set_field};
 
@@ -16,7 +16,7 @@ pub struct ShownHeader {
 }
 
 impl ShownHeader {
-    /// A transaction begins.
+    /// Called when a transaction begins. Advances the counter if the version has changed.
     pub fn note_version(&mut self, version: Option<Version>) {
         // The leader and the local node have different numbers for one version.
         if !std::mem::replace(&mut self.version, version)
@@ -32,7 +32,8 @@ impl ShownHeader {
         self.cookie.doubt();
     }
 
-    /// Changes `part`, which begins at `within` in page 1. `stored_cookie` is `None` if SQLite has written that page.
+    /// Patches the header fields in `part`, which starts at offset `within` of page 1. `stored_cookie` is
+    /// `None` if SQLite has written that page.
     pub fn show(&mut self, part: &mut [u8], within: usize, stored_cookie: Option<u32>) {
         header::present(part, within, self.counter);
         if let Some(stored) = stored_cookie {
@@ -45,7 +46,8 @@ impl ShownHeader {
         field(first, header::COUNTER) == self.counter
     }
 
-    /// SQLite commits with this counter, which stands for its pages also if the commit fails. `first` becomes the page 1 to store.
+    /// Records the counter with which SQLite is committing. It identifies SQLite's pages even if the commit
+    /// fails. Also converts `first` into the page 1 to store.
     pub fn note_written(&mut self, counter: u32, first: Option<&mut [u8]>) {
         self.counter = counter;
         self.version = None;
@@ -68,11 +70,11 @@ impl ShownHeader {
 /// stored cookie is not affected.
 #[derive(Debug, Default)]
 pub struct Cookie {
-    /// What is added to the stored one.
+    /// The amount added to the stored cookie.
     shift: u32,
-    /// The highest one that SQLite has seen or written.
+    /// The highest cookie that SQLite has seen or written.
     highest: u32,
-    /// The stored one may not go on from those before.
+    /// The next stored cookie may come from a different history than the earlier ones.
     is_doubted: bool,
 }
 

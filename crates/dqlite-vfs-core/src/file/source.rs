@@ -1,4 +1,5 @@
-//! The source of a main file's version: the local node, or the leader. A transaction can move from the first to the second.
+//! Where a main file reads its version: on the local node or at the leader. A transaction can move from the
+//! local node to the leader.
 
 use super::lineage::{Lineage, Origin};
 use crate::base::error::{VfsError, code};
@@ -14,7 +15,7 @@ pub struct Source {
     leader: Writer,
     local: LocalReads,
     lineage: Lineage,
-    /// The last transaction that read first went on to write.
+    /// The last transaction that began as a read was upgraded to a write.
     has_upgraded: bool,
     /// The current version may belong to another history than the last one.
     is_doubted: bool,
@@ -55,7 +56,7 @@ impl Source {
         let session = self.leader.session_mut()?;
         let is_suitable = match intent {
             Intent::Read => true,
-            // The move to the leader costs a round trip.
+            // Avoid the local node if a write is likely, since moving to the leader costs a round trip.
             Intent::Deferred => {
                 let may_write = std::mem::take(&mut self.has_upgraded) || session.expects_write();
                 !may_write || session.target().allows_any_age
@@ -68,7 +69,8 @@ impl Source {
             return Ok(true);
         }
         if !session.is_connected() {
-            // A writer needs a connection of its own, but none can be made without a node.
+            // A writer should have its own connection. It borrows a claimed one only if there is no local
+            // node through which to open a new one.
             session.borrow_connection(intent == Intent::Read || !self.local.has_node(session.target()));
         }
         self.leave_local_node();
@@ -86,7 +88,7 @@ impl Source {
         self.move_to_leader()
     }
 
-    /// If this fails, the transaction stays where it is.
+    /// Moves a local transaction to the leader. On failure, it stays on the local node.
     fn move_to_leader(&mut self) -> Result<(), VfsError> {
         let Some(version) = self.local.version() else { return Ok(()) };
         let session = self.leader.session_mut()?;
@@ -97,7 +99,8 @@ impl Source {
         Ok(())
     }
 
-    /// The local node cannot supply a page. If the leader has kept the version, later commits do not matter.
+    /// Continues at the leader when the local node cannot supply a page. If the leader has kept our version,
+    /// this works even after later commits.
     fn fall_back_to_leader(&mut self) -> Result<(), VfsError> {
         if !self.leader.session_mut()?.continue_at_position() {
             return self.move_to_leader();
@@ -120,7 +123,7 @@ impl Source {
         self.leader.page(page)
     }
 
-    /// A transaction has got its version.
+    /// Called once the version of a new transaction is known.
     pub fn note_begin(&mut self, intent: Intent) {
         let is_provisional = self.target().is_provisional && matches!(intent, Intent::Write { .. });
         let known = self.version().filter(|version| version.is_committed() || !is_provisional);
@@ -154,8 +157,9 @@ impl Source {
         Some((origin, self.version()?))
     }
 
-    /// A transaction begins. After a doubt at the leader, SQLite reads the schema and repeats its statement. That read has to
-    /// end the doubt: otherwise both would alternate for as long as others write.
+    /// Checks whether a new transaction's schema cookie can be trusted. If it cannot at the leader, SQLite
+    /// rereads the schema and repeats its statement. That read must prove that the local node shares the
+    /// leader's history. Otherwise the read and the statement would alternate for as long as others write.
     fn check_lineage(&mut self) {
         let Some((origin, version)) = self.origin() else { return };
         let is_at_leader = matches!(origin, Origin::Session(_));
@@ -175,12 +179,12 @@ impl Source {
         }
     }
 
-    /// Whether the schema cookie may have come to stand for another schema since the last call.
+    /// Returns whether the schema may have changed since the last call without a change of its cookie.
     pub fn take_schema_doubt(&mut self) -> bool {
         std::mem::take(&mut self.is_doubted)
     }
 
-    /// The answer to `PRAGMA dqlite_status`. `failure` is the file's last one, or empty.
+    /// The result of `PRAGMA dqlite_status`. `failure` is the file's last error message, or empty.
     pub fn status(&mut self, failure: &str) -> String {
         let session = self.leader.session();
         let Counts { connects, begins, reads, commits } = self.leader.counts();

@@ -27,14 +27,16 @@ pub enum Transaction {
     Reading,
     /// The statement may ask for the write lock next.
     Undecided(StatementKey),
-    /// The statement is expected to write, and SQLite has not asked for that yet.
+    /// We hold the write lock because the statement is expected to write, but SQLite has not requested it
+    /// yet.
     LockedEarly,
     Writing(Writes),
     /// A write has failed, and SQLite rolls back.
     Abandoned(Writes),
     /// It has committed, or has ended without a change.
     Ended,
-    /// SQLite's pages fit no version that is available: the commit has failed or was converted, or its version is gone.
+    /// SQLite's cached pages match no available version: the commit failed or was converted, or its version
+    /// is gone.
     Unreadable,
 }
 
@@ -55,7 +57,8 @@ impl Transaction {
         if let Self::Writing(writes) | Self::Abandoned(writes) = self { Some(writes) } else { None }
     }
 
-    /// Whether nobody needs what SQLite writes: the old pages of a rollback, and zeros where the file looks too short.
+    /// Whether SQLite's writes can be discarded. In these states it writes only the old pages of a rollback,
+    /// and zeros where the file looks too short.
     pub fn ignores_writes(&self) -> bool {
         matches!(self, Self::Abandoned(_) | Self::Unreadable)
     }

@@ -6,8 +6,8 @@ use crate::base::error::{VfsError, code};
 use crate::base::{memory, messages};
 use crate::pages::Pages;
 
-/// The largest transaction, in bytes: leaders close the connection of a longer request. On 32 bits there are no
-/// addresses for so many pages and their request.
+/// The largest transaction, in bytes. A leader closes the connection if a request is longer. On 32-bit
+/// systems, the address space could not hold that many pages as well as their request.
 const COMMIT_BYTES_MAX: usize = if usize::BITS == 32 { 1 << 29 } else { 1 << 30 };
 
 #[derive(Debug, Default)]
@@ -17,8 +17,9 @@ pub struct Writes {
     is_vacuum: bool,
     /// SQLite has opened a journal, so it has changed a page.
     has_journal: bool,
-    /// SQLite tells a VFS nothing of savepoints, so `PRAGMA delete_database` writes this random mark as the user version.
-    /// A commit that still has the mark deletes the database.
+    /// The random value that `PRAGMA delete_database` writes as the user version. A commit that still
+    /// contains it deletes the database. A flag would not do, because a VFS is not told about rollbacks to
+    /// savepoints.
     deletion_mark: Option<u32>,
 }
 
@@ -51,14 +52,16 @@ impl Writes {
         self.has_journal = true;
     }
 
-    /// SQLite keeps changed pages to itself until it commits.
+    /// Whether there is no sign of a change. `pages` alone cannot show that, since SQLite holds changed pages
+    /// in its cache until it commits.
     pub fn may_be_empty(&self) -> bool {
         !self.has_journal && self.pages.is_empty()
     }
 
     /// Replaces or adds a page. After a failure the transaction cannot commit.
     pub fn insert(&mut self, page: u32, image: &[u8], page_size: u32) -> Result<(), VfsError> {
-        // Pages that were cut off before come back as zeros. The lock page exists in the numbering only.
+        // Fill any gap with zeros, including pages that were truncated earlier. The lock-byte page is never
+        // stored.
         let lock_page = header::pending_page(page_size);
         for between in (self.n_pages.saturating_add(1)..page).filter(|between| *between != lock_page) {
             self.pages.insert(between, vec![0; image.len()].into());
@@ -76,7 +79,7 @@ impl Writes {
 
     /// Returns the user version that asks for the deletion. `stored` is the one that a rollback would leave.
     pub fn mark_deletion(&mut self, stored: u32) -> Result<u32, VfsError> {
-        // Positive for SQLite.
+        // SQLite reads the user version as a signed number, so clear the top bit.
         let mark = getrandom::u32().map_err(|_| VfsError::new(code::IOERR, "no random numbers"))? >> 1;
         Ok(*self.deletion_mark.get_or_insert(mark ^ u32::from(mark == stored)))
     }
@@ -94,7 +97,7 @@ impl Writes {
     }
 }
 
-/// A page was added. Fails if there may be no further one.
+/// Called after adding a page. Fails if the transaction has reached its size limit, or memory is short.
 pub fn check_size(pages: &Pages, page_size: usize) -> Result<(), VfsError> {
     if pages.len() * (page_size + size_of::<u32>()) < COMMIT_BYTES_MAX {
         return memory::check(page_size);

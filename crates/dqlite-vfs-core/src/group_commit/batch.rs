@@ -1,11 +1,12 @@
 //! Batch: the merged pages of a group's finished statements, on top of the group's transaction.
 //!
-//! Invariants: a statement's result is that of the commit that carries its pages and all that it has read. A flush does
-//! not change what the running statement reads. After a failure nothing more is read or committed.
+//! Invariants: a statement gets the result of the commit that contains its pages and everything that it read.
+//! A flush does not change what the running statement reads. After a failure, nothing more is read or
+//! committed.
 //!
-//! A worker's statement runs in another process, which may outlive this one. So the worker learns each ID before a commit
-//! carries its statement under that ID, and no commit without the statement has an ID that the worker has learnt. The last
-//! ID that it knows therefore decides its outcome.
+//! A worker's statement runs in another process, which may outlive this one. So the worker is told each
+//! commit ID before its statement is sent under that ID, and no commit without the statement uses an ID that
+//! the worker was told. The worker can therefore find its outcome from the last ID that it knows.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
@@ -17,7 +18,8 @@ use crate::pages::Pages;
 use crate::pages::version::Version;
 use crate::session::ChooseId;
 
-/// Pages with which a batch is full. A larger statement gets its own commit, since it may be refused for its size.
+/// The number of pages at which a batch is full. A larger statement gets its own commit, since the leader may
+/// refuse it for its size.
 pub const PAGES_MAX: usize = 256;
 
 /// On success, the version that has the statement's changes, if it is known.
@@ -26,16 +28,17 @@ type StatementResult = Result<Option<Version>, VfsError>;
 /// Where a finished statement gets its result.
 pub type Receipt = Receiver<StatementResult>;
 
-/// Tells a worker a commit's ID without waiting. Returns false if the worker may go on without knowing it.
+/// Sends a commit ID to a worker without blocking. Returns false if the worker might continue without having
+/// received it.
 pub type Announce = Box<dyn Fn(CommitId) -> bool + Send>;
 
 struct Worker {
-    /// The ID that it got when its statement began.
+    /// The commit ID that the worker was given when its statement began.
     promised: CommitId,
     announce: Announce,
 }
 
-/// A finished statement.
+/// A finished statement that is waiting for its commit.
 struct Waiting {
     result: SyncSender<StatementResult>,
     worker: Option<Worker>,
@@ -54,7 +57,7 @@ pub trait Transaction {
     /// Returns once a majority has the pages.
     fn write(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool, ids: ChooseId<'_>) -> StatementResult;
 
-    /// Gives the write lock back. Fails if the version that was read is lost.
+    /// Releases the write lock. Fails if the version that was read is lost.
     fn unlock(&mut self) -> Result<(), VfsError>;
 }
 
@@ -66,7 +69,8 @@ pub struct Batch<T> {
     has_failed: bool,
     /// No statement has changed the version on which the transaction began.
     is_unchanged: bool,
-    /// The ID for the first offer of the last commit. Workers get it in advance, which saves a message to each.
+    /// The ID for the first attempt at the group's final commit. Workers receive it in advance, which saves
+    /// one message each.
     promised: Option<CommitId>,
     /// Set while the running statement is a worker's.
     running: Option<Worker>,
@@ -91,7 +95,7 @@ impl<T: Transaction> Batch<T> {
         &self.transaction
     }
 
-    /// Only after a flush.
+    /// Call this only after a flush: pending pages and statements are dropped.
     pub fn into_transaction(self) -> T {
         self.transaction
     }
@@ -108,7 +112,7 @@ impl<T: Transaction> Batch<T> {
         }
     }
 
-    /// The same if it needs no request.
+    /// Like [`Self::page`], but returns `None` if the page would have to be fetched from the leader.
     pub fn cached_page(&mut self, page: u32) -> Option<&[u8]> {
         if self.pages.contains_key(&page) || self.transaction.has(page) { self.page(page).ok() } else { None }
     }
@@ -117,14 +121,16 @@ impl<T: Transaction> Batch<T> {
         self.is_unchanged
     }
 
-    /// The running statement is a worker's. Returns the ID of its commit, unless another one is announced later.
+    /// Marks the running statement as a worker's. Returns the ID that its commit will have, unless another is
+    /// announced later.
     pub fn promise(&mut self, random: CommitId, announce: Announce) -> CommitId {
         let promised = *self.promised.get_or_insert(random);
         self.running = Some(Worker { promised, announce });
         promised
     }
 
-    /// The running statement will be added without the changes that its worker may believe to have handed over.
+    /// Discards the promised ID, because the running statement will be added without changes that its worker
+    /// may believe it has delivered.
     pub fn withdraw_promise(&mut self) {
         self.running = None;
         if !has_bug(SeededBug::KeepsPromise) {
@@ -132,7 +138,8 @@ impl<T: Transaction> Batch<T> {
         }
     }
 
-    /// The running statement has ended, with a new page count and pages unless it has changed nothing.
+    /// Adds the statement that has just ended. `changes` has the new page count and the changed pages, if
+    /// any.
     pub fn add(&mut self, changes: Option<(u32, Pages)>) -> Receipt {
         let (result, receipt) = sync_channel(1);
         let statement = Waiting { result, worker: self.running.take() };
@@ -154,13 +161,14 @@ impl<T: Transaction> Batch<T> {
         receipt
     }
 
-    /// Whether another statement may run. Not without pages: no flush could answer those that wait.
+    /// Whether another statement may run in this batch. A batch without pages accepts none, because a flush
+    /// would have nothing to commit and so could not release the waiting statements.
     pub fn takes_more(&self) -> bool {
         (1..PAGES_MAX).contains(&self.pages.len()) && self.check().is_ok()
     }
 
-    /// Commits the finished statements, and keeps the write lock for the running one: that may take long, or even wait
-    /// for one of them.
+    /// Commits the finished statements, but keeps the write lock for the running one, which may take a long
+    /// time or even be waiting for one of them.
     pub fn flush(&mut self) {
         if self.pages.is_empty() || has_bug(SeededBug::NoFlush) {
             return;
@@ -168,9 +176,9 @@ impl<T: Transaction> Batch<T> {
         let pages = std::mem::take(&mut self.pages);
         let statements = std::mem::take(&mut self.statements);
         let checked = self.check();
-        // Also if the commit panics.
+        // Set in advance, in case the commit panics.
         self.has_failed = true;
-        // The promised ID stays for the last commit: this one lacks the running statement.
+        // Keep the promised ID for the final commit, since this one does not contain the running statement.
         let mut promised = if has_bug(SeededBug::FlushesAsPromised) { self.promised.take() } else { None };
         let mut ids = |random| announce(promised.take().unwrap_or(random), &statements);
         let result = checked.and_then(|()| self.transaction.write(self.n_pages, pages, true, &mut ids));
@@ -185,8 +193,8 @@ impl<T: Transaction> Batch<T> {
         confirm(&mut self.transaction).inspect_err(|_| self.has_failed = true)
     }
 
-    /// Commits the rest, and gives the write lock back. `ended` gets the transaction and whether it has failed, before
-    /// any statement gets its result.
+    /// Commits the remaining statements and releases the write lock. Before any statement gets its result,
+    /// `ended` is called with the transaction and whether it failed.
     pub fn finish(mut self, ended: impl FnOnce(T, bool)) {
         let result = match self.check() {
             Ok(()) if self.pages.is_empty() => self.transaction.unlock().map(|()| None),

@@ -1,7 +1,8 @@
-//! One connection's transactions on the leader: in its own session, or in a group's. Meanwhile its own session rests.
+//! Runs one connection's transactions on the leader, either in its own session or in a group's. Its own
+//! session is idle while it is in a group.
 //!
-//! Invariant: a statement that has passed the group on reads nothing more. One that may have to ends the group, and takes
-//! over its connection.
+//! Invariant: a statement reads nothing after passing the group on to the next statement. If it may need to
+//! read more, it ends the group and takes over the group's connection instead.
 
 mod for_worker;
 
@@ -23,13 +24,14 @@ pub use for_worker::Grant;
 
 pub struct GroupMember {
     session: LeaderSession,
-    /// What it has done in groups.
+    /// Counters for the work done in groups.
     counts: Counts,
     writers: Option<Arc<Writers>>,
     role: Role,
-    /// The last try outside a group has failed. Its repetitions skip the queue, or each would prolong the busy timeout.
+    /// The last attempt outside a group failed. Retries skip the queue, or each would prolong the busy
+    /// timeout.
     retries_alone: bool,
-    /// The version that has its last statement in a group, if that is known.
+    /// The version that contains this member's last statement in a group, if known.
     committed: Option<Version>,
 }
 
@@ -51,7 +53,7 @@ struct Statement {
     since: Instant,
     /// The page that was read last.
     image: Vec<u8>,
-    /// Whether SQLite may read after it has given the write lock back.
+    /// Whether SQLite may read after releasing the write lock.
     keeps_reading: bool,
     /// The process's other writers wait for this statement in the queue, and not at the leader.
     holds_queue: bool,
@@ -74,7 +76,8 @@ impl GroupMember {
     }
 
     pub fn close(self) {
-        // First: this may close the sessions of groups, and the next connection takes the one that was closed last.
+        // Drop this first. It may put the groups' sessions into the pool, and the next connection takes the
+        // session that was added last, which should be ours.
         drop(self.writers);
         self.session.close();
     }
@@ -112,12 +115,13 @@ impl GroupMember {
         matches!(self.role, Role::Running(_) | Role::Left)
     }
 
-    /// Replaces pages. The new version is the current one, unless it is lost or stays with a group.
+    /// Commits the pages. The new version becomes the current one, unless it is lost or stays with a group.
     pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
         if !self.is_joined() {
             return self.session.commit(n_pages, pages, false);
         }
-        // No other connection may parse a schema that can be lost: its cookie would be used again.
+        // A schema change ends the group. No other connection may parse a schema that can still be lost,
+        // because its cookie would then be reused.
         if self.page(1).ok().map(|first| field(first, COOKIE))
             != pages.get(&1).map(|first| field(first, COOKIE))
         {
@@ -229,7 +233,8 @@ impl GroupMember {
         self.writers.clone()
     }
 
-    /// SQLite commits or rolls back. `keeps_reading` tells whether it may read before its next transaction.
+    /// Called when SQLite commits or rolls back. `keeps_reading` returns whether it may read before its next
+    /// transaction.
     pub fn note_statement_end(&mut self, keeps_reading: impl FnOnce() -> bool) {
         if let Role::Running(statement) = &mut self.role {
             statement.keeps_reading = keeps_reading();
@@ -264,7 +269,8 @@ impl GroupMember {
         let Role::Running(statement) = &mut self.role else { return Err(statement_ended()) };
         let mut batch = lock(&statement.group.batch);
         let batch = batch.as_mut().ok_or_else(statement_ended)?;
-        // Those that wait hardly get the mutex from a statement that fetches page after page.
+        // Flush on behalf of the waiting statements, which can rarely take the mutex while this one fetches
+        // page after page.
         if statement.since.elapsed() >= POLL_INTERVAL {
             batch.flush();
         }
@@ -280,13 +286,14 @@ impl GroupMember {
             return Err(statement_ended());
         };
         if !self.session.is_own() {
-            // The group stays with the parent.
+            // We are in a forked child, and the group belongs to the parent.
             std::mem::forget(statement);
             return if changes.is_some() { self.session.check_own() } else { Ok(()) };
         }
         let Statement { writers, group, keeps_reading, holds_queue, .. } = statement;
         let commits = changes.is_some();
-        // With `stale`, a later read must not go back behind what a statement without changes has found.
+        // With `stale`, keep the version that a statement without changes has read, so that later reads see
+        // nothing older.
         let keeps_reading = keeps_reading || (!commits && !self.session.releases());
         let added = lock(&group.batch).as_mut().map(|batch| (batch.add(changes), batch.takes_more()));
         let (receipt, takes_more) = added.ok_or_else(statement_ended)?;

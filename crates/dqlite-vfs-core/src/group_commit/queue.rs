@@ -8,16 +8,18 @@ use std::time::{Duration, Instant};
 
 use super::{SeededBug, has_bug};
 
-/// How long a group starts further statements. Then it commits, and other machines get the write lock.
+/// How long a group accepts new statements. Then it commits, so that other machines can get the write lock.
 pub(super) const GROUP_MAX: Duration = Duration::from_millis(20);
 
-/// How long a statement waits here, where no busy timeout counts. None waits once groups have not advanced for so long.
+/// The longest that a statement waits in this queue, where its busy timeout does not apply. If groups have
+/// made no progress for this long, statements do not wait at all.
 pub(super) const STALL_MAX: Duration = Duration::from_millis(250);
 
-/// How long there are no groups after a failure, so that each statement gets an error of its own, or none.
+/// How long grouping is suspended after a failure, so that each statement succeeds or fails by itself.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Groups that run or await their commit, each with a connection to the leader. More would only make them smaller.
+/// Limit for groups that are running or awaiting their commit, each with a connection to the leader. More
+/// groups would only be smaller.
 pub(super) const GROUPS_MAX: usize = 2;
 
 /// What a statement does next.
@@ -86,8 +88,9 @@ impl<W, T> Queue<W, T> {
         self.handle_timeout(now);
     }
 
-    /// The running statement has ended. `group` is `None` if it takes no further one. Returns whether it was passed on.
-    /// If not, the caller commits it, and reports to [`Self::handle_finished`].
+    /// Called when the running statement has ended. `group` is `None` if it accepts no more statements.
+    /// Returns whether the group was passed to the next waiter. If not, the caller commits it and then calls
+    /// [`Self::handle_finished`].
     pub fn handle_statement_end(&mut self, group: Option<T>, now: Instant) -> bool {
         self.advanced = now;
         let has_time = matches!(self.stage, Stage::Running { since } if now < since + GROUP_MAX);

@@ -16,10 +16,11 @@ use crate::stubs::target::Target;
 /// How often a statement that waits for another checks on it.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a group looks for the leader, to which its statements are connected already.
+/// How long a group searches for the leader. Its members are already connected to it.
 const CONNECT: Duration = Duration::from_secs(1);
 
-/// For so long after a write, its process counts as writing. A worker that writes alone is faster on its own session.
+/// How long after a write its process still counts as writing. A worker that writes alone is faster on its
+/// own session.
 const RECENT: Duration = Duration::from_millis(200);
 
 static ALL: Mutex<Vec<Weak<Writers>>> = Mutex::new(Vec::new());
@@ -38,18 +39,18 @@ pub(super) struct Writers {
     target: Target,
     leadership: Leadership,
     queue: Mutex<GroupQueue>,
-    /// Sessions between two groups. The last one has the newest pages.
+    /// Idle sessions for future groups. The last has the newest cached pages.
     spare: Mutex<Vec<LeaderSession>>,
     /// Each statement that writes outside a group has a clone.
     alone: Arc<()>,
     processes: Mutex<RecentProcesses>,
 }
 
-/// The two processes that have written last, each by a number of its own.
+/// Tracks the two processes that wrote most recently. Each is identified by a unique number.
 #[derive(Default)]
 pub(super) struct RecentProcesses {
     last: Option<(u64, Instant)>,
-    /// The last write of any other process than that one.
+    /// When a process other than the one in `last` last wrote.
     other: Option<Instant>,
 }
 
@@ -66,7 +67,7 @@ impl RecentProcesses {
 }
 
 impl Writers {
-    /// `None` while another thread looks them up.
+    /// Finds or creates the writers for a database. Returns `None` instead of waiting if the list is locked.
     pub(super) fn find(pid: u32, target: &Target, leadership: Leadership) -> Option<Arc<Self>> {
         let mut all = ALL.try_lock().ok()?;
         all.retain(|writers| writers.strong_count() > 0);
@@ -98,7 +99,8 @@ impl Writers {
         Arc::clone(&self.alone)
     }
 
-    /// A process writes: a worker, or with 0 this one. Returns whether another is writing too.
+    /// Records a write by a worker, or by this process if `process` is 0. Returns whether another process is
+    /// writing too.
     pub(super) fn note_write(&self, process: u64) -> bool {
         lock(&self.processes).handle_write(process, Instant::now())
     }
@@ -149,7 +151,8 @@ impl Writers {
         wait: Duration,
     ) -> Result<Option<Arc<Group>>, VfsError> {
         if let Some(mut session) = self.connected_session(own) {
-            // It looks for no other leader: each session has to notice that change by itself.
+            // The deadline has already passed, so this does not search for a new leader. Each session must
+            // notice a leader change itself.
             let asked = Instant::now();
             match session.begin_by(PROVISIONAL, wait, || asked).map(|()| session.version()) {
                 Ok(Some(base)) if session.leadership() == Some(self.leadership) => {
@@ -165,7 +168,7 @@ impl Writers {
                     self.handle(|queue, _| queue.handle_busy());
                     return Err(error);
                 }
-                // Else it would wait for a silent machine as long again.
+                // Otherwise `own` would wait just as long for the same unresponsive machine.
                 Err(_) if !session.is_connected() && asked.elapsed() >= CONNECT => own.drop_connection(),
                 Err(_) => {}
             }

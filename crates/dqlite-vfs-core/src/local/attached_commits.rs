@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::SeqCst;
 /// Stands for a commit whose log entry is not known.
 const UNKNOWN_INDEX: u64 = u64::MAX;
 
-/// A list with one item for each data directory. It has no mutex, which a fork could leave locked.
+/// An item of an append-only list, one for each data directory. There is no mutex, since a fork could leave
+/// it locked.
 struct Item {
     directory: PathBuf,
     index: AtomicU64,
@@ -28,7 +29,8 @@ pub fn note(directory: &Path, index: Option<u64>) {
     item.index.fetch_max(index.unwrap_or(UNKNOWN_INDEX), SeqCst);
 }
 
-/// The record is cleared only afterwards, so that no other thread finds it in neither place.
+/// Passes the recorded commit to `note_commit`. The record is cleared only afterwards, so that other threads
+/// always find the commit in at least one place.
 pub fn hand_over(directory: &Path, note_commit: impl FnOnce(Option<u64>)) {
     let mut items = std::iter::successors(FIRST.get(), |item| item.next.get());
     if let Some(item) = items.find(|item| item.directory == directory) {

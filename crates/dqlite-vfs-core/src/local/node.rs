@@ -17,35 +17,38 @@ use crate::stubs::target::Target;
 
 type Find = fn(&Path) -> Option<Arc<LocalNode>>;
 
-/// Set by the host: gives the node of a data directory, if this process runs it.
+/// Set by the host. Returns the node of a data directory, if this process runs it.
 pub static FIND: OnceLock<Find> = OnceLock::new();
 
 /// How long a reader waits for the node to apply an entry. Then it reads from the leader.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
 
-/// Position requests: reads at the leader without pages, which tell the version that the local node has to supply.
+/// Makes position requests. Such a request begins a read at the leader without fetching pages, to learn which
+/// version the local node has to supply.
 pub trait Positions {
     fn target(&self) -> &Target;
     /// The leader's version and its address. Within its limits, the leader keeps the version until the release.
     fn ask_position(&mut self) -> Option<(Version, &str)>;
-    /// Takes no round trip.
+    /// Lets the leader drop that version. This does not wait for a response.
     fn release_position(&mut self);
 }
 
-/// One run of a node, in this process or in another.
+/// One run of a node, from its start to its stop, in this process or in another.
 pub struct LocalNode {
     replica: Box<dyn Replica>,
     fork_generation: u64,
     /// Commits of this process before this time were not recorded.
     since: Uptime,
-    /// The log entry that covers all commits of this process, except unplaced ones.
+    /// A log index that covers all commits of this process, except for unresolved ones in `unindexed`.
     last_commit: AtomicU64,
-    /// The number of commits whose entry in this node's log is unknown, and how many of them were placed since.
+    /// The number of commits whose index in this node's log was unknown when they were recorded.
     unindexed: AtomicU64,
+    /// How many of those commits `last_commit` is now known to cover.
     resolved: AtomicU64,
-    /// The leader's entry after the last `PRAGMA dqlite_wait`, which all connections should see.
+    /// The leader's applied index after the last `PRAGMA dqlite_wait`. All connections should see this entry.
     awaited: AtomicU64,
-    /// An entry that was not applied in time. Nobody waits for the node again until it is.
+    /// The highest index that the node failed to apply in time. Readers do not wait for the node until it has
+    /// caught up with it.
     overdue: AtomicU64,
 }
 
@@ -76,18 +79,20 @@ impl LocalNode {
         &*self.replica
     }
 
-    /// Whether this run had begun by then. A restart can take the databases back.
+    /// Whether this run had begun at `time`. After a restart, the node's databases may be older than before.
     pub(crate) fn ran_at(&self, time: Uptime) -> bool {
         self.since <= time
     }
 
-    /// Whether the node has all commits that are `limit` old, and all from before those of this process were recorded.
+    /// Whether the node has every commit that is older than `limit`, and every commit from before we started
+    /// recording this process's commits.
     pub(crate) fn is_younger_than(&self, limit: Duration) -> bool {
         let limit = limit.min(self.since.elapsed());
         self.replica.age().is_some_and(|age| age < limit)
     }
 
-    /// This process has committed. `index`: the entry up to which the node must apply to have that, if it is known.
+    /// Records a commit of this process. `index` is the entry that the node must apply to include it, if
+    /// known.
     pub(crate) fn note_commit(&self, index: Option<u64>) {
         match index {
             Some(index) => self.last_commit.fetch_max(index, SeqCst),
@@ -100,7 +105,8 @@ impl LocalNode {
         (self.resolved.load(SeqCst) == self.unindexed.load(SeqCst)).then(|| self.last_commit.load(SeqCst))
     }
 
-    /// The same with what `PRAGMA dqlite_wait` has reported. It reads only atomics, so a forked child may call it.
+    /// Like [`Self::last_commit`], but also covers what `PRAGMA dqlite_wait` has reported. It reads only
+    /// atomics, so a forked child may call it.
     pub(crate) fn last_seen(&self) -> Option<u64> {
         self.last_commit().map(|index| index.max(self.awaited()))
     }
@@ -170,7 +176,8 @@ impl LocalNode {
         reader.pin_leased().inspect(|pinned| self.resolve_unindexed(unindexed, pinned.entries.1))
     }
 
-    /// A linearizable read has shown that entry `applied` covers the first `unindexed` commits without a known entry.
+    /// Records that entry `applied` covers the first `unindexed` commits whose index was unknown, as a
+    /// linearizable read has shown.
     fn resolve_unindexed(&self, unindexed: u64, applied: u64) {
         if unindexed > self.resolved.load(SeqCst) {
             self.note_commit(Some(applied));
@@ -178,7 +185,8 @@ impl LocalNode {
         }
     }
 
-    /// A wait for this entry is over. Returns whether it is applied.
+    /// Called after an unsuccessful wait for an entry. Marks it as overdue, and returns whether it has been
+    /// applied by now.
     fn check_applied(&self, index: u64) -> bool {
         self.overdue.fetch_max(index, SeqCst);
         self.replica.applied() >= index
@@ -204,12 +212,14 @@ impl LocalNode {
 pub struct Attachment(Option<(Arc<LocalNode>, Box<dyn ReplicaReader>)>);
 
 impl Attachment {
-    /// The node that runs now. Each transaction has to begin with this, since a killed node's lease may look valid.
+    /// Attaches to the node that is running now. Every transaction must call this first, since a killed
+    /// node's lease may still look valid.
     pub fn attach(&mut self, target: &Target) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
         self.find(target, true)
     }
 
-    /// The same without a new connection, for a caller that may hold the write lock: the node may be frozen.
+    /// Like [`Self::attach`], but opens no new connection. A caller that may hold the write lock must not
+    /// block on a frozen node.
     pub fn attach_at_once(&mut self, target: &Target) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {
         self.find(target, false)
     }

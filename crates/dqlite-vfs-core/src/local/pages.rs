@@ -1,4 +1,5 @@
-//! The local node beside a session with the leader: it supplies unchanged pages, and is told of commits.
+//! How a session with the leader uses the local node: it reads unchanged pages from the node, and reports its
+//! commits to it.
 
 use dqlite_wire::PageSet;
 
@@ -12,12 +13,13 @@ use crate::stubs::target::Target;
 pub struct LocalPages {
     node: Attachment,
     history: VersionHistory,
-    /// What the node had applied when the last version came, and when the one before it did.
+    /// The node's applied index when the session received its latest version, and when it received the one
+    /// before.
     applied: [u64; 2],
 }
 
 impl LocalPages {
-    /// The session has the version of this response from `leader` now.
+    /// Records that the session has moved to the version in this response from `leader`.
     pub fn note_version(&mut self, target: &Target, leader: &str, set: &PageSet) {
         let Some((node, _)) = self.node.attach_at_once(target) else {
             *self = Self::default();
@@ -39,7 +41,8 @@ impl LocalPages {
         self.history = VersionHistory::default();
     }
 
-    /// A worker keeps its cache: among several writers it misses pages that only the leader has, while it holds the lock.
+    /// Whether the node makes a large cache unnecessary. A worker keeps its cache: with several writers, it
+    /// would otherwise have to fetch pages that only the leader has while holding the write lock.
     pub fn replaces_cache(&mut self) -> bool {
         self.node.get().is_some_and(|(node, _)| node.replica().is_in_process())
     }
@@ -58,7 +61,8 @@ impl LocalPages {
         image
     }
 
-    /// Stale reads of this process must include the commit that has just succeeded. Returns whether the node replaces the cache.
+    /// Records a successful commit, which this process's stale reads must include. Returns whether the node
+    /// makes a large cache unnecessary.
     pub fn note_commit(&mut self, target: &Target, version: Option<Version>) -> bool {
         let index = version.map(|version| version.position().0);
         if let Some(directory) = &target.directory
@@ -75,7 +79,8 @@ impl LocalPages {
                 .is_some_and(|(local, version)| version.matches(&local.into()));
         reader.release();
         node.note_commit(if is_index_known { index } else { None });
-        // Another thread may have passed the node's record on to its successor.
+        // The node has stopped, and another thread may already have copied its record of commits to its
+        // successor.
         if let Some(directory) = &target.directory
             && node.replica().is_closed()
         {
@@ -86,7 +91,8 @@ impl LocalPages {
         node.replica().is_in_process() && node.replica().is_readable() && !node.lags()
     }
 
-    /// A commit may follow without a response of the leader before it.
+    /// Prepares for a commit in a turn, which is not preceded by any response from the leader to this
+    /// session.
     pub fn expect_turn(&mut self, target: &Target) {
         if let Some((node, _)) = self.node.attach_at_once(target) {
             self.applied = [node.replica().applied(); 2];

@@ -15,24 +15,24 @@ use crate::local::replica::ReplicaReader;
 use crate::pages::version::{ReplicaVersion, Version};
 use crate::stubs::target::Target;
 
-/// For so long after a transaction on the session, `stale=forever` prefers the leader to a node that lags. SQLite may be
-/// compiling a write again, for a schema that the node lacks.
+/// For this long after a transaction at the leader, `stale=forever` prefers the leader to a lagging node.
+/// SQLite may be recompiling a write for a schema that the node does not have yet.
 const LEADER_PREFERRED: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct LocalReads {
     node: Attachment,
-    /// The version of the open transaction or of the last one, unless that was the session's.
+    /// The version of the open or most recent transaction. `None` if that ran at the leader.
     version: Option<ReplicaVersion>,
     freshness: Freshness,
     /// Page 1, which each transaction reads, and the ID of its version.
     first: (Vec<u8>, Option<(u64, u64)>),
-    /// The other page that was read last.
+    /// The most recently read page other than page 1.
     buffer: Vec<u8>,
     begins: u64,
 }
 
-/// What a connection has seen, and so each later read must include.
+/// The state that a connection has already seen, and which every later read must include.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Floor {
     #[default]
@@ -59,21 +59,22 @@ impl Floor {
 #[derive(Default)]
 struct Freshness {
     floor: Floor,
-    /// When the last position request was sent whose version the node had.
+    /// When we sent the last position request whose version the node was able to supply.
     confirmed: Option<Uptime>,
-    /// The log entry up to which the session has shown changes since the last local read.
+    /// The log index that transactions at the leader have seen since the last local read.
     seen: u64,
     /// When the session last had a version.
     seen_at: Option<Uptime>,
     /// The next read needs a position request, whatever `stale` allows.
     must_ask: bool,
-    /// The response for the transaction that has just begun.
+    /// The leader's response to the position request of the transaction that has just begun.
     matched: Option<Version>,
     requests: u64,
 }
 
 impl LocalReads {
-    /// Has a version if the node has the database. Any age will do for the header that SQLite reads at its open.
+    /// Loads page 1 if the node has the database. The header that SQLite reads on opening a file may be of
+    /// any age.
     pub fn open(target: &Target) -> Self {
         let mut local = Self::default();
         local.version = local.node.attach(target).and_then(|(_, reader)| reader.pin());
@@ -107,14 +108,14 @@ impl LocalReads {
         }
     }
 
-    /// The session's version is the file's from now on.
+    /// Ends the local read. From now on, the file uses the session's version.
     pub fn leave(&mut self) {
         self.release();
         self.version = None;
         self.freshness.matched = None;
     }
 
-    /// The session has had this version: later reads should not go back behind it.
+    /// Records a version that was seen at the leader. Later reads should not see anything older.
     pub fn note_seen(&mut self, version: Option<Version>) {
         if let Some(version) = version {
             self.freshness.seen = version.position().0;
@@ -126,12 +127,13 @@ impl LocalReads {
         self.freshness.floor = floor;
     }
 
-    /// The next read is to show whether the node has the leader's history.
+    /// Forces a position request for the next read, to establish whether the node shares the leader's
+    /// history.
     pub fn request_proof(&mut self) {
         self.freshness.must_ask = true;
     }
 
-    /// The leader's version that the transaction has begun on, if it has asked for that.
+    /// The leader's version on which the transaction began, if it made a position request.
     pub fn take_matched(&mut self) -> Option<Version> {
         self.freshness.matched.take()
     }
@@ -187,7 +189,8 @@ impl Freshness {
         reader: &mut dyn ReplicaReader,
     ) -> Option<ReplicaVersion> {
         let seen = self.seen.max(node.awaited());
-        // Later no statement is being repeated, and the node may be cut off.
+        // The request for a proof expires: after a while, no statement is being repeated any more, and the
+        // node may be cut off from the leader.
         let must_ask = std::mem::take(&mut self.must_ask) && self.used_leader_recently();
         // A stale read waits for no commit, and makes no follower ask for a lease.
         let may_be_stale = !must_ask && self.allows_age(leader.target(), node) && node.has_own_commits(seen);

@@ -28,13 +28,14 @@ struct Entry {
 struct State {
     node: Option<(Arc<SharedReplica>, Arc<LocalNode>)>,
     backoff: Backoff,
-    /// The commits of this process's ancestors count as its own.
+    /// The commits of this process's ancestors have been recorded as its own.
     has_inherited: bool,
 }
 
 static FIRST: OnceLock<Box<Entry>> = OnceLock::new();
 
-/// The directory's node: `hosted` if this process runs it, or else that of another process. `hosted` may be inherited.
+/// Finds the directory's node: the one from `hosted` if this process runs it, or else another process's.
+/// After a fork, `hosted` may return the parent's node.
 pub fn find(
     directory: &Path,
     hosted: impl Fn() -> Option<Arc<LocalNode>>,
@@ -53,7 +54,7 @@ pub fn find(
         attached_commits::note(directory, node.last_seen());
     }
     if own.is_none() && state.node.is_none() && may_connect {
-        // Without the mutex, which a thread with the write lock may need.
+        // Connect without the mutex, since a thread that holds the write lock may need it.
         let mut backoff = state.backoff;
         drop(state);
         let replica = backoff.attempt(|| SharedReplica::connect(directory));
@@ -69,7 +70,8 @@ pub fn find(
     Some(node)
 }
 
-/// A program may write, and then fork workers that read with `stale`.
+/// Treats the commits of ancestor processes as our own. A program may write, and then fork workers that read
+/// with `stale`.
 fn inherit_commits(own: &Entry, parents_node: Option<&LocalNode>) {
     let note = |index| attached_commits::note(&own.directory, index);
     if let Some(node) = parents_node {

@@ -1,4 +1,4 @@
-//! Cache: pages of one version of a database, up to a limit in bytes; the oldest leave first.
+//! Caches pages of one version of a database, up to a limit in bytes. The oldest are evicted first.
 //!
 //! The images are in the process's [`Pool`], which may drop any but those of page 1 and of the page that was used last.
 
@@ -34,9 +34,10 @@ struct Entry {
 pub struct Cache {
     pool: Arc<Pool>,
     pages: HashMap<u32, Entry>,
-    /// Pages with the number of their entry, oldest first. One that was replaced since has another number.
+    /// Pages with their entry numbers, oldest first. An item is obsolete if its page now has a different
+    /// entry number.
     order: VecDeque<(u32, u64)>,
-    /// SQLite reads the header of page 1 before it begins a transaction.
+    /// Keeps page 1 in memory, since SQLite reads its header before beginning a transaction.
     first: Option<Arc<Image>>,
     last_used: Option<Arc<Image>>,
     entries: u64,
@@ -84,7 +85,7 @@ impl Cache {
         self.pages.get(&page).is_some_and(|entry| entry.image.strong_count() > 0)
     }
 
-    /// `page`, then those of `ahead` that a database of `n_pages` has and this cache lacks.
+    /// Returns `page`, followed by the pages in `ahead` that are not cached and not beyond `n_pages`.
     pub fn missing(&self, page: u32, ahead: Range<u32>, n_pages: u32) -> Vec<u32> {
         let is_wanted = |other: &u32| *other != page && *other <= n_pages && !self.contains(*other);
         std::iter::once(page).chain(ahead.filter(is_wanted)).collect()
@@ -135,7 +136,7 @@ impl Cache {
         }
     }
 
-    /// Lets `update` change the image of a page. The page leaves if that returns false.
+    /// Lets `update` modify a cached page. The page is evicted if it returns false.
     pub fn update(&mut self, page: u32, update: impl FnOnce(&mut [u8]) -> bool) {
         if let Some(mut image) = self.get(page).map(Box::<[u8]>::from)
             && update(&mut image)
@@ -153,7 +154,7 @@ impl Cache {
         }
     }
 
-    /// Drops pages behind the end of the database.
+    /// Drops pages beyond the end of the database.
     pub fn truncate(&mut self, n_pages: u32) {
         let gone: Vec<u32> = self.pages.keys().copied().filter(|page| *page > n_pages).collect();
         gone.into_iter().for_each(|page| self.remove(page));

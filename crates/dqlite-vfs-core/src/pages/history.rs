@@ -10,7 +10,7 @@ use crate::pages::version::Version;
 /// Limit for the versions that may become the anchor.
 const VERSIONS_MAX: usize = 32;
 
-/// Limit for changed pages. Beyond it the history begins anew.
+/// Limit for changed pages. Beyond it, the history is reset.
 const PAGES_MAX: usize = 8192;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub struct VersionHistory {
     step: u64,
     /// The last step that changed each page.
     changed: HashMap<u32, u64>,
-    /// With their steps, oldest first.
+    /// Recent versions with their steps, oldest first.
     versions: VecDeque<(Version, u64)>,
     /// The ID of a version on the local node, and the step at which the session had its content.
     anchor: Option<((u64, u64), u64)>,
@@ -35,9 +35,9 @@ impl VersionHistory {
         }
     }
 
-    /// This is the current version. Its changes are noted already.
+    /// Records the current version. Its changed pages must have been recorded already.
     pub fn note_version(&mut self, version: Version) {
-        // Pages that are cut off can come back as zeros without being written.
+        // Truncated pages can reappear as zeros without being written.
         if self.versions.back().is_some_and(|(last, _)| version.n_pages < last.n_pages) {
             *self = Self::default();
         }
@@ -47,7 +47,8 @@ impl VersionHistory {
         self.versions.push_back((version, self.step));
     }
 
-    /// The local node's committed version is `local`. If that node leads, it knows all of the session's versions by their IDs.
+    /// Advances the anchor, given the local node's committed version. If that node is the leader, it knows
+    /// all of the session's versions by their IDs.
     pub fn move_anchor(&mut self, local: &Version) {
         let found = self.versions.iter().rev().find_map(|(version, step)| match version.id.0 == local.id.0 {
             true => Some((version.id, *step)),

@@ -1,5 +1,5 @@
-//! Pool: the cached images of a whole process, up to a limit in bytes. Equal images are stored once, so connections to one
-//! database share their memory. The oldest leave first, whichever connection has cached them.
+//! The cached page images of a whole process, up to a limit in bytes. Identical images are stored once, so
+//! connections to one database share memory. The oldest are evicted first, whichever connection cached them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -52,7 +52,7 @@ pub struct Pool {
     images: Mutex<Images>,
     bytes_max: usize,
     fork_generation: Option<u64>,
-    /// The pool of a forked child: a thread of its parent may have held the mutex.
+    /// A forked child uses this pool instead, since a thread of its parent may have held the mutex.
     next: OnceLock<Box<Pool>>,
 }
 
@@ -90,7 +90,7 @@ impl Pool {
         (Arc::clone(&image), Arc::downgrade(&image))
     }
 
-    /// A cache needs the image no longer.
+    /// Drops one cache's reference, and frees the image if no other cache uses it.
     pub fn release(&self, reference: Weak<Image>) {
         let Some(image) = reference.upgrade() else { return };
         drop(reference);

@@ -1,8 +1,8 @@
 //! Read-ahead: which pages to ask for along with one that is missing, since each request costs a round trip.
 //!
-//! A scan doubles its window. Scattered misses fetch one page each, until several fall into one region: then that is
-//! fetched, as far as the cache has room. So a few look-ups stay cheap in a database of any size, and guesses about
-//! scattered reads never evict a page.
+//! A sequential scan doubles its window with each miss. Scattered misses fetch one page each until several
+//! fall into one region, which is then fetched if the cache has free space. So a few look-ups stay cheap in a
+//! database of any size, and guesses about scattered reads never evict a page.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,21 +13,22 @@ const REGION_BYTES: usize = 1 << 20;
 /// Misses before any region is fetched: enough to read a schema and a row.
 const WARM_UP: u32 = 12;
 
-/// The miss in one region that fetches a part of it. The next one fetches the rest.
+/// This many misses in a region fetch one of its `PARTS` parts. The next miss fetches the rest.
 const MISSES_FOR_PART: u32 = 3;
 const PARTS: u32 = 8;
 
-/// Scans that are followed at once. A join has several, and the inner pages of a B-tree interrupt each.
+/// How many scans are tracked at once. A join has several, and interior B-tree pages interrupt each.
 const SCANS_MAX: usize = 4;
 
-/// Regions whose misses are counted. Misses all over a large database are forgotten before they add up.
+/// How many regions have their misses counted. Misses scattered over a large database are forgotten before
+/// they add up.
 const REGIONS_MAX: usize = 256;
 
 /// Limits for one request, in pages.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub page_size: usize,
-    /// What the cache can hold, and what it still has room for.
+    /// The total size of the cache. `room` is its free space.
     pub capacity: usize,
     pub room: usize,
 }
@@ -35,7 +36,7 @@ pub struct Limits {
 /// The recent misses of one cache.
 #[derive(Debug, Default)]
 pub struct ReadAhead {
-    /// The page behind the last window of each scan, and the size of that; the newest scan is last.
+    /// For each scan, the page after its last window and the size of that window. The newest scan is last.
     scans: VecDeque<(u32, u32)>,
     /// Regions with their misses, oldest first.
     regions: VecDeque<(u32, u32)>,

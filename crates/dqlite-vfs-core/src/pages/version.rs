@@ -1,4 +1,4 @@
-//! Version: one state of a database as a leader has named it, and whether another leader has the same state.
+//! Versions of a database as leaders identify them, and how to compare the versions of different nodes.
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,24 +8,24 @@ use dqlite_wire::{Identity, PageSet};
 /// A committed version of a database on the local node.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaVersion {
-    /// The database's number in this run of the node, and that of the version.
+    /// The database's instance number in this run of the node, and the version number.
     pub id: (u64, u64),
     /// The first and the last log entry at which the database is known to have had this content.
     pub entries: (u64, u64),
-    /// Stands for the content, on any node.
+    /// Identifies the content, and is the same on every node.
     pub digest: u64,
     /// The size of the database in pages.
     pub n_pages: u32,
     /// The size of a page in bytes.
     pub page_size: u32,
-    /// Changes whenever a schema cookie may have come to stand for another schema.
+    /// Changes whenever a schema cookie may have been reused for a different schema.
     pub schema_epoch: u64,
 }
 
 /// A version of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// The database's number in one run of the leader, and that of the version.
+    /// The database's instance number in one run of the leader, and the version number.
     pub id: (u64, u64),
     /// The last log entry that may have changed the database; 0 if it is not known.
     entry: u64,
@@ -64,27 +64,28 @@ impl Version {
             && self.identity.zip(other.identity).is_some_and(|(a, b)| (a.term, a.run) == (b.term, b.run))
     }
 
-    /// Whether a version of any node is proven to be this one, whichever node is ahead.
+    /// Whether `other` is provably the same version. It may come from any node, and either node may be ahead.
     pub fn matches(&self, other: &Self) -> bool {
         self.id == other.id
             || (self.has_content_of(other) == Some(true)
                 && (self.is_same_as(other) || other.is_same_as(self)))
     }
 
-    /// Where the leader's log stood, for questions about later entries.
+    /// The leader's applied index and the version's identity, for requests about later entries.
     pub fn position(&self) -> (u64, Option<Identity>) {
         (self.applied, self.identity)
     }
 
-    /// This version with the changes of a group, which no leader has named: its number is one that none reaches. It
-    /// keeps the identity, by which the schema cookie is trusted.
+    /// Returns a version that stands for this one plus a group's changes. No leader has numbered it, so its
+    /// number comes from a range that leaders never reach. It keeps the identity, so that the schema cookie
+    /// is still trusted.
     pub fn changed_in_group(&self, n_pages: u32) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1 << 63);
         let id = (self.id.0, NEXT.fetch_add(1, Ordering::Relaxed));
         Self { id, entry: 0, n_pages, ..*self }
     }
 
-    /// For another process on this machine.
+    /// Encodes the version for another process on this machine.
     pub fn to_words(self) -> [u64; 10] {
         let Identity { digest, term, run } = self.identity.unwrap_or(Identity { digest: 0, term: 0, run: 0 });
         let Self { id, entry, applied, identity, n_pages, page_size } = self;
@@ -124,15 +125,17 @@ impl Version {
         Some(self.identity?.digest == other.identity?.digest)
     }
 
-    /// Whether a log entry has changed the database that the last leader had not applied.
+    /// Whether the database was changed by an entry that the previous leader had not applied.
     pub fn was_changed_after(&self, last: &Self) -> bool {
         self.entry > last.applied
     }
 
-    /// Whether a transaction on the last leader's version can go on with this one of the next leader.
+    /// Whether a transaction on `last`, the previous leader's version, can continue on this version from the
+    /// new leader.
     ///
-    /// Log entries show that nothing has changed the database since what the last leader had applied, if the next one has
-    /// the same log. After a recovery or a restore it has another one with the same numbers, and only the digests differ.
+    /// If both leaders have the same log, the indexes show that the database has not changed since the
+    /// previous leader's applied index. After a recovery or a restore, a different log may use the same
+    /// indexes, and only the digests differ.
     pub fn is_same_as(&self, last: &Self) -> bool {
         self.is_committed()
             && last.is_committed()
@@ -160,7 +163,7 @@ mod tests {
                 ((4000, 5001), true),
                 ((5001, 5001), false),
                 ((0, 5001), false),
-                // A log that began anew.
+                // A log that was restarted.
                 ((1, 45), false),
             ] {
                 assert_eq!(version(next, digest).is_same_as(&last), same, "{next:?}");

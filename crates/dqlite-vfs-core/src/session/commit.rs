@@ -11,10 +11,12 @@ use crate::base::error::{VfsError, code};
 use crate::pages::Pages;
 use crate::pages::version::Version;
 
-/// How often a transaction that was lost with its leader is offered to the next one: it may be the reason.
+/// How many times a commit is resent after losing the leader. There is a limit because the commit may be what
+/// brings leaders down.
 pub(super) const OFFERS_MAX: u32 = 3;
 
-/// Gets a random ID before each offer of a commit, and returns the ID to use. After an error the offer is not sent.
+/// Called with a random ID before each attempt to commit, and returns the ID to use. If it fails, nothing is
+/// sent.
 pub type ChooseId<'a> = &'a mut dyn FnMut(CommitId) -> Result<CommitId, VfsError>;
 
 pub fn random_id() -> Result<CommitId, VfsError> {
@@ -24,7 +26,8 @@ pub fn random_id() -> Result<CommitId, VfsError> {
 }
 
 impl LeaderSession {
-    /// Deletes the database. It is not offered again: no leader keeps the commit IDs of a deleted database.
+    /// Deletes the database. This is never retried, because no leader keeps the commit IDs of a deleted
+    /// database.
     pub fn delete(&mut self) -> Result<(), VfsError> {
         self.check_own()?;
         let asked = Asked::now();
@@ -34,7 +37,7 @@ impl LeaderSession {
             self.advance(&set, Pages::new());
             self.note_commit(asked);
         });
-        // The leader forgets the name with its last connection.
+        // The leader forgets the database's name only when its last connection closes.
         self.drop_connection();
         deleted.map_err(|error| match error.is_in_doubt() {
             true => {
@@ -44,12 +47,13 @@ impl LeaderSession {
         })
     }
 
-    /// Replaces pages. The new version is the current one, unless it is lost. Even with `keeps_lock`, the lock may be lost with the leader.
+    /// Commits the pages. The new version becomes the current one, unless it is lost. Even with `keeps_lock`,
+    /// the lock may be lost with the leader.
     pub fn commit(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool) -> Result<(), VfsError> {
         self.commit_with_ids(n_pages, pages, keeps_lock, &mut Ok)
     }
 
-    /// The same for a commit whose outcome other processes may have to find.
+    /// Like [`Self::commit`], for a commit whose outcome other processes may have to look up.
     pub fn commit_with_ids(
         &mut self,
         n_pages: u32,
@@ -61,7 +65,7 @@ impl LeaderSession {
         self.offer(n_pages, pages, keeps_lock, choose_id, OFFERS_MAX)
     }
 
-    /// Commits, with so many further offers if the leader is lost meanwhile.
+    /// Sends the commit, and resends it up to `offers` times if the leader is lost.
     fn offer(
         &mut self,
         n_pages: u32,
@@ -114,7 +118,8 @@ impl LeaderSession {
                 return Ok(());
             }
         } else if is_leader_lost(&error) {
-            // It hands over: nothing of the transaction is in the log. But the next leader lets those go first that ask.
+            // The leader is handing over, so the transaction is not in the log. Ask for its outcome anyway,
+            // because the new leader gives priority to clients that do.
             if let Err(error) = self.is_committed(id, base)
                 && !self.is_connected()
             {
@@ -122,7 +127,8 @@ impl LeaderSession {
             }
         } else {
             self.current.forget();
-            // It may have been refused before it came to the transaction.
+            // The request may have been refused before it reached the transaction, which would then still be
+            // open.
             let _fails_anyway = self.end();
             return Err(self.failed(error.into()));
         }
@@ -139,8 +145,8 @@ impl LeaderSession {
         self.current.note_commit(&self.target, asked);
     }
 
-    /// A commit is lost for this reason. If nobody else has written since its transaction began, this takes the write
-    /// lock, under which the same pages are right again.
+    /// Retakes the write lock after a commit was lost for `reason`. Succeeds only if nobody else has written
+    /// since the transaction began, so that the same pages can be sent again.
     pub fn lock_again(&mut self, base: Option<Version>, reason: &str) -> Result<(), VfsError> {
         if self.resume(base, true)? {
             return Ok(());
@@ -149,13 +155,13 @@ impl LeaderSession {
         Err(self.failed(VfsError::new(code::BUSY_SNAPSHOT, text)))
     }
 
-    /// Returns whether a transaction that began on another connection goes on here.
+    /// Tries to continue a transaction that began on another connection, and returns whether that worked.
     pub fn resume(&mut self, base: Option<Version>, writes: bool) -> Result<bool, VfsError> {
         Ok(self.begin_again(base, writes)? == Resumed::Same)
     }
 
-    /// The answer to a commit was lost: asks the next leader what became of it. If it is there, SQLite goes on with a
-    /// version of which no page is here: what it reads before the end of the transaction fails.
+    /// Asks the new leader for the outcome of a commit whose response was lost. If it did commit, we have no
+    /// pages of the new version, so any further read by SQLite in this transaction fails.
     fn is_committed(&mut self, id: CommitId, base: Option<Version>) -> Result<bool, VfsError> {
         self.drop_connection();
         self.find_commit(id, base, self.target.connect)
@@ -184,12 +190,12 @@ impl LeaderSession {
         }
     }
 
-    /// The local node's process may commit the next transaction in this session's place.
+    /// Prepares for a turn, in which the local node's process commits on this session's behalf.
     pub fn expect_turn(&mut self) {
         self.current.expect_turn(&self.target);
     }
 
-    /// It has done so, and made this version if that is known.
+    /// Records a commit that was made in a turn, and the resulting version if known.
     pub fn note_commit_in_turn(&mut self, version: Option<Version>) {
         self.current.note_commit_in_turn(&self.target, version);
     }

@@ -1,10 +1,10 @@
-//! The connection of a session, shared with a timer thread that acts while SQLite does not call.
+//! A session's connection, shared with a timer thread that acts between SQLite's calls.
 //!
-//! The timer tells the leader that a long statement still works, and gives back a write lock that was taken early and
-//! is not used. It runs only while there is such a thing to do.
+//! The timer sends keep-alives during long statements, and releases a write lock that was taken early but not
+//! used. The thread runs only while it has such work.
 //!
-//! Invariants: no request follows one that failed on the timer before its failure is reported. A forked process
-//! never takes the mutex, which the parent's timer may have held.
+//! Invariants: if a request fails on the timer thread, no other is sent until that failure has been reported.
+//! A forked process never takes the mutex, which the parent's timer may have held.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -16,13 +16,14 @@ use dqlite_wire::{Access, Connection, Error, PageSet};
 use crate::base::process;
 use crate::base::program::Probe;
 
-/// How often the leader is told that a statement still works.
+/// The interval between keep-alives while a statement is running.
 const KEEPALIVE: Duration = Duration::from_millis(250);
 
-/// How long a write lock that was taken early may be unused: others may wait for it.
+/// How long a write lock that was taken early may stay unused. Other writers may be waiting for it.
 pub const UNUSED_MAX: Duration = Duration::from_millis(20);
 
-/// How old such a lock may get while its transaction fetches pages, or while the response with it is on its way.
+/// The maximum age of such a lock, including time spent fetching pages or waiting for the response that
+/// grants it.
 const EARLY_MAX: Duration = Duration::from_millis(250);
 
 /// The purpose of a write lock that was taken before SQLite asked for it.
@@ -38,7 +39,7 @@ pub enum Early {
 struct EarlyLock {
     purpose: Early,
     since: Instant,
-    /// When it is given back.
+    /// When the lock is released unless it has been claimed.
     until: Instant,
 }
 
@@ -56,12 +57,12 @@ struct State {
     is_answer_due: bool,
     /// The version in that answer, if only position requests have followed.
     granted: Option<(u64, u64)>,
-    /// The transaction of such a request is open, so its version has to outlast the early lock.
+    /// A read that began with a position request is open, so its version must outlast the early lock.
     is_reading: bool,
     early: Option<EarlyLock>,
-    /// While SQLite has the write lock; with the time of the next check.
+    /// The probe and the time of its next check, while SQLite holds the write lock.
     probe: Option<(Probe, Instant)>,
-    /// With the time at which it wakes.
+    /// The timer thread, and when it will next wake.
     timer: Option<(Thread, Instant)>,
 }
 
@@ -81,7 +82,8 @@ impl Shared {
 /// Connections that have taken a lock early, with their processes.
 static EARLY: Mutex<Vec<(u32, Weak<Shared>)>> = Mutex::new(Vec::new());
 
-/// A parent exits with its timer, while a child keeps a copy of the socket, and so the lock.
+/// Releases all early locks before a fork or exit. Otherwise a parent could exit, ending its timer, while a
+/// child's copy of the socket keeps the lock held.
 extern "C" fn give_back_all() {
     let _must_not_reach_c = std::panic::catch_unwind(|| {
         let Ok(connections) = EARLY.try_lock().map(|connections| connections.clone()) else { return };
@@ -109,7 +111,7 @@ impl SharedConnection {
         Self { shared: Arc::default(), pid, address: None, is_listed: false }
     }
 
-    /// Whether this process may use the connection: not one that was forked since.
+    /// Whether the connection belongs to this process, rather than being inherited through a fork.
     pub fn is_own(&self) -> bool {
         self.pid == std::process::id()
     }
@@ -148,7 +150,8 @@ impl SharedConnection {
         answer
     }
 
-    /// Begins a read without pages. That would end a lock for the next statement, so its version is confirmed instead.
+    /// Makes a position request, which begins a read without pages. A read would release a lock held for the
+    /// next statement, so in that case the lock's version is confirmed instead.
     pub fn ask_position(&self) -> Option<Result<PageSet, Error>> {
         let mut state = self.state()?;
         state.early.take_if(|it| it.purpose != Early::Next || it.until <= Instant::now());
@@ -156,7 +159,8 @@ impl SharedConnection {
         let granted = if state.early.is_some() { version } else { None };
         let has_lock = granted.is_some();
         let access = if has_lock { Access::Upgrade } else { Access::Read };
-        // A reader promises no release, or a leader that hands over would hold its writers for a read that does not need it.
+        // A reader does not promise a release. Otherwise a leader that is handing over would hold back its
+        // writers for a read that does not need the leader.
         let answer = state.ask(|leader| leader.begin_pages(access, None, Duration::ZERO, 0, has_lock));
         if !has_lock {
             state.early = None;
@@ -166,8 +170,8 @@ impl SharedConnection {
         answer
     }
 
-    /// Keeps the write lock alive while the probe or [`Self::note_use`] shows work. `None` ends that: afterwards the
-    /// probe is not called any more.
+    /// Keeps the write lock alive while the probe or [`Self::note_use`] shows activity. After a call with
+    /// `None`, the previous probe is never called again.
     pub fn watch(&self, probe: Option<Probe>) {
         if let Some(mut state) = self.state() {
             state.probe = probe.map(|probe| (probe, Instant::now() + KEEPALIVE));
@@ -180,7 +184,8 @@ impl SharedConnection {
         self.shared.was_used.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a lock may be taken early: forks and the exit are known to give it back.
+    /// Whether a lock may be taken early. That requires the handlers that release it on fork and exit, which
+    /// this installs.
     pub fn may_lock_early(&mut self) -> bool {
         static HAS_HANDLER: OnceLock<bool> = OnceLock::new();
         if !self.is_listed
@@ -194,7 +199,8 @@ impl SharedConnection {
         self.is_listed
     }
 
-    /// The write lock was taken early, or for [`Early::Next`] asked for. It is given back unless it is claimed soon.
+    /// Records that the write lock was taken early, or requested in the case of [`Early::Next`]. It is
+    /// released unless it is claimed soon.
     pub fn keep_early(&self, early: Early, since: Instant) {
         let Some(mut state) = self.state() else { return };
         state.early = Some(EarlyLock::new(early, since));
@@ -204,14 +210,16 @@ impl SharedConnection {
         }
     }
 
-    /// A transaction is over. Returns whether its version stays, and is released along with the lock for the next statement.
+    /// Called at the end of a transaction. Returns true if its version is to be released later, together with
+    /// the lock for the next statement.
     pub fn defer_release(&self) -> bool {
         let Some(mut state) = self.state() else { return false };
         state.is_reading = false;
         state.early.is_some_and(|it| it.purpose == Early::Next)
     }
 
-    /// Takes over the lock for the next statement, and returns its version. Else the caller's next transaction ends it.
+    /// Claims the lock for the next statement, and returns its version. After `None`, the caller's next
+    /// transaction releases any such lock.
     pub fn claim_next(&self) -> Option<(u64, u64)> {
         let mut state = self.state()?;
         let EarlyLock { purpose, until, .. } = state.early.take()?;
@@ -247,7 +255,7 @@ impl SharedConnection {
 
 impl Drop for SharedConnection {
     fn drop(&mut self) {
-        // The timer may keep the state for a moment.
+        // Empty the state now, since the timer thread may briefly keep it alive.
         if let Some(State { timer: Some((thread, _)), .. }) =
             self.state().map(|mut it| std::mem::take(&mut *it))
         {
@@ -299,7 +307,7 @@ impl State {
         self.early.map(|it| it.until).into_iter().chain(self.probe.as_ref().map(|(_, at)| *at)).min()
     }
 
-    /// Does what is due, and returns when to come back.
+    /// Performs the work that is due, and returns when to wake next.
     fn handle_timeout(&mut self, was_used: &AtomicBool) -> Option<Instant> {
         let now = Instant::now();
         if self.early.is_some_and(|it| it.until <= now) {

@@ -17,13 +17,13 @@ use crate::pages::read_ahead::{Limits, ReadAhead};
 use crate::pages::version::Version;
 use crate::stubs::target::Target;
 
-/// What a session caches while the local node supplies pages: enough for those that each commit changes.
+/// The cache size while the local node supplies pages. It is enough for the pages that every commit changes.
 const LOCAL_CACHE_BYTES: usize = 256 << 10;
 
-/// Counts the commits of this process, and its waits for commits: it always sees both.
+/// Counts this process's commits and its waits for commits. Even stale reads must reflect both.
 static COMMITS: AtomicU64 = AtomicU64::new(0);
 
-/// The moment before a request, since the answer may have been on its way for long.
+/// The moment just before a request. Age is measured from here, since the response may have been delayed.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked {
     at: Uptime,
@@ -38,7 +38,7 @@ impl Asked {
 
 pub struct CurrentVersion {
     version: Option<Version>,
-    /// When it was known to be the newest one that is committed.
+    /// When the version was last known to be the newest committed one.
     validated: Option<Asked>,
     cache: Cache,
     read_ahead: ReadAhead,
@@ -72,7 +72,8 @@ impl CurrentVersion {
         self.cache.get(page)
     }
 
-    /// Fails unless there is memory to receive and to cache these pages, or else the first one in place of all cached ones.
+    /// Checks that there is memory to receive and cache these pages. If not, empties all caches and reduces
+    /// the list to its first page. Fails if even that does not fit.
     pub fn fit_to_memory(&mut self, pages: &mut Vec<u32>) -> Result<(), VfsError> {
         let bytes_each = 2 * self.version.map_or(0, |version| version.page_size as usize);
         memory::check(pages.len() * bytes_each).or_else(|_| {
@@ -92,7 +93,7 @@ impl CurrentVersion {
         self.validated.map(|asked| asked.at)
     }
 
-    /// Whether the version has all commits that are `limit` old, and all of this process.
+    /// Whether the version includes every commit older than `limit`, and every commit of this process.
     pub fn is_younger_than(&self, limit: Duration) -> bool {
         self.version.is_some()
             && self
@@ -118,14 +119,15 @@ impl CurrentVersion {
         written.into_iter().for_each(|(page, image)| self.cache.insert(page, image));
     }
 
-    /// Keeps the images. The first one, which is needed, comes last into the cache, so that it is not the first to leave.
+    /// Caches the pages of a response. The first is the one that is needed now, so it is inserted last to
+    /// protect it from eviction.
     pub fn keep(&mut self, set: &PageSet) {
         for (page, image) in set.images().collect::<Vec<_>>().into_iter().rev() {
             self.cache.insert(page, image.into());
         }
     }
 
-    /// Returns whether the page is in the cache, if need be from the local node.
+    /// Tries to load the page from the local node unless it is cached. Returns whether it is cached now.
     pub fn load(&mut self, page: u32) -> bool {
         if self.cache.get(page).is_some() {
             return true;

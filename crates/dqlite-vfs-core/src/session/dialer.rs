@@ -9,7 +9,7 @@ use crate::base::messages;
 use crate::stubs::route;
 use crate::stubs::target::{CONNECT, Target};
 
-/// The pause before a server is asked again that leads and does not serve yet.
+/// The pause before retrying a server that is the leader but is not serving yet.
 pub(super) const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
@@ -38,12 +38,12 @@ impl Dialer {
             let left = deadline.saturating_duration_since(Instant::now());
             let limit = if is_reported { left } else { left.min(CONNECT) };
             match self.connect_once(limit) {
-                // Else the program seems to hang.
+                // Report the wait, or the program would seem to hang.
                 Err(error @ Error::NoLeader(_)) if limit < left => {
                     messages::print(format_args!("{:?}: still waiting: {error}", self.database));
                     is_reported = true;
                 }
-                // It has ceased to lead since.
+                // The server has lost its leadership since we found it.
                 Err(error)
                     if is_leader_lost(&error)
                         && !error.is_refusal_for_good()
@@ -66,7 +66,7 @@ impl Dialer {
 pub(super) fn is_leader_lost(error: &Error) -> bool {
     match error {
         Error::Io { .. } => true,
-        // 12: the database was closed with the end of the leadership.
+        // Code 12 (`SQLITE_NOTFOUND`) means that the database was closed when the leadership ended.
         Error::Refused { code, .. } => {
             matches!(*code, server_code::NOT_LEADER | server_code::LEADERSHIP_LOST | 12)
         }

@@ -5,8 +5,8 @@
 //! | single or provisional writes in close succession, and none of others | along with the commit | the next one takes one round trip |
 //! | a transaction that read, and then could not write | when later ones begin, as long as most of them write | they are not refused |
 //!
-//! No statement runs twice, and none runs on a guess: a lock that is not used soon is given back, and a transaction
-//! that has lost it asks as usual.
+//! No statement runs twice or speculatively. A lock that is not used soon is released, and a transaction that
+//! has lost its early lock requests it in the usual way.
 
 use std::time::{Duration, Instant};
 
@@ -16,10 +16,10 @@ use super::connection::Early;
 use super::{EXACT, Forecast, LeaderSession};
 use crate::base::error::{VfsError, code};
 
-/// How long a transaction that reads first waits for the lock. Then it reads without.
+/// How long a deferred transaction waits for an early lock before it reads without one.
 const RESERVATION_WAIT: Duration = Duration::from_millis(250);
 
-/// The pause between its tries while it may not queue for the lock.
+/// The pause between attempts while the transaction may not queue for the lock.
 const RESERVATION_PAUSE: Duration = Duration::from_millis(1);
 
 impl LeaderSession {
@@ -53,8 +53,8 @@ impl LeaderSession {
         if self.is_fresh() { Ok(()) } else { self.begin(Access::Read, Duration::ZERO) }
     }
 
-    /// Takes the write lock for a transaction that may only read. The leader rolls an idle holder back for those in its
-    /// queue, so this queues only where the lock is known to change hands.
+    /// Takes the write lock for a transaction that might only read. The leader rolls back an idle holder in
+    /// favour of queued waiters, so this queues only if the lock is known to be changing hands.
     fn reserve(&mut self) -> Result<(), VfsError> {
         let access = EXACT;
         let since = Instant::now();
@@ -102,7 +102,7 @@ impl LeaderSession {
         true
     }
 
-    /// The session serves a group, whose begin ends a lock that was taken early.
+    /// Prepares the session for use by a group. The group's begin request ends any lock that was taken early.
     pub fn stop_early_locks(&mut self) {
         self.forecast = Forecast::default();
         self.connection.claim_next();

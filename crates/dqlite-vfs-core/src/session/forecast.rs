@@ -1,17 +1,17 @@
-//! When a session takes the write lock early.
+//! Decides when a session takes the write lock early.
 
 use std::time::{Duration, Instant};
 
 use super::connection::UNUSED_MAX;
 
-/// Writes that have followed another closely before one more is expected.
+/// How many writes must closely follow their predecessor before another is expected.
 const STREAK_MIN: u32 = 2;
 
 /// How long after a conflict transactions are expected to write.
 const CONFLICT_MEMORY: Duration = Duration::from_secs(1);
 
-/// Wrong guesses in a row that end the expectation after that time, at most. A pause does not end it: else all programs
-/// but one would be refused at the start of each burst.
+/// After [`CONFLICT_MEMORY`], at most this many wrong guesses in a row stop us expecting writes. Idle time
+/// alone does not, or all programs but one would be refused at the start of each burst.
 const CREDIT_MAX: u32 = 4;
 
 /// What the next transactions of a session are expected to do.
@@ -20,7 +20,7 @@ pub struct Forecast {
     /// When the last transaction ended, if it was a commit.
     committed: Option<Instant>,
     streak: u32,
-    /// When a transaction that read first last met another writer.
+    /// When a deferred transaction last conflicted with another writer.
     conflict: Option<Instant>,
     /// Grows with each reservation that is used, and shrinks with each that is not.
     credit: u32,

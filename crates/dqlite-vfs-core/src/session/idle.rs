@@ -1,11 +1,12 @@
 //! The pool: the sessions of a process that nobody is using, with their connections to the leader and their pages.
 //!
-//! A database that is closed leaves its session here for the next open. And an open one that reads from the local node
-//! needs a connection only during a transaction: it borrows a *shared* one, returns it, and keeps a *claim* on it. So many
-//! readers need few connections, and each still has one when the node has ended, through which new ones are made.
+//! When a database is closed, its session stays here for the next open. An open database that reads from the
+//! local node needs a connection only during a transaction: it borrows a *shared* one, returns it, and keeps
+//! a *claim* on it. So many readers need few connections. The claim ensures that each still has one if the
+//! local node stops, since new connections are made through that node.
 //!
-//! Invariants: a session has either a connection or a claim, so a process has no more connections than open databases and
-//! the limits below. A forked child never waits for its parent's mutex.
+//! Invariants: a session has either a connection or a claim, so a process has at most one connection for each
+//! open database, plus the limits below. A forked child never waits for its parent's mutex.
 
 use std::cell::LazyCell;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -19,15 +20,16 @@ use crate::base::{lock, messages};
 use crate::local::node::LocalNode;
 use crate::stubs::target::Target;
 
-/// Sessions without a claim that a process keeps; the oldest is closed. With TLS, each takes descriptors of two nodes.
+/// How many unclaimed sessions a process keeps before closing the oldest. With TLS, each uses descriptors on
+/// two nodes.
 pub(super) const IDLE_MAX: usize = 16;
 
-/// Shared connections that a node's own process keeps beside those. A machine has only one such process.
+/// How many shared connections the node's own process keeps in addition. A machine has only one such process.
 pub(super) const HOST_SHARED_MAX: usize = 64;
 
 pub(super) struct SessionPool {
     pid: u32,
-    /// The one that was used last comes last.
+    /// The sessions, least recently used first.
     sessions: Mutex<Vec<LeaderSession>>,
     /// The pool of a forked child.
     next: OnceLock<Box<SessionPool>>,
@@ -38,8 +40,8 @@ impl SessionPool {
         Self { pid, sessions: Mutex::default(), next: OnceLock::new() }
     }
 
-    /// The sessions of this process. Copies that it got when it was forked are closed here: while one is open, the leader
-    /// does not notice that the other process has ended.
+    /// Locks this process's sessions. Also closes sockets inherited through a fork, which would keep the
+    /// leader from noticing that the parent has exited.
     pub(super) fn sessions_of(&self, pid: u32) -> MutexGuard<'_, Vec<LeaderSession>> {
         if self.pid == pid {
             return lock(&self.sessions);
@@ -91,14 +93,14 @@ impl LeaderSession {
         Ok(())
     }
 
-    /// A new session. Earlier releases took comments and escapes for a part of the name: a database that they have made
-    /// under that name stays the one of this stub.
+    /// Creates a session. Earlier releases treated comments and escapes as part of the database name. If they
+    /// created a database under that literal name, the stub still opens it.
     fn choose_database(target: &Target) -> Result<Self, VfsError> {
         let new = || Self::new(target, &target.database);
         let Some(literal) = &target.literal else { return new() };
         let mut session = Self::new(target, literal)?;
         match session.begin(Access::Read, Duration::ZERO) {
-            // The certificate is for other names, or only for reading and there is no such database.
+            // The certificate does not allow this name, or it is read-only and the database does not exist.
             Err(error) if [code::AUTH, code::CANTOPEN].contains(&error.code) => return new(),
             begun => begun?,
         }
@@ -132,7 +134,8 @@ impl LeaderSession {
             self.claim = None;
         }
         let directory = self.target.directory.as_deref();
-        // One that has read only from the local node saves the next connection a look at the directory.
+        // Even a session that has only read locally is worth keeping: it saves the next connection from
+        // reading the data directory.
         let is_unused = directory.is_some() && (self.counts.connects == 0 || has_shared);
         let is_host = directory.is_some_and(LocalNode::is_hosted);
         let mut idle = sessions();
@@ -141,7 +144,8 @@ impl LeaderSession {
         }
     }
 
-    /// Adds the session. All idle ones together keep as many pages as one that is open: the oldest give theirs up.
+    /// Adds the session to the pool. All idle sessions together may cache as much as one open session, so the
+    /// oldest drop their pages.
     pub(super) fn keep_in(self, idle: &mut Vec<Self>, is_host: bool) {
         let mut room = self.current.cache().bytes_max();
         idle.push(self);
@@ -236,7 +240,7 @@ impl LeaderSession {
     }
 }
 
-/// Leaves the newest `count` of the sessions that are of one kind and have no claim.
+/// Closes all but the newest `count` of the unclaimed sessions that match `is_of_kind`.
 fn close_oldest(idle: &mut Vec<LeaderSession>, count: usize, is_of_kind: impl Fn(&LeaderSession) -> bool) {
     let counts = |session: &LeaderSession| is_of_kind(session) && !session.is_claimed();
     let mut excess = idle.iter().filter(|session| counts(session)).count().saturating_sub(count);

@@ -12,7 +12,8 @@ use crate::pages::Pages;
 use crate::pages::version::Version;
 use crate::stubs::target::Target;
 
-/// How long a position request looks for a leader. A transaction at the leader has the patient search, and the error.
+/// How long a position request searches for a leader. After that the transaction falls back to the leader,
+/// which involves the full search and reports any error.
 const SEARCH: Duration = Duration::from_secs(1);
 
 impl Positions for LeaderSession {

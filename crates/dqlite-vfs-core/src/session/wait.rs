@@ -23,7 +23,7 @@ impl WaitConnection {
                         && !error.is_refusal_for_good()
                         && Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + limit) =>
                 {
-                    // The wait ends early: the next leader only tells the position.
+                    // End the wait early: ask the new leader only for the current position.
                     argument = "0 0";
                     std::thread::sleep(PAUSE);
                 }

@@ -4,8 +4,8 @@
 use std::ffi::{CStr, c_void};
 use std::ptr::null_mut;
 
-/// Positions in `sqlite3_api_routines`, which only grows at its end. `libsqlite3-sys` has the fields only with a feature
-/// that would take the linked SQLite from the node.
+/// Positions in `sqlite3_api_routines`, which only grows at its end. `libsqlite3-sys` exposes the fields only
+/// with a feature that would stop the node from using the linked SQLite.
 const POSITIONS: &[(&CStr, usize)] = &[
     (c"sqlite3_auto_extension", 192),
     (c"sqlite3_column_count", 22),

@@ -20,7 +20,7 @@ macro_rules! functions {
             /// Looks each function up. `None` if there is no SQLite.
             ///
             /// # Safety
-            /// `find` gives SQLite's function of a name, or null.
+            /// `find` returns SQLite's function of the given name, or null.
             pub unsafe fn by_name(find: impl Fn(&CStr) -> *mut c_void) -> Option<Self> {
                 let mut table = Self::default();
                 $(

@@ -1,5 +1,5 @@
-//! Whether a statement that SQLite calls a write will ask for the write lock of a database that it opens. A wrong answer
-//! costs a wait or a round trip, and changes no result.
+//! Predicts whether a statement that SQLite classifies as a write will request the write lock of a database
+//! that it opens. A wrong prediction costs a wait or a round trip, but changes no result.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -26,7 +26,7 @@ pub fn intent(text: &[u8], is_autocommit: bool) -> Option<Intent> {
     if first.is(&["CREATE"]) && tokens.accept(&["TEMP", "TEMPORARY"]) {
         return None;
     }
-    // That of a DELETE names its target.
+    // Skip the FROM of a DELETE, which names the target rather than a table to read.
     tokens.accept(&["FROM"]);
     let has = |words| tokens.clone().take(TOKENS_MAX).any(|token| token.is(words));
     let changes_rows = first.is(&["INSERT", "UPDATE", "DELETE", "REPLACE", "WITH"]);

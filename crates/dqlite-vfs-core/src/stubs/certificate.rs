@@ -1,4 +1,5 @@
-//! Certificate: how the program proves itself to a cluster with TLS. The stub names the files, or the environment does.
+//! The certificate with which the program authenticates to a TLS cluster. The stub or the environment names
+//! the files.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::sync::Arc;
 use dqlite_wire::tls::{Files, Identity, Secured};
 use dqlite_wire::{Connector, Tcp};
 
-/// Told where a server expects TLS and no file is named.
+/// The advice shown if a server expects TLS but no certificate is configured.
 const TO_SECURE: &str = "name the certificate and its key, after the database name as ?cert=FILE&key=FILE, \
                          or in DQLITE_CERT and DQLITE_KEY";
 
@@ -15,12 +16,12 @@ const TO_SECURE: &str = "name the certificate and its key, after the database na
 pub struct Certificate {
     pub cert: Option<PathBuf>,
     pub key: Option<PathBuf>,
-    /// The authorities to trust; those in the file of the certificate if not given.
+    /// The certificate authorities to trust. By default, those in the certificate's file.
     pub ca: Option<PathBuf>,
 }
 
 impl Certificate {
-    /// These files, and those that the environment names where the stub names none.
+    /// Falls back to the files named by the environment if the stub names none at all.
     pub fn or_environment(self) -> Self {
         if self != Self::default() {
             return self;
@@ -42,7 +43,8 @@ impl Certificate {
             Self { cert: None, .. } => return Err("key=FILE or ca=FILE requires cert=FILE".to_owned()),
             Self { key: None, .. } => return Err("cert=FILE requires key=FILE".to_owned()),
         };
-        // A program's output is its own: where changed files cannot be used, the next refusal of a server tells.
+        // Do not print reload errors into the program's output. If changed files are unusable, the next
+        // refusal by a server will show it.
         let identity = Identity::load(files, |_| ()).map_err(|error| format!("{error:#}"))?;
         let is_read_only = identity.current().is_read_only;
         Ok((Arc::new(Secured(Arc::new(identity))), is_read_only))

@@ -16,16 +16,16 @@ use crate::base::messages;
 
 const SUFFIX: &str = ".dqlite";
 
-/// Paths that a process remembers. Further ones have only their marker.
+/// How many paths a process remembers. Any others are protected only by their marker.
 const PATHS_MAX: usize = 4096;
 
-/// Entries of a stub's directory that are compared with it.
+/// How many entries of a stub's directory are checked for copies of it.
 const NEIGHBOURS_MAX: usize = 1024;
 
 struct Known {
     /// The stubs that this process has opened, with their content.
     stubs: BTreeMap<PathBuf, Vec<u8>>,
-    /// Local databases in place of a stub that were reported.
+    /// Paths for which we have already warned that a local database has replaced a stub.
     reported: BTreeSet<PathBuf>,
 }
 
@@ -46,7 +46,8 @@ pub fn note_stub(path: &Path, content: &[u8]) {
     }
 }
 
-/// A name is being resolved. If it is a symbolic link to a stub, a program would delete the link.
+/// Called while a name is resolved. Records a symbolic link to a stub too, since the link is what a program
+/// would delete.
 pub fn note_link(name: &Path) {
     if name.is_symlink()
         && let Some(content) = stub::read(name)
@@ -56,8 +57,8 @@ pub fn note_link(name: &Path) {
     }
 }
 
-/// A path that is no stub is being opened. Fails if SQLite would create a database where a stub was, and warns if
-/// somebody has put one there.
+/// Called when a file that is not a stub is opened. Fails if SQLite would create a database where a stub used
+/// to be, and warns if one has been put there.
 pub fn check_local(path: &Path) -> Result<(), String> {
     let marker = marker_of(path);
     let is_marked = stub::read(&marker).is_some() || is_unreadable(&marker);
@@ -72,7 +73,7 @@ pub fn check_local(path: &Path) -> Result<(), String> {
         false => "To use the cluster, write the stub again. To use a local database, restart the program"
             .to_owned(),
     };
-    // SQLite takes a file of one byte for an empty one.
+    // SQLite treats a one-byte file as empty.
     let bytes = fs::metadata(path).map_or(0, |found| found.len());
     if bytes <= 1 {
         return Err(format!("this was a stub, so no local database is created in its place. {choices}"));
@@ -83,7 +84,7 @@ pub fn check_local(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a marker is there that another user has made, such as root during an import.
+/// Whether a marker exists that we may not read, such as one that root created during an import.
 fn is_unreadable(marker: &Path) -> bool {
     fs::metadata(marker).is_ok_and(|found| found.is_file() && found.len() <= stub::BYTES_MAX)
         && fs::File::open(marker).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
@@ -107,7 +108,7 @@ fn marker_of(path: &Path) -> PathBuf {
 }
 
 fn write_marker(marker: &Path, stub: &Path, content: &[u8]) -> io::Result<()> {
-    // An outdated marker goes, or an unfinished one. Another file of this name stays.
+    // Replace an outdated or unfinished marker, but no other file of this name.
     if stub::read(marker).is_some() || fs::symlink_metadata(marker).is_ok_and(|found| found.len() == 0) {
         fs::remove_file(marker)?;
     }

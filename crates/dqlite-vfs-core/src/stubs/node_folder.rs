@@ -16,7 +16,8 @@ use crate::base::messages;
 use crate::stubs::stub;
 use crate::stubs::target::{Target, check_embedded_stub};
 
-/// Limit for a file name without `.db`: file systems take 255 bytes, and a marker's name is longer.
+/// Limit for a file name without `.db`. File systems allow 255 bytes, and the marker's longer name must fit
+/// too.
 pub const STEM_BYTES_MAX: usize = 240;
 
 /// The stub for a database and its options.
@@ -56,8 +57,8 @@ impl EmbeddedStub {
         Ok(path)
     }
 
-    /// Its names, the preferred one last. One has a hash in place of the options: those may not fit into a name, and
-    /// configurations may have such a path from release 6.
+    /// The stub's file names, with the preferred one last. One has a hash instead of the options, because
+    /// these may not fit into a name, and because configurations may contain such a path from release 6.
     fn file_names(&self) -> Vec<String> {
         let Self { stem, options } = self;
         if options.is_empty() {
@@ -114,8 +115,9 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
     }
 }
 
-/// Warns of a copy into a stub that its opening has written. It is not refused: a program makes the same calls to create a
-/// tenant's database from a template, by a path from its configuration.
+/// Warns that a database is being copied into a stub that was only created by opening it. This is not
+/// refused, because a program makes the same calls to create a tenant's database from a template at a
+/// configured path.
 pub fn warn_of_copy(path: &Path) {
     messages::print(format_args!(
         "{} is not a backup: a new name in this folder is a database of the cluster, and the file is only its stub. Write \
@@ -137,7 +139,7 @@ fn data_directory(path: &Path) -> Option<&Path> {
     path.parent().filter(|parent| parent.ends_with(folder::NAME))?.parent()
 }
 
-/// The database that a stub with this text opens, if the file name is not one of that database.
+/// Returns the database that a stub with this text opens, if the file name does not belong to that database.
 fn original_of(name: &str, text: &str) -> Option<String> {
     let database =
         Target::parse(text, Path::new(folder::NAME)).ok().filter(|it| it.directory.is_some())?.database;
@@ -168,11 +170,11 @@ fn write_file(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::create_new(&temporary)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| {
         file.set_permissions(Permissions::from_mode(0o644))?;
-        // Before the rename: else a crash can leave the name with other bytes.
+        // Sync before the rename, or a crash could leave the file with the wrong content.
         file.sync_all()?;
         fs::rename(&temporary, path)
     });
-    // The first error says more.
+    // Ignore a failure to clean up, since the original error is more useful.
     written.inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 

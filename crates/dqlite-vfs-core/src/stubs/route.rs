@@ -1,4 +1,4 @@
-//! The way from a target to its cluster.
+//! Connects to the cluster of a target.
 
 use std::io;
 use std::net::TcpStream;
@@ -80,7 +80,8 @@ impl NodeRun {
         self.name.is_some() && self.has_name_of(other)
     }
 
-    /// Also true if no node ran either time.
+    /// Whether the socket names are equal. Unlike [`Self::is_same_as`], this is true if no node was running
+    /// either time.
     pub fn has_name_of(&self, other: &Self) -> bool {
         self.name == other.name
     }
@@ -105,7 +106,7 @@ fn local_cluster(directory: &Path) -> io::Result<Cluster> {
     let stopped =
         || format!("no node runs in {}: start the program that embeds the node", directory.display());
     let own = caller::open(directory)?.ok_or_else(|| io::Error::other(stopped()))?.1.address;
-    // A spare cannot name the others itself.
+    // Read the stored members, because a spare cannot list the others.
     let others = stored_members::read(directory).into_iter().map(|it| it.0).filter(|it| *it != own);
     let servers: Vec<_> = std::iter::once(own.clone()).chain(others).collect();
     Ok(Cluster::new(Arc::new(LocalConnector { directory: directory.to_owned(), own }), &servers))

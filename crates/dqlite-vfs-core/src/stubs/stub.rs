@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-/// How each URL begins, in any case.
+/// The prefix of every URL, which is case-insensitive.
 pub const SCHEME: &str = "dqlite://";
 
-/// The longest stub: SQLite's files are empty or longer. One of them must not even be opened here: with the close this
-/// process would lose all its locks on it.
+/// The maximum size of a stub. SQLite's files are either empty or longer. We must not even open one of those,
+/// because closing it would drop all of this process's POSIX locks on it.
 pub const BYTES_MAX: u64 = 511;
 
 /// Whether a name or a line is a URL.
@@ -41,7 +41,8 @@ pub fn decode(bytes: &[u8]) -> String {
     text.trim_start_matches('\u{feff}').to_owned()
 }
 
-/// The only line that is neither blank nor a comment. A list of servers may go on in the next one, after a comma.
+/// Returns the only line that is neither blank nor a comment. After a comma, the list of servers may continue
+/// on the next line.
 pub fn url(text: &str) -> Result<String, String> {
     let mut lines = lines(text);
     let mut url = lines.next().ok_or("a line with a URL expected, found only comments")?.to_owned();

@@ -20,7 +20,8 @@ const EMBEDDED: &str = "@..";
 /// How long to look for a leader, unless the URL says otherwise: several elections.
 pub const CONNECT: Duration = Duration::from_secs(15);
 
-/// The least time to look for a leader, which lets each server answer once, and the longest that a clock has room for.
+/// Bounds for the time to look for a leader. The minimum lets each server answer once, and the maximum avoids
+/// overflowing the clock.
 pub const CONNECT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(1 << 32));
 
 /// A database of a cluster, and how to use it.
@@ -30,9 +31,10 @@ pub struct Target {
     /// The data directory of an embedded node, which takes the place of servers and certificate.
     pub directory: Option<PathBuf>,
     pub database: String,
-    /// The name as earlier releases read it, without comments and escapes, if that is another one.
+    /// The name as earlier releases read it, with comments and escapes taken literally, if it differs from
+    /// `database`.
     pub literal: Option<String>,
-    /// How old a version may be that is read without asking the leader.
+    /// The maximum age of a version that is read without asking the leader.
     pub stale: Duration,
     /// `stale=forever`: the local node's version may have any age. Reads from the leader are never stale then.
     pub allows_any_age: bool,
@@ -47,7 +49,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Reads a name or the content of a stub. Files that it names are looked for from `folder` on.
+    /// Parses a URL or the content of a stub. File names in it are relative to `folder`.
     pub fn parse(text: &str, folder: &Path) -> Result<Self, String> {
         let url = stub::url(text)?;
         let expected = |what: &str| format!("dqlite://SERVER:PORT,.../DATABASE expected, {what} in {url:?}");
@@ -91,7 +93,8 @@ impl Target {
         Ok(target)
     }
 
-    /// SQLite's code for a commit in doubt. Programs on other stubs may compare it with the documented 10.
+    /// SQLite's code for a commit in doubt. Only embedded nodes use the extended code, because programs with
+    /// other stubs may compare it with the documented value 10.
     pub fn code_in_doubt(&self) -> i32 {
         if self.directory.is_some() { code::IN_DOUBT } else { code::IOERR }
     }
@@ -158,8 +161,8 @@ fn split(rest: &str) -> Option<(&str, &str, &str)> {
     place.rsplit_once('/').map(|(servers, database)| (servers, database, options))
 }
 
-/// The name of the database if nothing is a comment or an escape, unless servers refuse it. One that lies within a
-/// comment is never meant: that may be the URL of another database.
+/// The database name with comments and escapes taken literally, unless servers would refuse it. A name that
+/// lies within a comment is ignored, since the comment may hold the URL of another database.
 fn literal(text: &str) -> Option<&str> {
     let (servers, name, _) = split(text.trim().strip_prefix(SCHEME)?)?;
     let is_refused = name.is_empty()
@@ -171,12 +174,12 @@ fn literal(text: &str) -> Option<&str> {
     (!is_refused && !servers.contains('#')).then_some(name)
 }
 
-/// A text whose escapes make no UTF-8 has none.
+/// Decodes percent escapes. If the result is not UTF-8, the text is taken literally.
 fn unescape(text: &str) -> String {
     percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), String::from)
 }
 
-/// The file that an option names. One that has a `%` in its name needs no escape.
+/// The file that an option names. If a file exists under the literal name, a `%` in it need not be escaped.
 fn file(folder: &Path, value: &str) -> Option<PathBuf> {
     let literal = folder.join(value);
     let is_literal = value.contains('%') && literal.exists();

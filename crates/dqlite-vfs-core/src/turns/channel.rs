@@ -1,4 +1,5 @@
-//! Frames on a blocking Unix socket: two 32-bit counts, so many 64-bit words, and so many bytes. All is little-endian.
+//! Frames on a blocking Unix socket. A frame has a 32-bit word count and a 32-bit byte count, followed by the
+//! 64-bit words and then the bytes. All numbers are little-endian.
 //!
 //! Unlike the channel of local reads, this one can be used again after a timeout, and a drop does not shut it down.
 
@@ -86,7 +87,7 @@ fn counts(received: &[u8]) -> io::Result<(usize, usize)> {
     }
 }
 
-/// Sends all bytes. `keep_waiting` is asked after each timeout of the socket, and each signal.
+/// Sends all bytes. After each socket timeout or signal, `keep_waiting` decides whether to retry.
 pub fn send(socket: &UnixStream, mut bytes: &[u8], mut keep_waiting: impl FnMut() -> bool) -> io::Result<()> {
     while !bytes.is_empty() {
         match platform::send(socket.as_fd(), bytes).map_err(io::Error::from) {
@@ -104,7 +105,7 @@ pub fn send_at_once(socket: &UnixStream, frame: &Frame) -> io::Result<()> {
     if platform::send_at_once(socket.as_fd(), &bytes)? == bytes.len() {
         return Ok(());
     }
-    // No frame can follow a part of one.
+    // After a partial frame, the stream is unusable.
     socket.shutdown(Shutdown::Write)?;
     Err(ErrorKind::WriteZero.into())
 }

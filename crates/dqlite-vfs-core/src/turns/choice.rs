@@ -1,7 +1,8 @@
-//! When a worker asks for a turn, and what its connections share for that.
+//! Decides when a worker asks for a turn, and holds the state that its connections share.
 //!
-//! A turn costs calls to the node, and pays only among several writers. So a worker asks only after it has met another
-//! writer, and pauses when the node declines. A wrong choice costs time, and changes no result.
+//! A turn costs calls to the node, and only pays off with several writers. So a worker asks only after
+//! contention with another writer, and pauses when the node declines. A wrong choice costs time, but changes
+//! no result.
 //!
 //! Invariant: a forked process takes no mutex that a thread of its parent may have held.
 
@@ -15,14 +16,15 @@ use super::proxy;
 use crate::base::lock;
 use crate::stubs::target::Target;
 
-/// For so long after it has met another writer, a worker asks for turns.
+/// How long a worker keeps asking for turns after contention with another writer.
 pub const CONTENTION_MEMORY: Duration = Duration::from_secs(1);
 
-/// Pauses before it asks again. The first is shorter than the node remembers a writer, so two workers find each other.
+/// Pauses before a worker asks again. The first is shorter than the time for which the node remembers a
+/// writer, so that it notices two workers writing at once.
 pub const AFTER_DECLINE: Duration = Duration::from_millis(100);
 pub const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// Each attempt to connect to a frozen node delays a write.
+/// The pause after a timeout. It is long because each attempt to connect to a frozen node delays a write.
 const AFTER_SILENCE: Duration = Duration::from_secs(10);
 
 /// Limits for the process's idle links, and for the databases that it remembers. The oldest leave first.
@@ -70,7 +72,8 @@ impl Choice {
 /// The state of one process.
 pub struct ProcessTurns {
     pid: u32,
-    /// Stands for the process at the node, since containers repeat process IDs. It is not 0.
+    /// A non-zero number that identifies the process to the node. Process IDs are not unique across
+    /// containers.
     number: u64,
     state: Mutex<State>,
     /// Each turn that is open or asked for has a clone.
@@ -80,14 +83,14 @@ pub struct ProcessTurns {
 #[derive(Default)]
 struct State {
     choices: Vec<(Target, Choice)>,
-    /// With the time of their last use, oldest first.
+    /// Idle links with the time of their last use, oldest first.
     idle: Vec<(Link, Instant)>,
-    /// When a node last did not admit a connection in time.
+    /// When connecting to a node last timed out.
     silence: Option<Instant>,
 }
 
 impl ProcessTurns {
-    /// `None` while another thread looks it up.
+    /// Finds or creates this process's state. Returns `None` instead of waiting if it is locked.
     pub fn find() -> Option<Arc<Self>> {
         let mut process = PROCESS.try_lock().ok()?;
         if !process.as_ref().is_some_and(|process| process.is_own()) {

@@ -19,19 +19,21 @@ use super::message::{Answer, Call};
 use crate::base::program::Probe;
 use crate::base::{lock, process};
 
-/// How long the node may take to admit a connection or to begin a turn. Within a turn, it is then checked for life.
+/// How long the node may take to accept a connection or begin a turn. Within a turn, this much silence
+/// triggers a liveness check.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a node may fail those checks, besides the time for which the program looks for a leader.
+/// How long liveness checks may fail, in addition to the program's timeout for finding a leader.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// How often a statement that works says so. The node's process passes that on at its own, longer interval.
+/// The interval between a running statement's keep-alives. The node's process forwards them at its own,
+/// longer interval.
 const KEEPALIVE: Duration = Duration::from_millis(100);
 
 static RECORD: OnceLock<fn(BorrowedFd<'_>)> = OnceLock::new();
 
-/// From now on `record` gets each socket for turns. A forked child has to give up its copy: that would hide the parent's
-/// end from the node, which would keep the write lock.
+/// Registers a function that is called with each new socket for turns. A forked child must close its copies.
+/// They would hide the parent's exit from the node, which would then keep the write lock.
 pub fn record_sockets_with(record: fn(BorrowedFd<'_>)) {
     RECORD.get_or_init(|| record);
 }
@@ -39,7 +41,7 @@ pub fn record_sockets_with(record: fn(BorrowedFd<'_>)) {
 /// Why a call has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// The node's process has not got the whole call.
+    /// The node's process has not received the whole call.
     NotSent,
     /// It may have acted on the call, and will do nothing more.
     Ended,
@@ -50,7 +52,7 @@ pub enum Broken {
 /// What the link shares with its timer thread, which runs only while a statement is watched.
 struct Shared {
     socket: Arc<UnixStream>,
-    /// Also keeps the frames of both threads apart.
+    /// This mutex also keeps the frames of the two threads from interleaving.
     timer: Mutex<Timer>,
     was_used: AtomicBool,
 }
@@ -108,13 +110,13 @@ impl Link {
         receive(&mut self.receiver, keep_waiting).ok()
     }
 
-    /// Sends calls without an answer. `connect_timeout`: how long the program looks for a leader.
+    /// Sends calls that have no answer. `connect_timeout` is how long the program looks for a leader.
     pub fn send_only(&self, calls: &[u8], connect_timeout: Duration) -> Result<(), Broken> {
         self.shared.send(calls, while_alive(&self.directory, &self.run, connect_timeout))
     }
 
-    /// Sends calls, of which the last one has an answer. That may take as long as an election. `id` follows the
-    /// announcements that precede it.
+    /// Sends calls and waits for the answer to the last one, which may take as long as an election. Updates
+    /// `id` with each commit ID that is announced meanwhile.
     pub fn call(
         &mut self,
         calls: &[u8],
@@ -131,8 +133,8 @@ impl Link {
         }
     }
 
-    /// Sends keep-alives while the probe or [`Self::note_use`] shows work. `None` ends that. Returns the last probe, which
-    /// is not called any more.
+    /// Sends keep-alives while the probe or [`Self::note_use`] shows activity; `None` stops them. Returns the
+    /// previous probe, which will not be called again.
     pub fn watch(&self, probe: Option<Probe>) -> Option<Probe> {
         if !self.is_own() {
             return None;
@@ -193,7 +195,8 @@ fn receive(receiver: &mut Receiver, mut keep_waiting: impl FnMut() -> bool) -> R
     }
 }
 
-/// Tells whether to go on waiting. A node that admits connections has its own limits for whatever it waits for.
+/// Returns a function that decides whether to keep waiting. We wait for as long as the node accepts
+/// connections, since a live node has its own timeouts.
 fn while_alive(directory: &Path, run: &str, connect_timeout: Duration) -> impl FnMut() -> bool {
     let mut heard = Instant::now();
     let mut checked = heard;

@@ -12,7 +12,8 @@ use crate::pages::version::Version;
 use crate::session::Leadership;
 use crate::stubs::target::Target;
 
-/// The part of a worker's target that the node's process takes over. Directory and certificate are always the node's.
+/// The part of a worker's target that is passed to the node's process. The directory and certificate are
+/// always the node's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Database {
     pub name: String,
@@ -32,7 +33,7 @@ impl Database {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockCall {
     pub database: Database,
-    /// That of the worker's own session, to which its parsed schema belongs.
+    /// The leadership of the worker's own session, to which its parsed schema belongs.
     pub leadership: Leadership,
     /// A random number that stands for the worker.
     pub process: u64,
@@ -42,12 +43,13 @@ pub struct LockCall {
     pub pages: Vec<u32>,
 }
 
-/// The last three have no answer. `keeps_reading`: SQLite may read before its next transaction.
+/// A worker's request. The last three have no answer. `keeps_reading` means that SQLite may read before its
+/// next transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call<'a> {
     /// Begins a turn.
     Lock(LockCall),
-    /// The answer has the first of these pages, and those of the others that are at hand.
+    /// Reads pages. The answer has the first, and any of the others that need not be fetched from the leader.
     Read(Vec<u32>),
     /// Answered once all that the statement can read is committed.
     Confirm,

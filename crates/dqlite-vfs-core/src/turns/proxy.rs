@@ -1,7 +1,8 @@
-//! Proxy: the thread that is a member of groups in place of one connection of a worker.
+//! The proxy is a thread that joins groups on behalf of one connection of a worker.
 //!
-//! Invariants: it holds no mutex while it waits for the worker. A turn that the worker has not ended is abandoned. The
-//! batch shares the socket, so the worker sees its end only when no further commit can carry the statement.
+//! Invariants: it holds no mutex while it waits for the worker. A turn that the worker has not ended is
+//! abandoned. The batch also holds the socket, so the worker sees it close only when no further commit can
+//! contain the statement.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixStream;
@@ -20,7 +21,7 @@ use crate::pages::Pages;
 use crate::session::LeaderSession;
 use crate::stubs::target::{CONNECT_RANGE, Target};
 
-/// A connection without a turn ends after so long, which frees its thread and the sessions of its groups.
+/// How long a connection may go without a turn. Closing it frees its thread and the sessions of its groups.
 pub const IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// Limit for one wait for the leader's write lock.
@@ -31,16 +32,16 @@ const WRITTEN_BYTES_MAX: usize = 1 << 30;
 
 enum Stage {
     Idle,
-    /// With the pages that the worker has changed, unless one of them was refused.
+    /// A turn is open. Holds the pages that the worker has changed, or the error if one was refused.
     Writing(Result<Pages, VfsError>),
-    /// The turn has ended, and the worker reads on.
+    /// The turn has ended, but the worker is still reading.
     Reading,
 }
 
 pub struct Proxy {
     service: Arc<TurnService>,
     socket: Arc<UnixStream>,
-    /// For the database of the last turn.
+    /// The group member for the database of the last turn.
     member: Option<(Database, GroupMember)>,
     process: u64,
     stage: Stage,
@@ -66,7 +67,7 @@ impl Proxy {
             };
             let call = Call::decode(&frame).ok_or(ErrorKind::InvalidData)?;
             match self.handle(call)? {
-                // This process has lost its way to the leader. The worker may still have one.
+                // This process can no longer reach the leader, but the worker still might.
                 Some(Answer::Failed(_)) if self.service.is_closed() => break,
                 Some(answer) => channel::send(&self.socket, &answer.encode().to_bytes(), || true)?,
                 None => {}
@@ -144,12 +145,13 @@ impl Proxy {
         let joined = member.join_for_worker(call.leadership, call.process, call.wait.min(WAIT_MAX), announce);
         let Some(grant) = joined? else { return Ok(Answer::Declined) };
         self.stage = Stage::Writing(Ok(Pages::new()));
-        // Only the worker's calls show that its statement works.
+        // Only calls from the worker count as activity.
         member.watch(Some(Box::new(|| false)));
         Ok(Answer::Granted(grant, cached_pages(member, Pages::new(), &call.pages)))
     }
 
-    /// Its target equals that of this process's own connections with the same options, so they share groups.
+    /// Creates a member with the same target as this process's own connections with these options, so that
+    /// they share groups.
     fn new_member(&self, database: &Database) -> Option<GroupMember> {
         let stubs = self.service.directory().join(folder::NAME);
         let target = Target {
@@ -180,7 +182,8 @@ impl Drop for Proxy {
     }
 }
 
-/// A worker that has closed its connection draws no conclusion from the IDs that it knows.
+/// Announces commit IDs on the socket. A closed connection counts as success, since that worker draws no
+/// conclusions from the IDs that it knows.
 pub fn announcer(socket: Arc<UnixStream>) -> Announce {
     Box::new(move |id| match channel::send_at_once(&socket, &Answer::Announced(id).encode()) {
         Ok(()) => true,
@@ -233,7 +236,7 @@ pub fn check_end(n_pages: u32, pages: Pages) -> Result<Pages, VfsError> {
     }
 }
 
-/// Ends the turn by `end`, which returns with the statement's result.
+/// Ends the turn by calling `end`, which blocks until the statement has its result.
 fn finish(
     member: &mut GroupMember,
     process: u64,

@@ -1,6 +1,7 @@
-//! The turns of one run of a node: which connections there are, and how they end with the run.
+//! Accepts the workers' connections for one run of a node, and closes them when it stops.
 //!
-//! The node admits a connection by the checks of local access. Its caller could open the same databases by itself.
+//! The node admits a connection after the checks for local access. A caller that passes them could open the
+//! same databases directly.
 
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
@@ -14,7 +15,8 @@ use crate::base::lock;
 /// A worker has one connection for each write that it runs at once. Further writes use their own sessions.
 const CONNECTIONS_MAX: usize = 128;
 
-/// How long a stop waits for open turns. Most take a few milliseconds, and the workers of the rest go on by themselves.
+/// How long a stopping node waits for open turns. Most take a few milliseconds, and the remaining workers
+/// continue on their own sessions.
 const DRAIN_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,7 +79,8 @@ impl TurnService {
         let mut state = lock(&self.state);
         state.phase = Phase::Closed;
         for socket in state.sockets.iter().filter_map(Weak::upgrade) {
-            // Not both directions: the end tells a worker that its statement is not sent again.
+            // Keep the write side open: a worker takes end-of-file to mean that its statement will not be
+            // sent again.
             let _it_may_have_ended = socket.shutdown(Shutdown::Read);
         }
     }

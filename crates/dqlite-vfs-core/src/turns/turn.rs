@@ -1,4 +1,4 @@
-//! One turn of a worker: its calls, and the pages that it has got.
+//! One turn of a worker: its calls, and the pages that it has received.
 //!
 //! Invariant: all those pages are of the turn's version. No page outlives the turn.
 
@@ -18,15 +18,16 @@ use crate::pages::version::Version;
 use crate::session::LeaderSession;
 use crate::stubs::target::Target;
 
-/// So many of the pages that a turn has read come along with the next one.
+/// How many of the pages that a turn has read are prefetched with the next turn.
 const EXPECTED_MAX: usize = 16;
 
-/// A statement with more calls for pages would be faster on the worker's own session, which has a cache.
+/// A statement with more page misses than this would be faster on the worker's own session, which has a
+/// cache.
 const MISSES_MAX: usize = 64;
 
 /// Why a call has failed.
 pub enum Failure {
-    /// The node's process has answered so.
+    /// The node's process responded with this error.
     Refused(VfsError),
     Broken(Broken),
 }
@@ -54,7 +55,8 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// Asks for a turn, if that is likely to pay. `None`: the write has to begin in this process.
+    /// Asks for a turn if that is likely to pay off. Returns `None` if the write has to begin in this
+    /// process.
     pub fn begin(
         process: &Arc<ProcessTurns>,
         session: &mut LeaderSession,
@@ -106,7 +108,7 @@ impl Turn {
         &self.link
     }
 
-    /// Its ID is the last one that was announced.
+    /// The grant, with the most recently announced commit ID.
     pub fn grant(&self) -> Grant {
         self.grant
     }
@@ -163,7 +165,7 @@ impl Turn {
         self.await_done(&calls)
     }
 
-    /// A call that [`Answer::Done`] answers.
+    /// Makes a call whose expected answer is [`Answer::Done`].
     pub fn ask(&mut self, call: &Call<'_>) -> Result<Ended, Failure> {
         self.await_done(&call.encode().to_bytes())
     }
@@ -197,7 +199,8 @@ impl Turn {
         }
     }
 
-    /// The node's process has ended the turn, and keeps no version. Its link serves the next one.
+    /// Finishes a turn that the node's process has ended without keeping a version. The link is reused for
+    /// the next turn.
     pub fn close(self, target: &Target) {
         let is_large = self.misses > MISSES_MAX || self.n_written > PAGES_MAX;
         self.process.handle(target, |choice, now| {
@@ -210,7 +213,8 @@ impl Turn {
     }
 }
 
-/// `None` also if this process runs the node: its connections are in the groups already.
+/// Returns a link to the node. There is none if this process runs the node, since its connections join groups
+/// directly.
 fn take_link(process: &ProcessTurns, target: &Target) -> Option<Link> {
     let directory = target.directory.as_deref()?;
     if LocalNode::is_hosted(directory) { None } else { process.take_link(directory) }

@@ -1,7 +1,8 @@
 //! Writer: one SQLite connection's transactions on the leader, in turns or in its own process.
 //!
-//! Its own session rests during a turn. If the node's process is lost, that session finds the outcome of a commit, and
-//! continues a transaction on which nobody has written since, as it would after the loss of a leader.
+//! The connection's own session is idle during a turn. If the node's process is lost, that session looks up
+//! the outcome of a commit, and continues the transaction if nobody has written since it began, just as after
+//! losing a leader.
 //!
 //! Invariant: a commit is reported as failed only if it cannot succeed any more.
 
@@ -46,7 +47,7 @@ pub struct Writer {
     base: Option<Version>,
     /// Counts the open write among those of its thread.
     write: Option<Arc<()>>,
-    /// What it has done in turns.
+    /// Counters for the work done in turns.
     counts: Counts,
 }
 
@@ -85,7 +86,8 @@ impl Writer {
         self.member.session()
     }
 
-    /// Fails while the open transaction is a group's. A read that goes on after a turn moves to the session.
+    /// Fails while the open transaction belongs to a group. A read that has outlasted its turn is moved to
+    /// the session.
     pub fn session_mut(&mut self) -> Result<&mut LeaderSession, VfsError> {
         match &self.stage {
             Stage::Own => {}
@@ -170,10 +172,12 @@ impl Writer {
         self.process.clone()
     }
 
-    /// SQLite commits or rolls back. `keeps_reading` tells whether it may read before its next transaction.
+    /// Called when SQLite commits or rolls back. `keeps_reading` returns whether it may read before its next
+    /// transaction.
     pub fn note_statement_end(&mut self, keeps_reading: impl FnOnce() -> bool) {
-        // The group's next statement may need the lock of the thread's other database, and both would wait for a flush.
-        // A statement that reads on ends its group instead.
+        // If this thread is also writing another database, the group's next statement may need that lock, and
+        // both would wait for a flush. So treat this statement as one that keeps reading, which ends its
+        // group.
         let has_other_write = self.write.as_ref().is_some_and(|write| Arc::strong_count(write) > 2);
         if has_other_write && let Some(process) = self.process() {
             // Turns that share no commit only cost time.
@@ -230,7 +234,7 @@ impl Writer {
                 match turn.ask(&Call::Confirm) {
                     Ok(_) => Ok(()),
                     Err(Failure::Refused(error)) => Err(error),
-                    // The session begins only on a committed version.
+                    // The session resumes only on a committed version, so success confirms it.
                     Err(Failure::Broken(_)) => self.continue_alone(),
                 }
             }
@@ -253,7 +257,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Replaces pages. The new version is the current one, unless it is lost or stays with a group.
+    /// Commits the pages. The new version becomes the current one, unless it is lost or stays with a group.
     pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
         let Some(mut turn) = self.take_turn()? else { return self.member.commit(n_pages, pages) };
         let result = turn.commit(n_pages, &pages, self.keeps_reading);
@@ -279,7 +283,7 @@ impl Writer {
         let limit = match broken {
             Broken::NotSent => return Ok(false),
             Broken::Ended => session.target().connect,
-            // The link has waited for as long as the program wants.
+            // The link has already waited for the program's whole timeout.
             Broken::Silent => TIMEOUT,
         };
         let reason = match session.find_commit(grant.id, Some(grant.base), limit) {
@@ -296,7 +300,7 @@ impl Writer {
     /// See [`LeaderSession::end`].
     pub fn end(&mut self) -> Result<(), VfsError> {
         if matches!(self.stage, Stage::Writing(_)) && !self.session().is_own() {
-            // The turn stays with the parent.
+            // We are in a forked child, and the turn belongs to the parent.
             self.stage = Stage::Left;
             return Ok(());
         }
@@ -306,7 +310,8 @@ impl Writer {
         match self.end_turn(turn, result) {
             Ok(_) => Ok(()),
             Err(Failure::Refused(error)) => Err(error),
-            // What the statement has found stands if its version is still the newest, or if its group has committed.
+            // What the statement read is valid if its version is still the newest, or if its group has
+            // committed.
             Err(Failure::Broken(broken)) => {
                 if self.member.session_mut()?.resume(own_base(grant), false)? {
                     self.stage = Stage::Own;
@@ -324,7 +329,7 @@ impl Writer {
         let result = turn.ask(&Call::Delete);
         let result = self.end_turn(turn, result);
         let session = self.member.session_mut()?;
-        // The leader forgets the name with its last connection.
+        // The leader forgets the database's name only when its last connection closes.
         session.drop_connection();
         match result {
             Ok(_) => {

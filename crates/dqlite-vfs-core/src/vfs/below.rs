@@ -1,4 +1,5 @@
-//! The VFS that was the default before: it gets all calls that are not about a stub, each with its own pointer.
+//! The previous default VFS. All calls that do not concern a stub are forwarded to it, with its own
+//! `sqlite3_vfs` pointer.
 #![expect(unsafe_code, reason = "SQLite calls these functions with raw pointers")]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
@@ -9,7 +10,7 @@ use libsqlite3_sys as ffi;
 
 use crate::sqlite;
 
-/// Addresses of that VFS and of SQLite's own, and the name of the first.
+/// The addresses of the underlying VFS and of SQLite's built-in one, and the name of the former.
 struct Below {
     vfs: usize,
     builtin: usize,
@@ -18,7 +19,8 @@ struct Below {
 
 static BELOW: OnceLock<Below> = OnceLock::new();
 
-/// Makes `vfs` the one below, and returns one that passes each call on. `None` if there is one already.
+/// Makes `vfs` the underlying VFS, and returns a wrapper that forwards every call to it. `None` if one is
+/// already set.
 ///
 /// # Safety
 /// `vfs` is registered in SQLite.
@@ -41,7 +43,8 @@ pub unsafe fn wrap(vfs: *mut ffi::sqlite3_vfs) -> Option<ffi::sqlite3_vfs> {
     }
 }
 
-/// The VFS below. A program may unregister and free its own: then SQLite's takes its place.
+/// The underlying VFS. If the program has unregistered it, and perhaps freed it, SQLite's built-in one is
+/// used instead.
 pub fn find() -> *mut ffi::sqlite3_vfs {
     let Some(Below { vfs, builtin, name }) = BELOW.get() else { return ptr::null_mut() };
     let is_there = vfs == builtin || sqlite::find_vfs(Some(name)).addr() == *vfs;
@@ -50,7 +53,8 @@ pub fn find() -> *mut ffi::sqlite3_vfs {
 
 type Symbol = Option<unsafe extern "C" fn(*mut ffi::sqlite3_vfs, *mut c_void, *const c_char)>;
 
-/// For each method: the version that has it, its function here, its arguments, and its result if there is none below.
+/// Defines forwarding methods. Each line has the VFS version that introduced the method, its field, our
+/// function's signature, and the result if the underlying VFS lacks the method.
 macro_rules! forward {
     ($($version:literal $field:ident $name:ident($($argument:ident: $kind:ty),*) -> $result:ty = $missing:expr;)*) => {
         $(

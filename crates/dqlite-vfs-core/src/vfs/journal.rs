@@ -1,4 +1,4 @@
-//! Journal: what SQLite needs to roll back a transaction of its own, in memory. The cluster needs none.
+//! An in-memory rollback journal. SQLite needs it to roll back its own transactions; the cluster does not.
 
 use crate::base::memory;
 
@@ -17,7 +17,7 @@ impl Journal {
         count == out.len()
     }
 
-    /// Returns whether there was memory.
+    /// Writes the bytes. Returns false if out of memory.
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> bool {
         let Some((from, end)) =
             usize::try_from(offset).ok().and_then(|from| Some((from, from.checked_add(bytes.len())?)))
@@ -25,7 +25,7 @@ impl Journal {
             return false;
         };
         if end > self.0.len() {
-            // The capacity doubles, so one step can take all that was left.
+            // The capacity doubles, so a single reallocation can use up all remaining memory.
             let doubled = if end > self.0.capacity() { self.0.capacity() } else { 0 };
             if memory::check(doubled + bytes.len()).is_err()
                 || self.0.try_reserve(end - self.0.len()).is_err()

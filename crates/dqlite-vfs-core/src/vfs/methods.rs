@@ -27,11 +27,11 @@ pub enum File {
         busy: Busy,
         /// Several connections may share the file, and one may be closed while it has a lock.
         is_shared: bool,
-        /// Tells its journals from those of other files, as long as it lives.
+        /// Keeps the file's name registered, so that its journals can be recognised.
         _name: Arc<[u8]>,
         /// Only a provisional transaction has to know whether it has a journal.
         journal_owner: Option<Arc<JournalOwner>>,
-        /// The stub that was missing when this file was opened, until the first write.
+        /// The stub's path if opening this file created it. Cleared at the first write.
         new_stub: Option<Box<Path>>,
     },
     Journal(Journal),
@@ -39,7 +39,7 @@ pub enum File {
     SuperJournal,
 }
 
-/// The program's busy handler, as SQLite lends it.
+/// The program's busy handler, from `SQLITE_FCNTL_BUSYHANDLER`.
 #[derive(Clone, Copy)]
 pub struct Busy {
     pub function: Option<unsafe extern "C" fn(*mut c_void) -> c_int>,
@@ -63,12 +63,13 @@ impl File {
     /// A main file, with the connection that calls it.
     fn main(&mut self) -> Option<(&mut MainFile, Caller)> {
         let Self::Main { file, db, busy, is_shared, .. } = self else { return None };
-        // SAFETY: SQLite told where the connection stands, which outlives its file.
+        // SAFETY: `SQLITE_FCNTL_PDB` supplied the address of the connection pointer, which outlives the file.
         let db = unsafe { db.as_ref() }.copied().unwrap_or(ptr::null_mut());
         Some((file, Caller { db, busy: *busy, is_shared: *is_shared }))
     }
 
-    /// SQLite has opened the file for a connection. `VACUUM INTO` is going to refuse a stub, as a file that exists.
+    /// Called once the file knows its connection. Warns if a new stub is the target of `VACUUM INTO`, which
+    /// will refuse it as an existing file.
     fn note_connection(&mut self) {
         let Some((_, Caller { db, .. })) = self.main() else { return };
         if let Self::Main { new_stub: Some(path), .. } = self
@@ -79,7 +80,8 @@ impl File {
         }
     }
 
-    /// SQLite asks for the write lock. A program that copies a database to a new name may expect a file there.
+    /// Called when SQLite requests the write lock. Warns of a backup into a new stub, since the program may
+    /// expect a real file.
     fn note_write(&mut self) {
         let Some((_, Caller { db, .. })) = self.main() else { return };
         if let Self::Main { new_stub, .. } = self
@@ -143,7 +145,7 @@ pub static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
     xUnfetch: None,
 };
 
-/// Runs `body` on a file of ours; `failure` is the answer when it panics.
+/// Runs `body` on one of our files. Returns `failure` if it panics.
 ///
 /// # Safety
 /// `file` is one that `open` of the VFS filled and [`close`] has not freed.
@@ -249,7 +251,8 @@ unsafe extern "C" fn write(
     // SAFETY: SQLite gives `amount` bytes.
     let bytes = unsafe { std::slice::from_raw_parts(buffer.cast::<u8>(), amount) };
     let body = |file: &mut File| match file {
-        // SQLite announces both when it opens a file, by the same means as each commit.
+        // On opening a file, SQLite passes the connection and the busy handler through `xFileControl`. If
+        // neither has arrived, commits will not arrive either.
         File::Main { db, busy: Busy { function: None, .. }, .. } if db.is_null() => {
             messages::print(
                 "a VFS on top of this one does not pass xFileControl on, so no write could be committed",
@@ -310,7 +313,7 @@ unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, out: *mut i64) -> c
     unsafe { with_file(file, ffi::SQLITE_IOERR_FSTAT, body) }
 }
 
-/// The level with SQLite's number.
+/// Converts one of SQLite's lock constants.
 fn level(number: c_int) -> Lock {
     match number {
         ffi::SQLITE_LOCK_NONE => Lock::None,
@@ -403,7 +406,8 @@ unsafe extern "C" fn file_control(
             _ => ffi::SQLITE_NOTFOUND,
         }
     };
-    // A panic may come after the commit was sent, and `Outcome` takes the plain code for a safe retry.
+    // A panic may happen after the commit was sent, and `Outcome` would treat a plain `SQLITE_IOERR` as safe
+    // to retry.
     let failure = if commits && route::has_host() { error::code::IN_DOUBT } else { ffi::SQLITE_IOERR };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, failure, body) }

@@ -1,5 +1,5 @@
-//! Names of the main files in a cluster that this process has open. They tell which journals are in memory: the stub
-//! may be gone by then, or unreadable.
+//! The names of the cluster databases that this process has open, and of their journals. The names determine
+//! which journals are in memory, since the stub may be gone or unreadable by the time SQLite asks.
 
 use std::cell::RefCell;
 use std::ffi::c_char;
@@ -12,7 +12,7 @@ use libsqlite3_sys::sqlite3_file;
 
 use crate::base::lock;
 
-/// One for each connection; those of closed ones are dead.
+/// One name for each connection. The weak references of closed connections have expired.
 static OPEN: Mutex<Vec<Weak<[u8]>>> = Mutex::new(Vec::new());
 
 /// Limit for the names that a thread remembers.
@@ -22,7 +22,8 @@ const RECENT_MAX: usize = 16;
 type Recent = (Box<[u8]>, Weak<[u8]>);
 
 thread_local! {
-    /// SQLite asks for the journals in each transaction, where threads would contend for the mutex.
+    /// A per-thread cache of `OPEN`. SQLite checks for journals in every transaction, so threads would
+    /// otherwise contend for the mutex.
     static RECENT: RefCell<Vec<Recent>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -69,7 +70,7 @@ pub struct JournalOwner {
     file: AtomicPtr<sqlite3_file>,
 }
 
-/// Those of closed files are dead.
+/// The registered main files. The weak references of closed files have expired.
 static OWNERS: Mutex<Vec<Weak<JournalOwner>>> = Mutex::new(Vec::new());
 
 /// Notes a main file, for as long as the result lives.

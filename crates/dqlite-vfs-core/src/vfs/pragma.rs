@@ -60,7 +60,8 @@ pub unsafe fn finish(
     }
 }
 
-/// Without a schema the PRAGMA comes to the main file, and holds for all. SQLite does not tell whether it had one.
+/// Sets WAL mode in the attached databases. A PRAGMA without a schema name goes to the main file but applies
+/// to all databases, and SQLite does not say whether there was a schema name.
 ///
 /// # Safety
 /// As for [`finish`].

@@ -1,8 +1,8 @@
-//! Programs that find SQLite with `dlopen` and `dlsym`, as foreign function interfaces do, pass preloaded functions by.
-//! So `dlsym` is preloaded too, and gives them functions that register the VFS first.
+//! Programs that find SQLite with `dlopen` and `dlsym`, as foreign function interfaces do, bypass preloaded
+//! functions. So `dlsym` is replaced too, and returns wrappers that register the VFS first.
 //!
-//! For `RTLD_NEXT` and `RTLD_DEFAULT` the real `dlsym` looks at its return address. So all other look-ups jump to it,
-//! which only assembly can promise.
+//! For `RTLD_NEXT` and `RTLD_DEFAULT`, the real `dlsym` inspects its return address. So all other look-ups
+//! must reach it by a tail call, which only assembly can guarantee.
 #![expect(unsafe_code, reason = "a function of the C library is replaced")]
 
 use std::arch::naked_asm;
@@ -17,7 +17,7 @@ use super::{LIBRARY, Open, OpenV2, of_system, register};
 
 type Dlsym = unsafe extern "C" fn(*mut c_void, *const c_char) -> *mut c_void;
 
-/// The first version of the C library on this architecture, which has `dlsym`.
+/// The oldest glibc symbol version on this architecture, under which `dlsym` is exported.
 const VERSION: &CStr = if cfg!(target_arch = "x86_64") { c"GLIBC_2.2.5" } else { c"GLIBC_2.17" };
 
 const PREFIX: &[u8] = b"sqlite3_open";
@@ -55,7 +55,8 @@ pub unsafe extern "C" fn dlsym(library: *mut c_void, name: *const c_char) -> *mu
     );
 }
 
-/// Allocators and sanitizers call this before they work: it allocates nothing, and calls no string function.
+/// Chooses the function that handles a look-up. Allocators and sanitizers call this before they are
+/// initialised, so it must not allocate or call string functions.
 unsafe extern "C" fn choose(library: *mut c_void, name: *const c_char) -> Dlsym {
     let is_handle = library != libc::RTLD_NEXT && library != libc::RTLD_DEFAULT;
     // SAFETY: a C string, which is read up to the first difference, so not beyond its end.
@@ -95,7 +96,7 @@ unsafe extern "C" fn find_open(library: *mut c_void, name: *const c_char) -> *mu
         if !system.is_null() {
             libc::dlclose(system);
         }
-        // Last, so that `dlerror` tells of this one.
+        // This look-up comes last, so that `dlerror` reports its result.
         let found = real()(library, name);
         match CStr::from_ptr(name).to_bytes() {
             _ if found.is_null() || found != of_system => found,
@@ -107,8 +108,8 @@ unsafe extern "C" fn find_open(library: *mut c_void, name: *const c_char) -> *mu
     }
 }
 
-/// A function of the system's SQLite, now that the VFS is registered. Not at the look-up: that starts SQLite, after which
-/// the program could not configure it.
+/// Registers the VFS, and returns a function of the system's SQLite. Registering during the program's look-up
+/// would be too early: it initialises SQLite, after which the program could not configure it.
 fn registered(name: &CStr) -> Option<*mut c_void> {
     register();
     Some(of_system(name)).filter(|function| !function.is_null())

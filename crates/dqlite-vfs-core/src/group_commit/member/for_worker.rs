@@ -1,4 +1,4 @@
-//! What a member needs besides, if its statements run in a worker.
+//! Additional methods for a member whose statements run in a worker process.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::group_commit::Announce;
 use crate::pages::version::Version;
 use crate::session::{Leadership, random_id};
 
-/// A worker's statement runs in a group.
+/// Permission for a worker to run a statement in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The version on which the group began.
@@ -25,8 +25,8 @@ pub struct Grant {
 }
 
 impl GroupMember {
-    /// Begins a write in a group with the leadership that the worker knows. `None`: it has to ask the leader by itself.
-    /// `process` stands for the worker.
+    /// Begins a write in a group, under the leadership that the worker knows. `process` identifies the
+    /// worker. Returns `None` if the worker has to contact the leader itself.
     pub fn join_for_worker(
         &mut self,
         leadership: Leadership,
@@ -50,7 +50,8 @@ impl GroupMember {
         }))
     }
 
-    /// The worker's statement has got its result. However long that took, the worker has been writing until now.
+    /// Called when the worker's statement has its result. The worker counts as having been writing until now,
+    /// however long that took.
     pub fn note_result_for_worker(&self, process: u64) {
         if let Some(writers) = &self.writers {
             writers.note_write(process);
@@ -73,8 +74,8 @@ impl GroupMember {
         self.committed
     }
 
-    /// The worker is silent, perhaps for good. Its statement goes on as the last of its group. Further groups wait for it at
-    /// the leader, whose idle timeout frees them.
+    /// Called when the worker has gone silent, perhaps permanently. Its statement continues as the last of
+    /// its group. Later groups wait for it at the leader, whose idle timeout will unblock them.
     pub fn leave_queue(&mut self) {
         if let Role::Running(statement) = &mut self.role
             && std::mem::take(&mut statement.holds_queue)

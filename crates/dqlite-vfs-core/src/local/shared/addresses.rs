@@ -1,7 +1,9 @@
-//! Reads from the node's page file, by addresses that the node has handed out. They take no request.
+//! Reads pages directly from the node's page file, at addresses that the node has supplied. Such reads need
+//! no request.
 //!
-//! An image counts only if, *after* it was read, the node is still running and still publishes the generation of the address.
-//! Then the slot cannot have been used again. The checksum is for damage. After any failure the caller asks the node.
+//! A page is valid only if, *after* it was read, the node is still running and still publishes the generation
+//! of the address. That proves that the slot has not been reused. The checksum detects corruption. After any
+//! failure, the caller asks the node for the page.
 
 use std::path::Path;
 use std::sync::atomic::{Ordering, fence};
@@ -14,17 +16,18 @@ use crate::base::lock;
 use crate::base::platform::Uptime;
 use crate::pages::cache::Cache;
 
-/// The pause after the file could not be opened, as for lack of descriptors.
+/// How long to wait after failing to open the file, for example for lack of descriptors.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// About so many of the last reads are remembered, to find the pages that are worth caching.
+/// Roughly how many recent reads are remembered, to find the pages that are worth caching.
 const RECENT_READS: usize = 1024;
 
 type Checksum = fn(&[u8]) -> u32;
 
 static CHECKSUM: OnceLock<Checksum> = OnceLock::new();
 
-/// Names the library's checksum of pages, which this crate does not link. Without it, all pages come through the socket.
+/// Sets the page checksum function of the library, which this crate does not link. Without it, all pages come
+/// through the socket.
 pub fn set_page_checksum(checksum: Checksum) {
     CHECKSUM.get_or_init(|| checksum);
 }
@@ -59,7 +62,7 @@ impl SharedPageFile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lookup {
     Read,
-    /// The node may have an address.
+    /// We have no valid address, but the node may have one.
     Unknown,
     /// Only the node can supply the image.
     Unreadable,
@@ -69,9 +72,10 @@ pub enum Lookup {
 pub struct Addresses {
     file: Option<Arc<PageFileReader>>,
     generation: u64,
-    /// They share the pool of the cached pages, so they take no further memory, and equal blocks of several links are stored once.
+    /// Blocks of addresses. They share the page cache's pool, so they need no extra memory, and identical
+    /// blocks of several links are stored once.
     blocks: Cache,
-    /// Pages that were read lately, each at its number modulo the length.
+    /// Recently read page numbers, indexed by page number modulo the length.
     recent: Vec<u32>,
 }
 
@@ -88,7 +92,7 @@ impl Addresses {
         self.file.is_some()
     }
 
-    /// Keeps the node's answer for this page.
+    /// Stores the block of addresses that the node has sent for this page.
     pub fn insert(&mut self, page: u32, generation: u64, block: Vec<u8>) {
         if generation != self.generation {
             self.blocks.clear();
@@ -97,7 +101,7 @@ impl Addresses {
         self.blocks.insert(block_of(page), block.into());
     }
 
-    /// These pages differ in the link's next version.
+    /// Forgets the addresses of the pages that differ in the link's next version.
     pub fn forget(&mut self, changed: &[u32]) {
         for pages in changed.chunk_by(|one, next| block_of(*one) == block_of(*next)) {
             let Some(known) = pages.iter().find(|page| self.find(**page).is_some()) else { continue };
@@ -112,7 +116,8 @@ impl Addresses {
         self.blocks.clear();
     }
 
-    /// Copies a page from the file. `is_running` tells whether the node's process still is: a killed one raises no generation.
+    /// Copies a page from the file. `is_running` returns whether the node's process is alive, which has to be
+    /// checked because a killed node does not advance the generation.
     pub fn read(
         &mut self,
         state: &ReadState,
@@ -139,7 +144,8 @@ impl Addresses {
         }
     }
 
-    /// Notes a read of the page, and returns whether it had one lately. Caching others would only push addresses out.
+    /// Records a read, and returns whether the page was also read recently. Caching other pages would only
+    /// evict addresses.
     pub fn is_read_again(&mut self, page: u32) -> bool {
         self.recent.resize(RECENT_READS, 0);
         self.recent

@@ -18,13 +18,14 @@ use crate::base::memory;
 use crate::pages::cache::Cache;
 use crate::pages::read_ahead::{Limits, ReadAhead};
 
-/// After so long without an answer, the process reads from the leader.
+/// If the node does not respond within this time, the process reads from the leader.
 pub const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The same under the write lock, for which the writers of all machines wait.
+/// The timeout while we hold the write lock, which blocks the writers of all machines.
 pub const WRITER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// In a database that is larger than the cache, a scan fetches up to so much at once, and from so many pages on caches none.
+/// For scans of a database that is larger than the cache: the most bytes to fetch at once, and the number of
+/// pages from which a fetch bypasses the cache.
 const WINDOW_BYTES_MAX: usize = 256 << 10;
 const WINDOW_PAGES_MIN: usize = 4;
 
@@ -39,7 +40,7 @@ pub struct Link {
     /// The last transaction found another version than the one before it.
     has_changed: bool,
     cache: Cache,
-    /// The pages that such a scan has fetched last, and their images.
+    /// The page numbers and images of the last fetch that bypassed the cache.
     window: (Vec<u32>, Vec<u8>),
     read_ahead: ReadAhead,
     /// For a database that is larger than the cache.
@@ -92,7 +93,8 @@ impl Link {
         &mut self.channel
     }
 
-    /// Sets how long calls wait for their answers. A socket that refuses this has ended, which the next call shows.
+    /// Sets how long calls wait for a response. This fails only on a closed socket, which the next call will
+    /// report.
     pub fn set_timeout(&mut self, timeout: Duration) {
         if timeout != self.timeout && self.channel.socket().set_read_timeout(Some(timeout)).is_ok() {
             self.timeout = timeout;
@@ -103,7 +105,7 @@ impl Link {
         self.database.as_deref()
     }
 
-    /// Until [`Self::end`], the node drops no version for being unused.
+    /// Begins a transaction. Until [`Self::end`], the node will not drop the pinned version as unused.
     pub fn begin(&mut self, node: &SharedReplica, database: &str) {
         self.pin.note_use(node.estimated_now());
         self.is_kept &= self.pin.begin();
@@ -123,7 +125,8 @@ impl Link {
         self.version.filter(|it| self.is_kept && node.state().readable_epoch() == Some(it.epoch))
     }
 
-    /// Only a database that is being written is worth the message. Its failure shows at the next call.
+    /// Asks the node to retain versions, which is only worth a message if the database is being written. The
+    /// next call reports any failure.
     pub fn watch(&mut self) {
         if self.has_changed {
             self.channel.queue(&ReplicaCall::Watch);
@@ -131,7 +134,7 @@ impl Link {
         }
     }
 
-    /// Pins a version. That takes no message if the last one `suffices`, and the node is still running.
+    /// Pins a version. No message is needed if the previous version `suffices` and the node is still running.
     pub fn pin(
         &mut self,
         node: &SharedReplica,
@@ -172,7 +175,8 @@ impl Link {
         self.version
     }
 
-    /// Copies a page of the pinned version. After a change of epoch only the node knows whether that is still sound.
+    /// Copies a page of the pinned version. After the epoch has changed, only the node knows whether that
+    /// version is still valid.
     pub fn read(&mut self, node: &SharedReplica, page: u32, out: &mut [u8]) -> Result<(), String> {
         self.pin.note_use(node.estimated_now());
         let version =
@@ -232,7 +236,7 @@ impl Link {
         page: u32,
         out: &mut [u8],
     ) -> Lookup {
-        // Under the write lock nothing may wait for a disk without a limit.
+        // Never risk an unbounded wait for the disk while holding the write lock.
         let may_wait = self.timeout != WRITER_TIMEOUT;
         let open = || if may_wait { node.open_page_file() } else { None };
         if self.can_cache(version) || self.kept(node).is_none() || !self.addresses.attach(node.state(), open)
@@ -251,7 +255,7 @@ impl Link {
         let page_size = version.page_size as usize;
         let (bytes, free) = match self.cache.bytes_max() {
             all if self.can_cache(version) => (all, all.saturating_sub(self.cache.bytes())),
-            // A request takes up to a quarter.
+            // Read-ahead requests at most a quarter of the capacity.
             _ => (4 * WINDOW_BYTES_MAX, 0),
         };
         let capacity = bytes / page_size;

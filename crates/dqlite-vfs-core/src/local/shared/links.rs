@@ -9,7 +9,7 @@ use super::replica::SharedReplica;
 /// One transaction at a time uses a set.
 pub struct LinkSet {
     current: Link,
-    /// The one that was used last comes last.
+    /// The remaining links, least recently used first.
     others: Vec<Link>,
 }
 
@@ -38,12 +38,12 @@ impl LinkSet {
         self.current.pin_state().mark_spare();
     }
 
-    /// Ends that. False if the node has closed it.
+    /// Undoes [`Self::mark_spare`]. Returns false if the node has already closed the connection.
     pub fn try_reclaim(&self) -> bool {
         self.current.pin_state().try_reclaim()
     }
 
-    /// Whether a link has this database open, or none has any.
+    /// Whether a link has this database open, or no database is open yet.
     pub fn suits(&self, database: &str) -> bool {
         self.current_suits(database) || self.find(database).is_some()
     }

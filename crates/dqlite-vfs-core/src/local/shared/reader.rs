@@ -27,7 +27,8 @@ impl SharedReader {
         Self { node, database: database.to_owned(), bucket, link: RefCell::default() }
     }
 
-    /// The link shows its transaction before the node's state is checked, so a node that stops waits for it or refuses it.
+    /// Runs `work` on the transaction's link. The link publishes its transaction before we check the node's
+    /// state, so a stopping node either waits for the transaction or refuses it.
     fn with_link<T>(&self, work: impl FnOnce(&mut Link) -> Option<T>) -> Option<T> {
         let mut link = self.link.borrow_mut();
         if link.is_none() && self.node.is_readable() {
@@ -79,7 +80,8 @@ impl ReplicaReader for SharedReader {
             return self.pin_as(Newness::Leased, |_| false);
         };
         let needed = state.leased_entry(self.bucket, now)?;
-        // The version may be from a stale read: ahead of what is published, or pinned after the lease's end.
+        // The kept version may come from a stale read, so it may be ahead of the published lease index, or
+        // have been pinned after the lease ended.
         self.pin_as(Newness::Leased, |kept| {
             kept.includes >= needed
                 && kept.entry <= state.get(Field::LeaseIndex)
@@ -97,7 +99,7 @@ impl ReplicaReader for SharedReader {
         self.with_link(watch).is_some()
     }
 
-    /// The node has its own limit.
+    /// Ignores the limit, since the node applies its own.
     fn pin_matching(
         &mut self,
         entries: RangeInclusive<u64>,

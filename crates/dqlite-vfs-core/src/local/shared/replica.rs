@@ -25,7 +25,8 @@ use crate::local::replica::{Replica, ReplicaReader};
 /// Limit for idle connections; the oldest is closed.
 const IDLE_MAX: usize = 32;
 
-/// If the idle connections have room for so many databases, a further one gets no new connection.
+/// If the idle connections can hold this many databases in total, another database reuses one of them instead
+/// of opening a new connection.
 const DATABASES_MAX: usize = 8;
 
 /// Pauses before the next attempt to connect. Each attempt at a frozen node delays a read.
@@ -61,20 +62,22 @@ pub struct SharedReplica {
     access_file: File,
     state: ReadState,
     page_file: SharedPageFile,
-    /// The node's clock showed at most `offset` at `origin`. It may be in a container with another time.
+    /// At `origin`, the node's clock read at most `offset`. The node may be in a container with a different
+    /// clock.
     origin: Uptime,
     offset: AtomicU64,
     is_lost: AtomicBool,
     backoff: Mutex<Backoff>,
-    /// The one that was used last comes last.
+    /// Idle connections, least recently used first.
     idle: Mutex<Vec<LinkSet>>,
-    /// Leaves with the next call that may wait for its entry.
+    /// The latest commit hint, as index, term and leader. It is sent with the next call that may wait for
+    /// that entry.
     hint: Mutex<Option<(u64, u64, String)>>,
 }
 
 impl SharedReplica {
     pub fn connect(directory: &Path) -> io::Result<Arc<Self>> {
-        // First, so that it is not the file of a later run.
+        // Open this before connecting, so that it cannot belong to a later run of the node.
         let access_file = AccessFile::open(directory)?;
         let (mut link, run, state) = Link::connect(directory)?;
         let origin = Uptime::now();
@@ -94,7 +97,7 @@ impl SharedReplica {
         }))
     }
 
-    /// Returns when to look for a node again.
+    /// Stops using this node. Returns the backoff before looking for one again.
     pub fn close(&self) -> Backoff {
         self.is_lost.store(true, SeqCst);
         lock(&self.idle).clear();
@@ -109,12 +112,12 @@ impl SharedReplica {
         self.page_file.open(&self.directory, &self.run)
     }
 
-    /// The node's time, or a little more. `None` where only the node can tell.
+    /// A close upper bound on the node's clock. `None` on systems where our clock cannot provide one.
     pub fn now(&self) -> Option<u64> {
         Uptime::RUNS_WITH_NODES.then(|| self.estimated_now())
     }
 
-    /// The same on all systems, where safety does not depend on it.
+    /// An estimate of the node's clock that is available on all systems. Safety must not depend on it.
     pub fn estimated_now(&self) -> u64 {
         self.elapsed().saturating_add(self.offset.load(SeqCst))
     }
@@ -137,7 +140,7 @@ impl SharedReplica {
         }
     }
 
-    /// The same, or else a new connection.
+    /// An idle connection if there is one, or else a new one.
     pub fn take_link(&self, database: Option<&str>) -> Option<LinkSet> {
         if let Some(link) = self.take_idle_link(database) {
             return Some(link.with_timeout(TIMEOUT));
@@ -147,7 +150,8 @@ impl SharedReplica {
         (!self.is_lost.load(SeqCst)).then(|| LinkSet::new(link))
     }
 
-    /// The process keeps this connection in any case: a node that is short of descriptors refuses dials of the leader too.
+    /// Returns a connection to the idle list. The newest is never marked as spare, because a node that is
+    /// short of descriptors also refuses to connect us to the leader.
     pub fn put_back(&self, link: LinkSet) {
         let mut idle = lock(&self.idle);
         if let Some(previous) = idle.last() {
@@ -163,7 +167,8 @@ impl SharedReplica {
         }
     }
 
-    /// A failure ends this process's use of the run, and the connection.
+    /// Makes a call. After a failure, the connection is shut down and this process stops using this run of
+    /// the node.
     pub fn call(&self, channel: &mut ReplicaChannel, call: &ReplicaCall) -> ReplicaAnswer {
         if matches!(call, ReplicaCall::Pin { .. } | ReplicaCall::Wait { .. })
             && let Some((index, term, leader)) = lock(&self.hint).clone()
@@ -238,7 +243,7 @@ impl Replica for Arc<SharedReplica> {
         }
     }
 
-    /// The node has its own limit.
+    /// Ignores the limit, since the node applies its own.
     fn wait_for(&self, index: u64, _limit: Duration) -> bool {
         self.applied() >= index || self.ask(&ReplicaCall::Wait { index }).is_some()
     }
