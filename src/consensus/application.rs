@@ -70,7 +70,9 @@ impl Application {
         let rewinds = self.may_rewind && self.applied == replica.commit_index();
         if rewinds {
             let last = kept.min(self.applied);
-            (self.committed, self.handed_out, self.applied) = (last, last, last);
+            self.committed = last;
+            self.handed_out = last;
+            self.applied = last;
         }
         rewinds
     }
@@ -117,7 +119,8 @@ impl Application {
 
     /// A snapshot that ends at `index` has replaced the databases.
     pub(super) fn handle_installed(&mut self, index: Index) {
-        (self.handed_out, self.applied) = (index, index);
+        self.handed_out = index;
+        self.applied = index;
     }
 
     /// The chunk that [`Self::awaits`] has been read, or not. `installing`: a snapshot is being installed.

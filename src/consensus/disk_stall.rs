@@ -74,7 +74,8 @@ impl Lag {
             Pace::InTime => self.ticks = self.ticks.saturating_sub(1),
             Pace::Unknown => {}
         }
-        (self.committed, self.persisted) = (committed, persisted);
+        self.committed = committed;
+        self.persisted = persisted;
         pace
     }
 }

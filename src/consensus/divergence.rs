@@ -138,7 +138,8 @@ impl Divergence {
 
     fn accept(&mut self, replica: &RaftReplica, from: NodeId, append: &AppendEntries) -> Decision {
         if append.term >= replica.term() && replica.term_at(append.prev_index) == Some(append.prev_term) {
-            (self.joined, self.rewound) = (Some((from, append.term)), None);
+            self.joined = Some((from, append.term));
+            self.rewound = None;
         }
         Decision::Accept
     }
@@ -291,7 +292,8 @@ impl Divergence {
             writes: Writes::Unknown,
         };
         let leader = self.ignored.entry(from).or_insert(new);
-        (leader.difference, leader.heard) = (difference, now);
+        leader.difference = difference;
+        leader.heard = now;
         leader
     }
 }
@@ -302,7 +304,8 @@ impl IgnoredLeader {
     fn handle_append(&mut self, replica: &RaftReplica, id: NodeId, has_majority: bool, now: Time) -> bool {
         let period = period(replica);
         if replica.active_leader().is_some_and(|leader| leader != id) {
-            (self.led, self.was_opposed) = (now, true);
+            self.led = now;
+            self.was_opposed = true;
         }
         self.majority.take_if(|(_, last)| now.since(*last) > period);
         if has_majority {

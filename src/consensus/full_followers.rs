@@ -40,7 +40,8 @@ impl Copies {
         if self.count == 0 || matched != self.matched || prev_index < self.prev_index {
             *self = Self { matched, prev_index, count: 1, first: now, last: now };
         } else if prev_index == self.prev_index {
-            (self.count, self.last) = (self.count.saturating_add(1), now);
+            self.count = self.count.saturating_add(1);
+            self.last = now;
         }
     }
 }

@@ -167,14 +167,18 @@ impl Follower {
             return Some(OutboundMessage { to, message: Message::AppendResult(result) });
         }
         let mut message = raft_message(MessageType::MsgAppendResponse, replica.id(), to, term);
-        (message.index, message.reject, message.reject_hint) = (probe, true, last_index.0);
+        message.index = probe;
+        message.reject = true;
+        message.reject_hint = last_index.0;
         replica.answer(message);
         None
     }
 
     /// The end of the log was dropped, so what earlier leaders said of theirs no longer counts.
     pub(super) fn handle_rewound(&mut self, now: Time) {
-        (self.staleness, self.announced, self.holder) = Default::default();
+        self.staleness = Staleness::default();
+        self.announced = Index(0);
+        self.holder = Holder::default();
         self.divergence.handle_rewound(now);
     }
 
@@ -318,7 +322,8 @@ fn skip_committed(append: &mut AppendEntries, committed: Index) {
     if position + 1 < append.entries.len()
         && let Some(last) = append.entries.drain(..=position).next_back()
     {
-        (append.prev_index, append.prev_term) = (last.index, last.term);
+        append.prev_index = last.index;
+        append.prev_term = last.term;
     }
 }
 

@@ -87,8 +87,13 @@ struct PeerProgress {
 
 impl Leader {
     pub(super) fn new(seed: u64) -> Self {
-        let (known, last_read) = Default::default();
-        Self { current: None, known, prng: Prng::new(seed), last_read, gathers_reads: false }
+        Self {
+            current: None,
+            known: KnownPeers::default(),
+            prng: Prng::new(seed),
+            last_read: ReadIndexId::default(),
+            gathers_reads: false,
+        }
     }
 
     /// Begins or ends a leadership as raft-rs has. Must run before anything is appended after an election: until then

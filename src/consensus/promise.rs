@@ -126,7 +126,8 @@ impl Promise {
     }
 
     fn release(&mut self) {
-        (self.inherited, self.made) = Default::default();
+        self.inherited = Time(0);
+        self.made = Time(0);
     }
 
     fn extend(&mut self, until: Time) {

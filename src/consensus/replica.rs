@@ -354,7 +354,8 @@ impl RaftReplica {
         let replaced = self.call("install", |raw| {
             let mut snapshot = Snapshot::default();
             let metadata = snapshot.mut_metadata();
-            (metadata.index, metadata.term) = (index.0, meta.term.0);
+            metadata.index = index.0;
+            metadata.term = meta.term.0;
             metadata.set_conf_state(members.clone());
             raw.mut_store().set_snapshot(meta, members);
             raw.raft.restore(snapshot)

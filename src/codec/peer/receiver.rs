@@ -41,7 +41,9 @@ mod tests {
 
     #[test]
     fn the_receiver_changes_nothing_that_earlier_releases_read_and_no_address_is_taken_for_it() {
-        let (id, to, address) = (NodeId(2), NodeId(u64::MAX), "to node 3");
+        let id = NodeId(2);
+        let to = NodeId(u64::MAX);
+        let address = "to node 3";
         let identity = ClusterIdentity::new(ClusterId(7), Origin::Founded);
         let plain = encode_connect(id, address).1;
         let known = identity::encode_connect(&identity, id, address);

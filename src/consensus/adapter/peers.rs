@@ -304,7 +304,8 @@ impl Consensus {
 
     /// The result of sending a snapshot to `to`: the number of bytes when all were written.
     pub fn handle_snapshot_sent(&mut self, to: NodeId, result: Result<u64, String>) {
-        let (Some(leadership), now) = (self.leader.current_mut(), self.clock.now()) else { return };
+        let Some(leadership) = self.leader.current_mut() else { return };
+        let now = self.clock.now();
         match result {
             Ok(bytes) => leadership.handle_snapshot_written(to, bytes, now),
             Err(text) => leadership.report_snapshot_failed(&mut self.replica, to, false, &text, now),

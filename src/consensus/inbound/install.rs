@@ -146,7 +146,8 @@ impl Follower {
         // After a change of term the answer would mean something else.
         if replica.term() == term {
             let mut message = raft_message(MessageType::MsgAppendResponse, replica.id(), from, term);
-            (message.index, message.reject) = (meta.index.0, !success);
+            message.index = meta.index.0;
+            message.reject = !success;
             replica.answer(message);
         }
         self.answer_passed_by(replica, passed_by);

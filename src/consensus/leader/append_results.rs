@@ -50,7 +50,8 @@ impl Leadership {
             if replica.has_bug(SeededBug::SteppedLabel) {
                 let mut message =
                     raft_message(MessageType::MsgAppendResponse, from, replica.id(), result.term);
-                (message.index, message.reject) = (result.rejected, true);
+                message.index = result.rejected;
+                message.reject = true;
                 message.reject_hint = result.last_index.0;
                 replica.step(message);
             }
@@ -124,7 +125,9 @@ impl Leadership {
             None
         } else if result.rejected > 0 {
             let hint = result.last_index.0.clamp(matched, last.0.max(matched));
-            (message.index, message.reject, message.reject_hint) = (result.rejected, true, hint);
+            message.index = result.rejected;
+            message.reject = true;
+            message.reject_hint = hint;
             Some(message)
         } else {
             message.index =

@@ -30,7 +30,8 @@ impl LogView {
         let mut left = bytes.saturating_mul(SNAPSHOT_GAIN_MIN).max(REPLAYED_BYTES_MIN);
         let mut index = self.snapshot_meta().map_or(Index(0), |meta| meta.index);
         while let Some(rest) = self.shape_at(index).and_then(|(_, len)| left.checked_sub(len as u64)) {
-            (index, left) = (index.prev(), rest);
+            index = index.prev();
+            left = rest;
         }
         self.catch_up.snapshot_to = awaited.map_or(index, |first| index.min(first.prev())).0;
     }

@@ -117,7 +117,9 @@ fn after_a_snapshot_that_ends_among_the_lost_entries_the_rest_is_applied_again()
     node.poll();
     node.persist_all();
     assert!(node.consensus.handle_snapshot_received());
-    (node.stored.snapshot, node.stored.entries, node.applied) = (Some(meta), Vec::new(), Vec::new());
+    node.stored.snapshot = Some(meta);
+    node.stored.entries = Vec::new();
+    node.applied = Vec::new();
     node.consensus.handle_snapshot_installed(Ok(()));
     node.poll();
     node.receive(2, append(3, (3, 2), 4, &[entry(4, 2, EntryKind::Command, bytes(4))]));

@@ -471,8 +471,9 @@ fn run(seed: u64, steps: u64, seeded_bugs: Option<SeededBug>) -> Result<Done, St
         }
         storm.end()?;
         let mut done = std::mem::take(&mut storm.done);
-        (done.steps, done.leaderships, done.committed) =
-            (step, storm.known.leaderships(), storm.known.committed());
+        done.steps = step;
+        done.leaderships = storm.known.leaderships();
+        done.committed = storm.known.committed();
         Ok(done)
     };
     let ended = catch_unwind(AssertUnwindSafe(all));

@@ -136,7 +136,8 @@ impl CNode {
     /// Durable before any message leaves.
     fn adopt(&mut self, term: u64) {
         if term > self.term() {
-            (self.disk.stored.term, self.disk.stored.vote) = (Term(term), NodeId(0));
+            self.disk.stored.term = Term(term);
+            self.disk.stored.vote = NodeId(0);
             self.follow(0);
         }
     }
@@ -247,7 +248,8 @@ impl CNode {
             }
             Some(Job::Install { meta, image, from, term }) => {
                 self.installing = false;
-                (self.persisted, self.commit) = (meta.index.0, meta.index.0);
+                self.persisted = meta.index.0;
+                self.commit = meta.index.0;
                 self.machine = Machine { index: meta.index, sum: image };
                 let configuration = meta.configuration;
                 self.in_force = Placed { configuration, index: meta.configuration_index };

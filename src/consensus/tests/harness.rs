@@ -111,7 +111,8 @@ impl Stored {
             self.entries.retain(|entry| entry.index < from);
         }
         if let Some((term, vote)) = work.metadata {
-            (self.term, self.vote) = (term, vote);
+            self.term = term;
+            self.vote = vote;
         }
         for entry in &work.entries {
             if !self.entries.is_empty() || self.snapshot.is_none() {

@@ -163,7 +163,8 @@ fn the_configuration_of_a_snapshot_counts_from_its_end_at_the_latest() {
     // Before 1.17 a snapshot came with the newest configuration, even one behind its own end.
     let mut node = follower();
     let mut head = head(2, (5, 2));
-    (head.meta.configuration_index, head.meta.configuration) = (Index(7), voters(&[1, 2]));
+    head.meta.configuration_index = Index(7);
+    head.meta.configuration = voters(&[1, 2]);
     assert_eq!(node.consensus.handle_snapshot_offer(NodeId(2), "node-2", head, node.now), Offer::Take);
     assert!(node.consensus.handle_snapshot_received());
     node.stored.entries.clear();

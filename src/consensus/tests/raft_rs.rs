@@ -34,7 +34,9 @@ fn a_late_refusal_does_not_move_a_probe_behind_what_is_known_to_be_stored() {
     // The behaviour of raft-rs alone.
     let mut node = probing();
     let mut late = raft_message(MessageType::MsgAppendResponse, NodeId(3), NodeId(1), node.consensus.term());
-    (late.index, late.reject, late.reject_hint) = (5, true, 2);
+    late.index = 5;
+    late.reject = true;
+    late.reject_hint = 2;
     node.consensus.replica_mut().raw_for_test().unwrap().step(late).unwrap();
     let progress = node.progress(3);
     assert!(progress.next_idx <= progress.matched, "raft-rs is cured, and so needs no rule: {progress:?}");

@@ -42,7 +42,8 @@ fn ready(up_to: ReadIndexId) -> Effect {
 #[test]
 fn reads_that_wait_share_a_round_and_one_answer_of_two_proves_it() {
     let mut node = ready_leader();
-    let (_, last) = (node.read(), node.read().unwrap());
+    node.read();
+    let last = node.read().unwrap();
     node.poll();
     let labels = node.labels();
     assert_eq!(labels.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [2, 3]);

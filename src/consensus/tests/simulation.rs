@@ -235,7 +235,8 @@ impl Simulation {
         self.net.cuts.clear();
         self.now += 1;
         for id in 1..=self.count() {
-            (self.place(id).stalled, self.place(id).slow_disk) = (0, false);
+            self.place(id).stalled = 0;
+            self.place(id).slow_disk = false;
             if matches!(self.place(id).server, Server::Down(_)) {
                 self.at(self.now, Event::Start { id });
             }

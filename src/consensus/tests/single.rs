@@ -99,7 +99,8 @@ fn a_log_with_falling_terms_is_taken_up() {
         stored.entries.push(entry(index, term, EntryKind::Command, bytes(index)));
     }
     stored.entries.push(change(17, 1, &one));
-    (stored.term, stored.vote) = (Term(2), NodeId(1));
+    stored.term = Term(2);
+    stored.vote = NodeId(1);
     let started = {
         let mut stored = stored.clone();
         stored.entries.push(entry(18, 2, EntryKind::Command, bytes(18)));
@@ -174,7 +175,8 @@ fn a_term_below_the_logs_is_raised_and_stored_before_anything_else() {
     let mut stored = Stored::fresh(&voters(&[1, 2, 3]));
     stored.entries.push(entry(2, 9, EntryKind::Command, bytes(2)));
     stored.entries.push(entry(3, 4, EntryKind::Command, bytes(3)));
-    (stored.term, stored.vote) = (Term(5), NodeId(3));
+    stored.term = Term(5);
+    stored.vote = NodeId(3);
     let mut node = Node::start(config(1), stored);
     assert_eq!(node.queue.len(), 1);
     assert_eq!(node.queue[0].metadata, Some((Term(9), NodeId(0))));

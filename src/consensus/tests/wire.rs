@@ -64,7 +64,8 @@ fn an_append_that_ends_before_the_leaders_term_never_leaves() {
         NodeId(2),
         Term(2),
     );
-    (message.index, message.log_term) = (1, 1);
+    message.index = 1;
+    message.log_term = 1;
     assert_eq!(node.progress(2).state, raft::ProgressState::Replicate);
     node.consensus.replica_mut().answer(message);
     node.sent.clear();

@@ -152,7 +152,8 @@ fn a_leader_that_must_not_vote_pauses_between_attempts_to_hand_over() {
 fn replacement(manager: &mut Manager, round: u64) -> NodeId {
     let mut servers = cluster(5);
     servers.iter_mut().take(3).for_each(|server| server.role = Role::Voter);
-    (servers[2].online, servers[3].role) = (None, Role::StandBy);
+    servers[2].online = None;
+    servers[3].role = Role::StandBy;
     manager.handle_timeout(at(round));
     manager.handle_answers(round, Some(&servers), at(round));
     let Some(Effect::Assign(RoleChange { id, role: Role::Voter })) = drain(manager).pop() else {

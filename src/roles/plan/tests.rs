@@ -241,7 +241,8 @@ fn any_cluster_with_a_majority_keeps_it_and_gets_what_it_should_have_in_one_roun
         let mut cluster: Vec<_> = (1..=count).map(|id| random_server(&mut prng, id)).collect();
         let me = NodeId(1 + prng.below(count));
         for server in cluster.iter_mut().filter(|server| server.id == me) {
-            (server.role, server.online) = (Role::Voter, Some(server.online.unwrap_or_default()));
+            server.role = Role::Voter;
+            server.online = Some(server.online.unwrap_or_default());
         }
         let [voters, standbys] = [6, 4].map(|bound| i32::try_from(prng.below(bound)).unwrap());
         let targets = Targets { voters, standbys };

@@ -99,7 +99,9 @@ impl Known {
             matches!(&server.consensus.configuration().servers[..], [only] if only.id.0 == raft.id);
         if is_only_member && !self.has_history && self.led_to > Index(1) && log.committed == 1 {
             // A first node that has only restarted drops its barriers for any leader.
-            (self.commit, self.led_to, self.applied_to) = (1, Index(1), Index(1));
+            self.commit = 1;
+            self.led_to = Index(1);
+            self.applied_to = Index(1);
             self.committed.retain(|index, _| *index == 1);
         }
         must!(

@@ -131,7 +131,8 @@ impl Near {
         let term = self.term(prng);
         let (mut prev, mut prev_term) = self.place(prng);
         if prng.below(30) == 0 {
-            (prev, prev_term) = (Self::pick(prng, &self.labels), term);
+            prev = Self::pick(prng, &self.labels);
+            prev_term = term;
         }
         let mut entries = Vec::new();
         let mut at = prev_term;

@@ -227,7 +227,8 @@ impl CNode {
             match peer.mode {
                 Mode::Snapshot { index, .. } if index == rejected => peer.mode = Mode::Probe,
                 Mode::Pipeline if rejected > peer.matched => {
-                    (peer.next, peer.mode) = (peer.matched + 1, Mode::Probe);
+                    peer.next = peer.matched + 1;
+                    peer.mode = Mode::Probe;
                 }
                 Mode::Probe if rejected + 1 == peer.next => {
                     peer.next = rejected.min(told + 1).max(1).max(peer.matched + 1);
@@ -246,7 +247,8 @@ impl CNode {
         match peer.mode {
             Mode::Probe => peer.mode = Mode::Pipeline,
             Mode::Snapshot { index: sent, .. } if index >= sent => {
-                (peer.mode, peer.next) = (Mode::Probe, index + 1);
+                peer.mode = Mode::Probe;
+                peer.next = index + 1;
             }
             _ => {}
         }

@@ -6,7 +6,8 @@ use super::*;
 pub(super) fn recovered(mut stored: Stored, ids: &[u64], entries: &[(u64, u64)]) -> Stored {
     stored.entries.push(change(stored.last() + 1, 1, &voters(ids)));
     for mut next in log(ids, entries).entries.into_iter().skip(1) {
-        (next.index, stored.term) = (Index(stored.last() + 1), next.term);
+        next.index = Index(stored.last() + 1);
+        stored.term = next.term;
         stored.entries.push(next);
     }
     stored

@@ -150,7 +150,8 @@ impl Disk {
             stored.entries.retain(|entry| entry.index < from);
         }
         if let Some((term, vote)) = work.metadata {
-            (stored.term, stored.vote) = (term, vote);
+            stored.term = term;
+            stored.vote = vote;
         }
         for entry in &work.entries[..entries] {
             let covered = stored.snapshot.as_ref().map_or(0, |it| it.index.0);
@@ -172,13 +173,15 @@ impl Disk {
             Job::KeepCopy => self.kept.push(self.exportable()),
             Job::StoreLineage(lineage) => self.lineage = *lineage,
             Job::Snapshot { meta, image, keep_from } => {
-                (self.stored.snapshot, self.image) = (Some(meta.clone()), *image);
+                self.stored.snapshot = Some(meta.clone());
+                self.image = *image;
                 self.stored.entries.retain(|entry| entry.index >= *keep_from);
             }
             Job::Install { meta, image, .. } => {
                 self.replacements
                     .push((self.exportable(), Writes { image: *image, commands: Vec::new(), term: None }));
-                (self.stored.snapshot, self.image) = (Some(meta.clone()), *image);
+                self.stored.snapshot = Some(meta.clone());
+                self.image = *image;
                 self.stored.entries.clear();
                 self.hole = None;
             }

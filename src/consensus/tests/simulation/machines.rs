@@ -130,7 +130,9 @@ impl Simulation {
         }
         let steps = self.prng.below(2000);
         self.run(steps, u64::MAX)?;
-        (self.calm, self.scenario.changes, self.scenario.client_every) = (true, 0, 300 * MS);
+        self.calm = true;
+        self.scenario.changes = 0;
+        self.scenario.client_every = 300 * MS;
         self.net.cuts.clear();
         self.places.iter_mut().for_each(|place| (place.stalled, place.slow_disk) = (0, false));
         self.wait(20_000)?;

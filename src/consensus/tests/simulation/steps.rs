@@ -98,7 +98,9 @@ impl Simulation {
         let disk = std::mem::take(disk);
         place.kind = swapped.unwrap_or(place.kind);
         place.life += 1;
-        (place.disk_busy, place.tick_at, place.stalled) = (false, u64::MAX, 0);
+        place.disk_busy = false;
+        place.tick_at = u64::MAX;
+        place.stalled = 0;
         place.server = match place.kind {
             Kind::Ours => Server::Ours(Box::new(Ours::start(config, disk, seeded_bugs, now))),
             kind => Server::CNode(Box::new(CNode::start(id, kind == Kind::Old, disk, seed, now))),
@@ -118,7 +120,8 @@ impl Simulation {
         place.server = Server::Down(disk.crash(&mut prng));
         place.life += 1;
         place.reads.clear();
-        (place.downgrade_from, place.stops) = (now + 1000 * MS, false);
+        place.downgrade_from = now + 1000 * MS;
+        place.stops = false;
         self.prng = prng;
         for other in (1..=self.count()).filter(|other| *other != id) {
             self.reconnect((id, other));

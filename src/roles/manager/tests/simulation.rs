@@ -121,7 +121,8 @@ impl World {
         if !machine.runs() {
             *machine = Machine::start(id, machine.role, machine.preference, now);
         }
-        (machine.condition, machine.since) = (condition, now);
+        machine.condition = condition;
+        machine.since = now;
         if !machine.runs() && self.leader == Some(id) {
             self.elect(None);
         }
@@ -133,7 +134,8 @@ impl World {
     }
 
     fn elect(&mut self, leader: Option<u64>) {
-        (self.leader, self.term) = (leader, self.term + 1);
+        self.leader = leader;
+        self.term = self.term + 1;
         for (id, machine) in &mut self.members {
             machine.manager.handle_leading(leader == Some(*id), at(self.now));
         }
@@ -280,7 +282,8 @@ fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_go
         let own = world.members[&leader].preference;
         assert_eq!(world.ids(|it| it.role == Role::Voter && it.preference > own), [0; 0], "seed {seed}");
         assert_eq!(world.replacements(), [0; 0], "seed {seed}");
-        (moves, forgotten) = (moves + world.moves, forgotten + world.forgotten);
+        moves = moves + world.moves;
+        forgotten = forgotten + world.forgotten;
     }
     assert!(moves > 16 && forgotten > 16, "{moves} transfers, {forgotten} removals");
 }

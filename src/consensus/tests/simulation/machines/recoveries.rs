@@ -59,7 +59,8 @@ impl Simulation {
     /// The members lose contact one by one. Those that are left elect leaders and change roles; in some runs they write.
     fn fall_apart(&mut self, order: &[u64]) -> Verdict {
         self.wait(10_000)?;
-        (self.scenario.over, self.histories.may_fork) = (self.prng.below(3) > 0, true);
+        self.scenario.over = self.prng.below(3) > 0;
+        self.histories.may_fork = true;
         for &id in order {
             self.set_apart(id, true);
             for _ in 0..self.prng.below(5) {
@@ -77,7 +78,8 @@ impl Simulation {
     }
 
     fn run_recovery(&mut self, procedure: Procedure) -> Verdict {
-        (self.calm, self.scenario.quiet) = (true, true);
+        self.calm = true;
+        self.scenario.quiet = true;
         self.histories.keeps_writes = true;
         let mut ids: Vec<u64> = (1..=self.count()).collect();
         ids.rotate_left(usize::try_from(self.any()).unwrap());
@@ -94,7 +96,8 @@ impl Simulation {
             match procedure {
                 Procedure::OnEveryMember => disk = self.place(id).server.disk().recovered(&voters(kept)),
                 Procedure::CopiedLog if id != kept[0] => {
-                    (disk.stored.term, disk.stored.vote) = (Term(0), NodeId(0))
+                    disk.stored.term = Term(0);
+                    disk.stored.vote = NodeId(0);
                 }
                 Procedure::OneSurvivor | Procedure::CopiedDirectory | Procedure::CopiedLog => {}
             }
