@@ -117,9 +117,9 @@ fn frames_head<'a>(reader: &mut Reader<'a>, elsewhere: usize) -> Result<FramesHe
         return Err(DecodeError::Value { field: "page size", expected, found: page_size.into() });
     }
     let fits = reader.rest().len().saturating_add(elsewhere) as u64 / (8 + u64::from(page_size));
-    let count = usize::try_from(n_pages).ok().filter(|_| n_pages <= fits);
-    let Some(count) = count else {
-        return Err(DecodeError::Range { field: "page count", max: fits, found: n_pages });
+    let count = match usize::try_from(n_pages) {
+        Ok(count) if n_pages <= fits => count,
+        _ => return Err(DecodeError::Range { field: "page count", max: fits, found: n_pages }),
     };
     let mut listed = Reader::new(reader.take("page numbers", count.saturating_mul(8))?);
     let mut numbers = Vec::with_capacity(count);
@@ -155,24 +155,31 @@ pub struct SharedFrames<'a> {
 /// The payload with these bytes, copied once: the pages of a FRAMES command each on its own, so that
 /// [`shared_frames`] finds them and the log and the databases hold them once between them.
 pub fn split(kind: EntryKind, bytes: &[u8]) -> Payload {
-    let pages = Some(bytes).filter(|_| kind == EntryKind::Command).and_then(pages_of);
+    let pages = if kind == EntryKind::Command { pages_of(bytes) } else { None };
     let Some((head, pages, rest)) = pages else { return Payload::from_bytes(bytes) };
     let mut parts: Vec<Arc<[u8]>> = Vec::with_capacity(2 + pages.len());
     parts.push(Arc::from(head));
     parts.extend(pages.map(page_pool::copy_of));
-    parts.extend(Some(rest).filter(|rest| !rest.is_empty()).map(Arc::from));
+    if !rest.is_empty() {
+        parts.push(Arc::from(rest));
+    }
     Payload::from_parts(parts)
 }
 
 /// The bytes before the pages of a FRAMES command, the pages, and the bytes after them.
 fn pages_of(bytes: &[u8]) -> Option<(&[u8], std::slice::ChunksExact<'_, u8>, &[u8])> {
     let mut reader = Reader::new(bytes);
-    let head = starts_frames(&mut reader).then(|| frames_head(&mut reader, 0).ok())??;
+    let head = head_if_frames(&mut reader, 0)?;
     let size = usize::from(head.page_size);
     let rest = reader.rest();
     let (pages, beyond) = rest.split_at_checked(size.checked_mul(head.numbers.len())?)?;
     let before = bytes.get(..bytes.len().checked_sub(rest.len())?)?;
     Some((before, pages.chunks_exact(size), beyond))
+}
+
+/// Reads a command up to its pages. Returns `None` unless it is a valid FRAMES command.
+fn head_if_frames<'a>(reader: &mut Reader<'a>, elsewhere: usize) -> Option<FramesHead<'a>> {
+    if starts_frames(reader) { frames_head(reader, elsewhere).ok() } else { None }
 }
 
 fn starts_frames(reader: &mut Reader<'_>) -> bool {
@@ -186,8 +193,7 @@ pub fn shared_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
     let head = parts.next()?;
     let mut reader = Reader::new(head);
     let elsewhere = payload.len().checked_sub(head.len())?;
-    let head = starts_frames(&mut reader).then(|| frames_head(&mut reader, elsewhere).ok())??;
-    let FramesHead { filename, is_commit, page_size, numbers } = head;
+    let FramesHead { filename, is_commit, page_size, numbers } = head_if_frames(&mut reader, elsewhere)?;
     let wanted = numbers.len();
     let fitting = parts.take_while(|part| part.len() == usize::from(page_size));
     let pages: Vec<(PageNo, &Arc<[u8]>)> = numbers.into_iter().zip(fitting).collect();
@@ -198,7 +204,7 @@ pub fn shared_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
 /// The database of a FRAMES command that begins with these bytes.
 pub fn frames_filename(start: &[u8]) -> Option<&[u8]> {
     let mut reader = Reader::new(start);
-    starts_frames(&mut reader).then(|| filename(&mut reader).ok())?
+    if starts_frames(&mut reader) { filename(&mut reader).ok() } else { None }
 }
 
 /// Where a FRAMES command has its pages.
@@ -217,8 +223,7 @@ impl<'a> FramesLayout<'a> {
     pub fn of(start: &'a [u8], length: usize) -> Option<Self> {
         let mut reader = Reader::new(start);
         let elsewhere = length.checked_sub(start.len())?;
-        let FramesHead { filename, is_commit, page_size, numbers } =
-            starts_frames(&mut reader).then(|| frames_head(&mut reader, elsewhere).ok())??;
+        let FramesHead { filename, is_commit, page_size, numbers } = head_if_frames(&mut reader, elsewhere)?;
         let pages_at = start.len() - reader.rest().len();
         Some(Self { filename, is_commit, page_size: page_size.into(), numbers, pages_at })
     }

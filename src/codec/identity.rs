@@ -19,7 +19,10 @@ pub fn encode_connect(identity: &ClusterIdentity, id: NodeId, address: &str) -> 
 
 /// The identity in a message, if that is a CONNECT request with one.
 pub fn of_connect(frame: &Frame<'_>) -> Option<ClusterIdentity> {
-    let mut body = (frame.header.kind == request::CONNECT).then(|| Reader::new(frame.body))?;
+    if frame.header.kind != request::CONNECT {
+        return None;
+    }
+    let mut body = Reader::new(frame.body);
     body.u64("id").and_then(|_| body.text("address")).ok()?;
     ClusterIdentity::decode(body.text("identity").ok()?)
 }
@@ -31,7 +34,10 @@ pub fn of_report(frame: &Frame<'_>) -> Option<ClusterIdentity> {
 
 /// The value of an item, if the message is a report with that item.
 pub fn report_item<'a>(frame: &Frame<'a>, item: &str) -> Option<&'a [u8]> {
-    let items = (frame.header.kind == response::REPORT).then(|| decode_report(frame.body))?.ok()?;
+    if frame.header.kind != response::REPORT {
+        return None;
+    }
+    let items = decode_report(frame.body).ok()?;
     Some(items.into_iter().find(|(name, _)| *name == item.as_bytes())?.1)
 }
 

@@ -34,7 +34,7 @@ impl Moves {
         let next = Configuration { servers: configuration.servers.iter().map(moved).collect() };
         let addresses: BTreeSet<&String> = next.servers.iter().map(|server| &server.address).collect();
         let is_valid = addresses.len() == next.servers.len();
-        Some(next).filter(|next| is_valid && next != configuration)
+        (is_valid && next != *configuration).then_some(next)
     }
 }
 

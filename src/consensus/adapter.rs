@@ -331,7 +331,7 @@ impl Consensus {
     /// The last time for which it is known that all entries committed by then are applied here, give or take
     /// an election timeout. For nodes that do not lead.
     pub fn up_to_date_at(&self) -> Option<Time> {
-        self.follower.up_to_date_at().filter(|_| !self.may_lack_applied())
+        if self.may_lack_applied() { None } else { self.follower.up_to_date_at() }
     }
 
     /// The end of the promises that this process has made. A node that stops waits until then: the next process on its

@@ -83,8 +83,10 @@ impl Application {
         let durable = replica.durable_commit_index();
         let mut committed = replica.commit_index();
         if replica.has_bug(SeededBug::UnsyncedLeaderCounts) {
-            let has_majority = |index: &Index| replica.is_majority(|id| replica.stored_by(id) >= *index);
-            committed = Some(replica.last_index()).filter(has_majority).unwrap_or(committed);
+            let last = replica.last_index();
+            if replica.is_majority(|id| replica.stored_by(id) >= last) {
+                committed = last;
+            }
         }
         let is_allowed = self.may_run_ahead && replica.leads() && !replica.configurations().is_pending();
         if !is_allowed || !(durable..committed).contains(&self.handed_out) {
@@ -106,7 +108,10 @@ impl Application {
 
     /// The caller has applied everything up to `index`. Returns the new applied index, if it has grown.
     pub(super) fn handle_applied(&mut self, replica: &mut RaftReplica, index: Index) -> Option<Index> {
-        let index = Some(index.min(self.handed_out)).filter(|index| *index > self.applied)?;
+        let index = index.min(self.handed_out);
+        if index <= self.applied {
+            return None;
+        }
         self.applied = index;
         replica.advance_applied(index);
         Some(index)

@@ -174,9 +174,14 @@ impl StallDetector {
         let is_blocked = self.sql.exceeds(self.sql_mark, self.election_ticks)
             && replica.votes()
             && !replica.is_only_voter();
-        let found =
-            [hangs.then_some(ProblemKind::DiskStalled), is_blocked.then_some(ProblemKind::SqlBlocked)];
-        found.into_iter().flatten().collect()
+        let mut found = Vec::new();
+        if hangs {
+            found.push(ProblemKind::DiskStalled);
+        }
+        if is_blocked {
+            found.push(ProblemKind::SqlBlocked);
+        }
+        found
     }
 
     /// Whether a member has taken longer for an entry than a disk operation may. A new leader cannot know for how long
@@ -216,7 +221,10 @@ impl StallDetector {
             let why = format!("the disk has not finished a write for {TIMEOUTS} election timeouts");
             return Some(Remedy::GiveUp(why));
         }
-        let (why, ticks) = self.blockage().filter(|_| !transferring)?;
+        if transferring {
+            return None;
+        }
+        let (why, ticks) = self.blockage()?;
         // After an election timeout the successor has not answered.
         Some(if ticks > self.election_ticks { Remedy::GiveUp(why.to_owned()) } else { Remedy::HandOver(why) })
     }

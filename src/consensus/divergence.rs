@@ -105,8 +105,10 @@ impl Divergence {
             return Decision::Rewind(Index(1));
         }
         // A log of one entry has no history yet.
-        let Some(summary) = append.summary.filter(|_| replica.last_index() > Index(1)) else {
-            return if proven.is_some() { Decision::Ignore } else { self.accept(replica, from, append) };
+        let summary = match append.summary {
+            Some(summary) if replica.last_index() > Index(1) => summary,
+            _ if proven.is_some() => return Decision::Ignore,
+            _ => return self.accept(replica, from, append),
         };
         let is_alone = is_only_voter(replica.configuration(), replica.id());
         let bug = if is_alone { SeededBug::OnlyVoterLeadsOn } else { SeededBug::UncomparedHistories };
@@ -132,7 +134,9 @@ impl Divergence {
             return self.handle_difference(replica, (from, append, &summary), difference, now);
         }
         self.ignored.remove(&from);
-        self.own_majority = summary.has_majority.then_some(now).or(self.own_majority);
+        if summary.has_majority {
+            self.own_majority = Some(now);
+        }
         self.accept(replica, from, append)
     }
 
@@ -274,8 +278,9 @@ impl Divergence {
     ) -> &mut IgnoredLeader {
         self.ignored.retain(|id, it| it.is_recent(replica, now) && (*id != from || it.term == term));
         let oldest = self.ignored.iter().min_by_key(|(_, it)| it.heard).map(|(id, _)| *id);
-        if let Some(id) =
-            oldest.filter(|_| self.ignored.len() >= LEADERS_MAX && !self.ignored.contains_key(&from))
+        if self.ignored.len() >= LEADERS_MAX
+            && !self.ignored.contains_key(&from)
+            && let Some(id) = oldest
         {
             self.ignored.remove(&id);
         }

@@ -139,9 +139,10 @@ impl Failover {
         followed: Option<NodeId>,
         now: Time,
     ) -> BTreeMap<NodeId, RequestVote> {
-        let Some(doubt) = self.doubt.as_mut().filter(|_| probe == self.probes) else {
+        if probe != self.probes {
             return BTreeMap::new();
-        };
+        }
+        let Some(doubt) = &mut self.doubt else { return BTreeMap::new() };
         let leader = doubt.leader;
         let term = doubt.term;
         let step = doubt.step;
@@ -209,7 +210,9 @@ impl Failover {
     }
 
     fn set_step(&mut self, step: Step) {
-        self.doubt.iter_mut().for_each(|doubt| doubt.step = step);
+        if let Some(doubt) = &mut self.doubt {
+            doubt.step = step;
+        }
     }
 
     fn begin_probe(&mut self) -> Option<Effect> {

@@ -62,7 +62,10 @@ pub(super) fn summarize(
     history: History,
     now: Time,
 ) -> Option<LogSummary> {
-    let fingerprints = replica.log().filter(|_| append.term == leadership.term())?.fingerprints();
+    if append.term != leadership.term() {
+        return None;
+    }
+    let fingerprints = replica.log()?.fingerprints();
     Some(LogSummary {
         has_majority: replica.is_majority(|id| leadership.is_up(replica, id, now)),
         is_only_voter: is_only_voter(replica.configuration(), replica.id()),

@@ -89,9 +89,10 @@ impl Follower {
         now: Time,
     ) -> bool {
         if append.term < replica.term() || append.term == Term(0) {
-            let echo =
-                append.tag.filter(|_| replica.has_bug(SeededBug::EchoOfOldTerm)).map(|tag| tag.echo(true));
-            let features = echo.unwrap_or(AppendResult::EXACT);
+            let features = match append.tag {
+                Some(tag) if replica.has_bug(SeededBug::EchoOfOldTerm) => tag.echo(true),
+                _ => AppendResult::EXACT,
+            };
             replica.answering_with(features, |replica| replica.refuse_append(from, append.prev_index.0));
             return false;
         }
@@ -273,9 +274,10 @@ impl Follower {
     /// Where a second leader writes in the term of the first, one (index, term) may stand for two entries.
     /// raft-rs would not notice, and nothing can repair it.
     fn check_overlap(&self, replica: &RaftReplica, append: &AppendEntries) -> Result<(), String> {
-        let Some(raw) = replica.raw().filter(|_| self.taken_over == Some(append.term)) else {
+        if self.taken_over != Some(append.term) {
             return Ok(());
-        };
+        }
+        let Some(raw) = replica.raw() else { return Ok(()) };
         for entry in append.entries.iter().filter(|entry| entry.index.0 > raw.raft.raft_log.committed) {
             let known = raw.store().entry(entry.index).filter(|known| known.term == entry.term);
             if known.is_some_and(|known| !same_content(&known, entry)) {

@@ -115,9 +115,10 @@ impl KnownPeers {
     pub(super) fn handle_answer(&mut self, id: NodeId, result: &AppendResult) -> bool {
         let peer = self.0.entry(id).or_default();
         peer.short_form = result.features.is_none();
-        peer.acknowledges = match result.is_exact() && peer.acknowledges != Acknowledges::Log {
-            true => Acknowledges::Append,
-            false => Acknowledges::Log,
+        peer.acknowledges = if result.is_exact() && peer.acknowledges != Acknowledges::Log {
+            Acknowledges::Append
+        } else {
+            Acknowledges::Log
         };
         let counts = result.is_exact() || !peer.needs_handshake() || peer.handshake == Handshake::Passed;
         if result.rejected > 0 {

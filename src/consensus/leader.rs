@@ -122,7 +122,10 @@ impl Leader {
         // The log's state for peers belonged to the last leadership.
         #[cfg(test)]
         if replica.has_bug(super::SeededBug::LastingPause) {
-            return replica.log_mut().into_iter().for_each(|log| log.begin_supply_wrongly());
+            if let Some(log) = replica.log_mut() {
+                log.begin_supply_wrongly();
+            }
+            return;
         }
         if let Some(log) = replica.log_mut() {
             log.begin_supply();
@@ -156,7 +159,10 @@ impl Leader {
 
     /// See [`ReadIndexRounds::begin`].
     pub(super) fn begin_round(&mut self, replica: &RaftReplica, now: Time) -> Option<Vec<Effect>> {
-        self.current.as_mut().filter(|_| !self.gathers_reads)?.rounds.begin(replica, now)
+        if self.gathers_reads {
+            return None;
+        }
+        self.current.as_mut()?.rounds.begin(replica, now)
     }
 }
 

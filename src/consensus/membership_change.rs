@@ -103,9 +103,11 @@ impl PendingChanges {
         leadership: Option<&Leadership>,
         now: Time,
     ) -> Option<(NodeId, Result<(), ChangeError>)> {
+        let promotion = self.promotion.as_mut()?;
         // The new voter also has to store the uncommitted entries.
-        let promotion =
-            self.promotion.as_mut().filter(|_| self.transfer.is_none() && replica.fits_backlog(0))?;
+        if self.transfer.is_some() || !replica.fits_backlog(0) {
+            return None;
+        }
         let id = promotion.id;
         let timeout = replica.config().election_timeout;
         let stored = replica.stored_by(id);

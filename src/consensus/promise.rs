@@ -65,8 +65,10 @@ impl Promise {
     ) -> Option<LeaseTag> {
         let number = u32::try_from(random >> 32).unwrap_or(0);
         self.withdrawal = Some(number);
-        let leader = leader.filter(|_| now < self.made)?;
-        Some(LeaseTag::new(leader, LeaseRequest::Withdraw, Duration::ZERO, number))
+        if now >= self.made {
+            return None;
+        }
+        Some(LeaseTag::new(leader?, LeaseRequest::Withdraw, Duration::ZERO, number))
     }
 
     /// Does what the tag in an append of the accepted leader asks, before the append changes the log. Returns the

@@ -87,7 +87,10 @@ impl ReadIndexRounds {
     /// Begins a round for the reads that wait, and returns its probes. `None` if no read waits, or a round is under
     /// way: that round began before the reads arrived.
     pub(super) fn begin(&mut self, replica: &RaftReplica, now: Time) -> Option<Vec<Effect>> {
-        let up_to = self.waiting.take_if(|_| self.round.is_none() && replica.is_running())?;
+        if self.round.is_some() || !replica.is_running() {
+            return None;
+        }
+        let up_to = self.waiting.take()?;
         let seq = self.next_seq();
         let few = self.ask_few(replica, now);
         self.round = Some(Round {
@@ -105,9 +108,10 @@ impl ReadIndexRounds {
 
     /// A peer has refused `index` in this term. Returns the number of the probe, if it is one of this leadership's.
     pub(super) fn handle_answer(&mut self, replica: &RaftReplica, from: NodeId, index: u64) -> Option<u64> {
-        let seq = match replica.has_bug(SeededBug::OldLabels) {
-            true => self.seq,
-            false => index.checked_sub(self.base).filter(|seq| *seq <= self.seq)?,
+        let seq = if replica.has_bug(SeededBug::OldLabels) {
+            self.seq
+        } else {
+            index.checked_sub(self.base).filter(|seq| *seq <= self.seq)?
         };
         let answered = self.answered.entry(from).or_default();
         *answered = seq.max(*answered);
@@ -140,8 +144,10 @@ impl ReadIndexRounds {
 
     /// Asks all voters when the few that were asked are silent.
     pub(super) fn widen(&mut self, replica: &RaftReplica, now: Time) -> Vec<Effect> {
-        let is_due = self.poll_timeout().is_some_and(|until| until <= now);
-        let Some(round) = self.round.as_mut().filter(|_| is_due) else { return Vec::new() };
+        if self.poll_timeout().is_none_or(|until| now < until) {
+            return Vec::new();
+        }
+        let Some(round) = &mut self.round else { return Vec::new() };
         round.few = false;
         self.confirmed = None;
         self.ask_voters(replica)

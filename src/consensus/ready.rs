@@ -170,18 +170,22 @@ impl Persistence {
             self.bootstrap_entry = None;
             entries.remove(0);
         }
-        let metadata = (self.metadata != Some(vote)).then_some(vote);
-        // A vote that is not known to be stored is stored again before anything leaves, not at once.
-        let unknown = self.metadata.is_none();
-        let metadata = metadata.filter(|_| !unknown || !messages.is_empty() || !entries.is_empty());
-        let changes = match leads {
-            true => Vec::new(),
-            false => entries.iter().filter_map(|entry| replica.decode_change(entry)).collect(),
+        // After a failed write the stored vote is unknown. It is rewritten only when a message or an entry needs it.
+        let stores_vote = match self.metadata {
+            Some(stored) => stored != vote,
+            None => !messages.is_empty() || !entries.is_empty(),
+        };
+        let metadata = stores_vote.then_some(vote);
+        let changes = if leads {
+            Vec::new()
+        } else {
+            entries.iter().filter_map(|entry| replica.decode_change(entry)).collect()
         };
         let at_once = leads && metadata.is_none() && !self.holds_back();
-        let held = match at_once || replica.has_bug(SeededBug::EarlyVotes) {
-            true => Vec::new(),
-            false => std::mem::take(&mut messages),
+        let held = if at_once || replica.has_bug(SeededBug::EarlyVotes) {
+            Vec::new()
+        } else {
+            std::mem::take(&mut messages)
         };
         let last = entries.last().map(|entry| entry.index);
         let mut work = Outstanding {
@@ -191,7 +195,7 @@ impl Persistence {
             completion: Completion { number, messages: held, changes, last, installed },
         };
         let next = if metadata.is_some() || !entries.is_empty() || truncated_from.is_some() {
-            let lost_from = self.lost_from.take_if(|_| !installing);
+            let lost_from = if installing { None } else { self.lost_from.take() };
             let truncate_from = truncated_from.into_iter().chain(lost_from).min();
             work.first = work.first.into_iter().chain(truncate_from).min();
             let ticket = self.begin(work, metadata);
@@ -223,7 +227,9 @@ impl Persistence {
     /// The oldest Ready, if it is done now that `ticket` is durable. Readies behind the ticket that need no disk are
     /// done as well.
     pub(super) fn pop_done(&mut self, ticket: u64) -> Option<Completion> {
-        self.outstanding.front().filter(|work| work.ticket.is_none_or(|own| own <= ticket))?;
+        if self.outstanding.front()?.ticket.is_some_and(|own| own > ticket) {
+            return None;
+        }
         self.outstanding.pop_front().map(|work| work.completion)
     }
 
@@ -276,7 +282,7 @@ impl Persistence {
 
     /// The term that is stored, if it is the last that was to be stored.
     pub(super) fn durable_term(&self) -> Option<Term> {
-        self.metadata.filter(|_| !self.stores_metadata()).map(|(term, _)| term)
+        if self.stores_metadata() { None } else { self.metadata.map(|(term, _)| term) }
     }
 
     /// Whether a leader's messages have to wait: its term is not durable, or others wait that came before
@@ -291,7 +297,7 @@ impl Persistence {
         let last = last.or(self.withheld);
         let firsts = self.outstanding.iter().filter_map(|work| work.first);
         let cut_off = last.is_some_and(|last| firsts.min().is_some_and(|first| first <= last));
-        self.withheld = last.filter(|_| cut_off);
+        self.withheld = if cut_off { last } else { None };
         cut_off
     }
 

@@ -165,9 +165,11 @@ impl RaftReplica {
     /// Gives these features to the answer that `handle` puts into raft-rs's queue, and to no other.
     pub(super) fn answering_with<R>(&mut self, features: u64, handle: impl FnOnce(&mut Self) -> R) -> R {
         let all = self.has_bug(SeededBug::EchoInOtherAnswers);
-        let queued = self.raw().filter(|_| !all).map_or(0, |raw| raw.raft.msgs.len());
+        let queued = if all { 0 } else { self.raw().map_or(0, |raw| raw.raft.msgs.len()) };
         let value = handle(self);
-        if let Some(raw) = self.raw_mut().filter(|_| features != AppendResult::EXACT) {
+        if features != AppendResult::EXACT
+            && let Some(raw) = self.raw_mut()
+        {
             for answer in raw.raft.msgs.iter_mut().skip(queued) {
                 if answer.get_msg_type() == MessageType::MsgAppendResponse {
                     answer.context = features.to_le_bytes().to_vec();

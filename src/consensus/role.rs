@@ -55,7 +55,10 @@ impl VisibleRole {
 
     /// The role at this moment.
     pub(super) fn current(&self, replica: &RaftReplica) -> ElectionState {
-        let Some(raw) = replica.raw().filter(|_| !self.leads_for_readers()) else { return self.announced };
+        if self.leads_for_readers() {
+            return self.announced;
+        }
+        let Some(raw) = replica.raw() else { return self.announced };
         let raft = &raw.raft;
         match raft.state {
             StateRole::Leader => ElectionState::Leader(Term(raft.term)),
@@ -93,11 +96,14 @@ impl VisibleRole {
         only_voter: Option<ElectionState>,
         now: Time,
     ) -> Option<Effect> {
-        let known = self.leads_for_readers();
+        let is_announced = self.leads_for_readers();
         let retry_at = now.after(limits::DISK_SPACE_RETRY);
         self.disk_full =
             Some(DiskFull { leads: only_voter.map(|_| lost_from.prev()), retry_at, trial: None });
-        self.announced = only_voter.filter(|_| !known)?;
+        if is_announced {
+            return None;
+        }
+        self.announced = only_voter?;
         Some(Effect::OutOfSpace { lost_from })
     }
 

@@ -245,9 +245,10 @@ impl Elections {
         let me = replica.id();
         let term = Term(raw.raft.term);
         let asked = Term(term.0.saturating_add(1));
-        let kind = match pre_vote {
-            true => MessageType::MsgRequestPreVoteResponse,
-            false => MessageType::MsgRequestVoteResponse,
+        let kind = if pre_vote {
+            MessageType::MsgRequestPreVoteResponse
+        } else {
+            MessageType::MsgRequestVoteResponse
         };
         let mut message = raft_message(kind, from, me, result.term);
         message.reject = !result.granted;

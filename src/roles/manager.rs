@@ -333,9 +333,11 @@ impl Manager {
             let since = before.get(&server.id).copied();
             if server.online.is_none() {
                 self.seen.absent.insert(server.id, since.unwrap_or(now));
-                self.effects.extend(since.is_none().then_some(Effect::Absent(server.id)));
-            } else {
-                self.effects.extend(since.map(|_| Effect::Returned(server.id)));
+                if since.is_none() {
+                    self.effects.push_back(Effect::Absent(server.id));
+                }
+            } else if since.is_some() {
+                self.effects.push_back(Effect::Returned(server.id));
             }
         }
         self.seen

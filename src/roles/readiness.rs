@@ -52,7 +52,10 @@ impl Readiness {
     /// The reason why the node is not ready.
     pub fn check(&self, listed: Option<&Listed>) -> Result<(), Problem> {
         let caught_up = self.replication == Replication::CaughtUp;
-        let members = listed.filter(|_| !caught_up).map_or(&self.members, |it| &it.members);
+        let members = match listed {
+            Some(listed) if !caught_up => &listed.members,
+            _ => &self.members,
+        };
         // Only the leader promotes. With higher targets of its own, this node would wait until it leads.
         let targets = self.targets.map(|own| match listed {
             None => own,

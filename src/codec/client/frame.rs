@@ -66,15 +66,15 @@ impl FrameReader {
         if self.backlog.push(rest, announced.map_or(usize::MAX, |(_, end)| end)) {
             return;
         }
-        match announced.filter(|_| self.lost.is_none()) {
-            Some((header, end)) => {
+        match announced {
+            Some((header, end)) if self.lost.is_none() => {
                 self.lost = Some(Lost { header, due: end.saturating_sub(self.backlog.len()) });
                 self.backlog = Backlog::default();
                 self.fed = self.fed.saturating_sub(rest.len() as u64);
                 self.feed(rest);
             }
             // The caller took no messages: the stream cannot go on without these bytes.
-            None => self.body_bytes_max = 0,
+            _ => self.body_bytes_max = 0,
         }
     }
 
@@ -125,7 +125,10 @@ impl FrameReader {
     /// The header of the next message if all of it has arrived, and how many bytes had been fed with its last
     /// byte. Consumes nothing.
     pub fn peek(&self) -> Option<(Header, u64)> {
-        let (header, end) = self.complete().ok().flatten().filter(|_| self.lost.is_none())?;
+        if self.lost.is_some() {
+            return None;
+        }
+        let Ok(Some((header, end))) = self.complete() else { return None };
         let behind = self.waiting().saturating_sub(end) as u64;
         Some((header, self.fed.saturating_sub(behind)))
     }

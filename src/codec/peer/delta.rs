@@ -252,7 +252,9 @@ impl DeltaDecoder {
             parts.push(self.decode_page(body)?);
         }
         let rest = body.take("bytes after the pages", length - head_bytes - count * PAGE_BYTES)?;
-        parts.extend(Some(rest).filter(|rest| !rest.is_empty()).map(Arc::from));
+        if !rest.is_empty() {
+            parts.push(Arc::from(rest));
+        }
         Ok(Payload::from_parts(parts))
     }
 

@@ -144,9 +144,9 @@ fn append_head(message: &AppendEntries, kind: Kind) -> Result<(Writer, usize), E
             return Err(EncodeError::EntryIndex { expected, found: entry.index });
         }
         let len = entry.payload.len();
-        let length = u32::try_from(len).ok().filter(|_| len.is_multiple_of(8));
-        let Some(length) = length else {
-            return Err(EncodeError::EntryBytes { index: entry.index, found: len });
+        let length = match u32::try_from(len) {
+            Ok(length) if len.is_multiple_of(8) => length,
+            _ => return Err(EncodeError::EntryBytes { index: entry.index, found: len }),
         };
         payload = payload.saturating_add(length.into());
         out.u64(entry.term.0).u8(entry.kind.code()).bytes(&[0; 3]).u32(length);

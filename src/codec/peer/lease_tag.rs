@@ -58,7 +58,7 @@ impl LeaseTag {
 
     /// The echo in these features, if they have the form of one.
     pub fn from_features(features: u64) -> Option<Self> {
-        Self::from_word(features).filter(|_| features & LENGTH == 0)
+        if features & LENGTH == 0 { Self::from_word(features) } else { None }
     }
 
     pub fn word(self) -> u64 {

@@ -292,7 +292,10 @@ fn delta_bytes(announced: &[Announced], reader: &mut Reader<'_>) -> Result<usize
     let field = "bytes of deltas";
     let max = delta::BODY_BYTES_MAX;
     let found = reader.u64(field)?;
-    usize::try_from(found).ok().filter(|_| found <= max).ok_or(DecodeError::Range { field, max, found })
+    match usize::try_from(found) {
+        Ok(length) if found <= max => Ok(length),
+        _ => Err(DecodeError::Range { field, max, found }),
+    }
 }
 
 fn entry_bytes() -> usize {

@@ -72,7 +72,9 @@ impl LogSummary {
         for digest in self.digests.iter().chain(self.write_digests.iter().flatten()) {
             out.u32(digest.map_or(0, NonZeroU32::get));
         }
-        self.grant.iter().for_each(|grant| grant.encode(out));
+        if let Some(grant) = &self.grant {
+            grant.encode(out);
+        }
         if let Some(History { id, parent, base: (term, index), base_fingerprint }) = self.sent_history() {
             out.u64(id).u64(parent).u64(term.0).u64(index.0).u64(base_fingerprint.into());
         }

@@ -129,7 +129,9 @@ impl Consensus {
         if let Some(covering) = log.take_uncovered().filter(helps) {
             self.effects.push_back(Effect::SnapshotWanted { covering });
         }
-        if let Some(leadership) = self.leader.current_mut().filter(|_| !wanted.is_empty()) {
+        if !wanted.is_empty()
+            && let Some(leadership) = self.leader.current_mut()
+        {
             self.effects.extend(leadership.read_wanted(&self.replica, wanted));
         }
     }
@@ -232,7 +234,9 @@ impl Consensus {
         let was_applied = index < self.applied_index();
         let rewinds = is_idle && self.application.rewind(&self.replica, index);
         if rewinds {
-            self.effects.extend(was_applied.then_some(Effect::Rewound { index, term }));
+            if was_applied {
+                self.effects.push_back(Effect::Rewound { index, term });
+            }
             self.replica.handle_rewinding();
             self.follower.handle_rewound(self.clock.now());
             self.restart_on_log_before(index.next(), false);
@@ -296,17 +300,23 @@ impl Consensus {
     /// The databases of the newest snapshot have so many bytes. Peers get it in place of entries that are far larger.
     pub fn weigh_snapshot(&mut self, bytes: u64) {
         let awaited = self.first_awaited();
-        self.replica.log_mut().into_iter().for_each(|log| log.weigh_snapshot(bytes, awaited));
+        if let Some(log) = self.replica.log_mut() {
+            log.weigh_snapshot(bytes, awaited);
+        }
     }
 
     /// Drops the cached entries, which share their pages with the databases. Those on the disk have checksums.
     pub fn evict_entries(&mut self) {
-        self.replica.log_mut().into_iter().for_each(|log| log.evict_all());
+        if let Some(log) = self.replica.log_mut() {
+            log.evict_all();
+        }
     }
 
     /// Sends peers no snapshot, and no entry up to `last`; with `None`, all again. Ends the transfers under way.
     pub fn withhold(&mut self, last: Option<Index>) {
-        self.replica.log_mut().into_iter().for_each(|log| log.withhold(last));
+        if let Some(log) = self.replica.log_mut() {
+            log.withhold(last);
+        }
         let receivers = self.catching_up().filter(|id| last.is_some() && self.replica.awaits_snapshot(*id));
         for id in receivers.collect::<Vec<_>>() {
             self.handle_snapshot_sent(id, Err("this node's data is damaged".to_owned()));

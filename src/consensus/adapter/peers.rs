@@ -214,7 +214,9 @@ impl Consensus {
         self.observe_replica();
         for OutboundMessage { to, mut message } in outgoing {
             // An append may have waited. It carries the present commit index, if this node still leads.
-            if let (Message::AppendEntries(append), true) = (&mut message, self.replica.is_running()) {
+            if let Message::AppendEntries(append) = &mut message
+                && self.replica.is_running()
+            {
                 if self.leader.current().is_none_or(|leadership| leadership.term() != append.term) {
                     continue;
                 }
@@ -270,7 +272,8 @@ impl Consensus {
 
     /// After an election: how the last leadership has ended. `None` for the only voter.
     pub fn take_leader_loss(&mut self) -> Option<LeaderLoss> {
-        Some(self.elections.take_loss()).filter(|_| !self.is_only_voter())
+        let loss = self.elections.take_loss();
+        if self.is_only_voter() { None } else { Some(loss) }
     }
 
     /// The [`Effect::ProbeLeader`] with this number has ended.

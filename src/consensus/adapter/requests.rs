@@ -38,9 +38,10 @@ impl Consensus {
 
     /// Bytes of pages that one transaction may change. The only voter also commits what fits no message.
     pub fn transaction_max(&self) -> u64 {
-        match self.is_only_voter() {
-            true => limits::TRANSACTION_BYTES_MAX,
-            false => limits::REPLICATED_TRANSACTION_BYTES_MAX,
+        if self.is_only_voter() {
+            limits::TRANSACTION_BYTES_MAX
+        } else {
+            limits::REPLICATED_TRANSACTION_BYTES_MAX
         }
     }
 
@@ -342,8 +343,10 @@ impl Consensus {
     /// What a read needs to be linearizable without a message, as leader or as follower. Readers must learn of a change
     /// before any further message leaves.
     pub fn read_lease(&self) -> Option<ReadLease> {
-        let own = self.lease_end().map(|end| ReadLease { end, index: self.applied_index() });
-        own.or_else(|| self.follower.holder().lease(&self.replica).filter(|_| !self.is_installing()))
+        if let Some(end) = self.lease_end() {
+            return Some(ReadLease { end, index: self.applied_index() });
+        }
+        if self.is_installing() { None } else { self.follower.holder().lease(&self.replica) }
     }
 
     /// The members for which this leader's commits wait.
@@ -365,7 +368,7 @@ impl Consensus {
 
     pub(super) fn handle_lease_request(&mut self, from: NodeId, request: ReadLeaseRequest, now: Time) {
         // The holder may have applied all that is committed.
-        let own_end = self.lease_end().filter(|_| self.applied_index() >= self.commit_index());
+        let own_end = if self.applied_index() >= self.commit_index() { self.lease_end() } else { None };
         let Some(leadership) = self.leader.current_mut() else { return };
         let grant = leadership.handle_lease_request(&mut self.replica, (from, request), own_end, now);
         self.effects.extend(leadership.renew_lease(&self.replica, now));
@@ -378,7 +381,8 @@ impl Consensus {
         let now = self.clock.now();
         if let Some(leadership) = self.leader.current_mut().filter(|it| !it.grants().is_idle()) {
             let revocations = leadership.advance_grants(&mut self.replica, now);
-            let end = leadership.grants().end().filter(|_| !self.replica.has_bug(SeededBug::GrantorVotes));
+            let end =
+                if self.replica.has_bug(SeededBug::GrantorVotes) { None } else { leadership.grants().end() };
             self.elections.promise_mut().set_granted(end.unwrap_or_default());
             self.send(revocations);
         }

@@ -73,7 +73,9 @@ impl Consensus {
     /// What keeps this node from storing entries, or from leading.
     pub fn stalls(&self) -> Vec<ProblemKind> {
         let mut found = self.stalls.problems(&self.replica, self.persistence.oldest_ticket());
-        found.extend(self.role.is_disk_full().then_some(ProblemKind::DiskFull));
+        if self.role.is_disk_full() {
+            found.push(ProblemKind::DiskFull);
+        }
         found
     }
 
@@ -84,7 +86,8 @@ impl Consensus {
 
     /// When this follower last heard a leader, if its log is applied and ends at that leader's commit index.
     pub fn level_at(&self) -> Option<Time> {
-        self.follower.level_at(self.applied_index()).filter(|_| self.applied_index() == self.last_index())
+        let applied = self.applied_index();
+        if applied == self.last_index() { self.follower.level_at(applied) } else { None }
     }
 
     /// Whether this follower is catching up: a leader has announced entries that have not arrived yet.

@@ -29,7 +29,10 @@ impl Leadership {
         let is_member = replica.raw()?.raft.prs().get(from.0).is_some();
         if let Some(tag) = result.echo().filter(|tag| tag.request() == LeaseRequest::Withdraw) {
             // Without a confirmation the peer waits until its promise has ended.
-            let address = addresses.of_caller(from).filter(|_| self.may_release(replica))?.clone();
+            if !self.may_release(replica) {
+                return None;
+            }
+            let address = addresses.of_caller(from)?.clone();
             return Some(Effect::Send {
                 to: from,
                 address,

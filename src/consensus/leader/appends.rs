@@ -62,9 +62,10 @@ impl Leadership {
     ) {
         let lost = replica.config().heartbeat * HANDSHAKE_LOST_AFTER;
         // A read-index probe proves nothing: it is never accepted.
-        let probes = match append.prev_index.0 >= READ_PROBES_FROM {
-            true => None,
-            false => self.known.begin_handshake(to, now, lost, || self.rounds.next_seq()),
+        let probes = if append.prev_index.0 >= READ_PROBES_FROM {
+            None
+        } else {
+            self.known.begin_handshake(to, now, lost, || self.rounds.next_seq())
         };
         let mut push =
             |append| outgoing.push(OutboundMessage { to, message: Message::AppendEntries(append) });
@@ -138,15 +139,18 @@ impl Leadership {
         let partial =
             progress.state != ProgressState::Snapshot && matched > Index(0) && self.known.takes_partial(to);
         let short = replica.has_bug(SeededBug::ShortAppends);
-        let term_at = |index| {
-            log.term_at(index).filter(|_| index >= first || partial || short).map(|term| (index, term))
+        let term_at = |index: Index| {
+            if index >= first || partial || short { Some((index, log.term_at(index)?)) } else { None }
         };
         let sent_to = self.peers.get(&to).and_then(|peer| peer.sent_to);
-        let sent = sent_to.filter(|_| is_busy(progress, log)).min(Some(Index(progress.next_idx).prev()));
+        let preferred = match sent_to {
+            Some(sent_to) if is_busy(progress, log) => sent_to.min(Index(progress.next_idx).prev()),
+            _ => matched,
+        };
         let probed = self.known.needs_handshake(to)
             && progress.state == ProgressState::Probe
             && progress.next_idx < first.0;
-        let places = [Some(sent.unwrap_or(matched)), probed.then_some(first), Some(last)];
+        let places = [Some(preferred), probed.then_some(first), Some(last)];
         let (prev_index, prev_term) = places.into_iter().flatten().find_map(term_at)?;
         let term = self.term;
         let peer = self.peer(to);

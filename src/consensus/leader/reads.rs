@@ -34,8 +34,9 @@ impl Leadership {
         append: &mut AppendEntries,
         now: Time,
     ) {
-        if let Some(lease) =
-            self.lease.as_ref().filter(|_| append.term == replica.term() && append.tag.is_none())
+        if let Some(lease) = &self.lease
+            && append.term == replica.term()
+            && append.tag.is_none()
         {
             append.tag = Some(lease.tag(replica, to, self.may_release(replica), now));
         }

@@ -67,7 +67,8 @@ impl Delivery {
     /// The peer has stored more, and lacks the entries of `rest`. `installed`: it has just installed a snapshot.
     fn handle_stored(&mut self, rest: Tail, installed: bool) {
         self.failures = 0;
-        self.tail = match if installed { Some(rest) } else { self.tail } {
+        let tail = if installed { Some(rest) } else { self.tail };
+        self.tail = match tail {
             // More entries have come meanwhile. They stay in the log too, as long as the peer gains on the writers.
             Some(tail) if rest.stored >= tail.last => (1..tail.count).contains(&rest.count).then_some(rest),
             tail => tail.map(|tail| Tail { stored: rest.stored, moved_at: rest.moved_at, ..tail }),
@@ -78,7 +79,9 @@ impl Delivery {
     fn handle_time(&mut self, awaited: bool, now: Time) -> bool {
         // A peer that stores nothing may answer all the same, with a full disk for example.
         self.tail.take_if(|tail| now.since(tail.moved_at) >= SNAPSHOT_TIMEOUT);
-        self.installs_until = self.installs_until.filter(|_| awaited);
+        if !awaited {
+            self.installs_until = None;
+        }
         self.installs_until.is_some_and(|until| until < now)
     }
 }
@@ -186,7 +189,10 @@ impl Leadership {
 
     /// The first index that any peer needs after it has installed its snapshot.
     pub(in crate::consensus) fn first_awaited(&self, replica: &RaftReplica) -> Option<Index> {
-        let raw = replica.raw().filter(|_| !replica.has_bug(SeededBug::ForgottenTail))?;
+        if replica.has_bug(SeededBug::ForgottenTail) {
+            return None;
+        }
+        let raw = replica.raw()?;
         let awaited = raw.raft.prs().iter().filter_map(|(&id, progress)| match progress.state {
             ProgressState::Snapshot => Some(Index(progress.pending_snapshot).next()),
             _ => self.first_in_tail(NodeId(id)),

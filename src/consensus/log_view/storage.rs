@@ -23,9 +23,10 @@ impl Storage for LogView {
         if low < self.first() {
             return Err(Error::Store(StorageError::Compacted));
         }
-        let high = match context.can_async() {
-            true => self.prepare_append(low, high, context).map_err(Error::Store)?,
-            false => high,
+        let high = if context.can_async() {
+            self.prepare_append(low, high, context).map_err(Error::Store)?
+        } else {
+            high
         };
         let mut found = Vec::new();
         for index in low..high {
@@ -56,8 +57,9 @@ impl Storage for LogView {
     }
 
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let Some((meta, conf_state)) = self.snapshot.as_ref().filter(|_| !self.pauses(NodeId(to))) else {
-            return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
+        let (meta, conf_state) = match &self.snapshot {
+            Some(snapshot) if !self.pauses(NodeId(to)) => snapshot,
+            _ => return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable)),
         };
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();

@@ -48,7 +48,9 @@ impl Holder {
     ) {
         self.offered_by = append.summary.filter(|it| it.offers_lease).map(|_| (from, append.term));
         let Some(lease) = &mut self.lease else { return };
-        lease.grants.take_if(|_| self.offered_by != Some(lease.leader));
+        if self.offered_by != Some(lease.leader) {
+            lease.grants = None;
+        }
         if let Some([older, newer]) = &mut lease.grants
             && let Some(grant) = append.summary.and_then(|it| it.grant).filter(|it| it.id == lease.id)
             && let Some(asked) = time_of(grant.stamp, now)
@@ -80,10 +82,13 @@ impl Holder {
         };
         let is_followed =
             |&(id, term): &(NodeId, Term)| replica.term() == term && replica.active_leader() == Some(id);
-        let leader = self.offered_by.filter(|_| is_able && now < self.readers_until).filter(is_followed);
+        let wants_lease = is_able && now < self.readers_until;
+        let leader = if wants_lease { self.offered_by.filter(is_followed) } else { None };
         if let Some(ended) = self.lease.take_if(|it| leader != Some(it.leader) || it.grants.is_none()) {
-            return send(ended.leader, ReadLeaseRequest::Return { id: ended.id })
-                .filter(|_| ended.leader.1 == replica.term());
+            if ended.leader.1 != replica.term() {
+                return None;
+            }
+            return send(ended.leader, ReadLeaseRequest::Return { id: ended.id });
         }
         let leader = leader?;
         let lease = self.lease.get_or_insert_with(|| {

@@ -105,7 +105,10 @@ impl Pace {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        let waited = self.waited.filter(|_| !self.is_slow())?;
+        if self.is_slow() {
+            return None;
+        }
+        let waited = self.waited?;
         Some(self.updated.after(STEP.min(WAIT_MAX.saturating_sub(waited))))
     }
 

@@ -39,7 +39,9 @@ impl CommitGate {
 impl RaftReplica {
     /// Sets the members for which this leadership's commits wait. Returns whether they have changed.
     pub(in crate::consensus) fn set_lease_holders(&mut self, mut awaited: BTreeSet<NodeId>) -> bool {
-        awaited.retain(|_| !self.has_bug(SeededBug::CommitWithoutHolders));
+        if self.has_bug(SeededBug::CommitWithoutHolders) {
+            awaited.clear();
+        }
         if !awaited.is_empty() && !self.has_bug(SeededBug::HolderAheadOfLeader) {
             awaited.insert(self.id());
         }

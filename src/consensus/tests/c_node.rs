@@ -121,7 +121,8 @@ impl CNode {
         match index.checked_sub(self.base + 1).and_then(|place| self.log.get(usize::try_from(place).ok()?)) {
             Some(entry) => Some(entry.term.0),
             None if index == 0 => Some(0),
-            None => covered.filter(|_| !self.installing).map(|it| it.term.0),
+            None if self.installing => None,
+            None => covered.map(|it| it.term.0),
         }
     }
 

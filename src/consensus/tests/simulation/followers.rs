@@ -23,7 +23,10 @@ impl Simulation {
     pub(super) fn check_follower(&mut self, id: u64) -> Verdict {
         let place = &self.places[usize::try_from(id - 1).unwrap()];
         let Server::Ours(it) = &place.server else { return Ok(()) };
-        let Some(fresh_at) = it.consensus.up_to_date_at().filter(|_| !it.consensus.is_leader()) else {
+        if it.consensus.is_leader() {
+            return Ok(());
+        }
+        let Some(fresh_at) = it.consensus.up_to_date_at() else {
             return Ok(());
         };
         let fresh_at = self.moment(id, fresh_at);

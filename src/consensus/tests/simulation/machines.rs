@@ -171,7 +171,10 @@ impl Simulation {
             Accident::RolledBack => self.switch_off(stray, disk(stray)),
             Accident::Cloned => self.switch_off(stray, disk(original)),
             Accident::OthersRolledBack => {
-                (1..=self.count()).for_each(|id| self.switch_off(id, disk(id).filter(|_| id != stray)));
+                for id in 1..=self.count() {
+                    let copy = disk(id);
+                    self.switch_off(id, if id == stray { None } else { copy });
+                }
                 self.wait(10_000)?;
                 (1..=self.count()).filter(|id| *id != stray).for_each(|id| self.switch_on(id));
             }

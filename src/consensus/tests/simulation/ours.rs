@@ -302,7 +302,10 @@ impl Ours {
         if self.is_ahead() {
             return;
         }
-        let Some(term) = self.consensus.term_at(index).filter(|_| self.intake.is_none()) else { return };
+        if self.intake.is_some() {
+            return;
+        }
+        let Some(term) = self.consensus.term_at(index) else { return };
         let Placed { configuration, index: configuration_index } =
             self.consensus.committed_configuration().clone();
         let meta = SnapshotMeta { index, term, configuration, configuration_index };

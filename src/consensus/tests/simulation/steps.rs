@@ -93,7 +93,7 @@ impl Simulation {
         let config = self.scenario.config(id, seed);
         let moment = self.now;
         let place = self.place(id);
-        let swapped = swapped.filter(|_| moment >= place.downgrade_from);
+        let swapped = if moment >= place.downgrade_from { swapped } else { None };
         let Server::Down(disk) = &mut place.server else { return };
         let disk = std::mem::take(disk);
         place.kind = swapped.unwrap_or(place.kind);
@@ -324,7 +324,9 @@ impl Simulation {
         };
         let c_node = matches!(place.server, Server::CNode(_));
         let mut due = None;
-        if let Some(job) = jobs.filter(|_| !place.disk_busy) {
+        if let Some(job) = jobs
+            && !place.disk_busy
+        {
             let large = !matches!(job, Job::Write(..) | Job::StoreLineage(_));
             place.disk_busy = true;
             due = Some(match (large, slow) {
@@ -442,7 +444,10 @@ impl Simulation {
         let Server::Ours(it) = &place.server else { return Ok(()) };
         let in_force = it.consensus.replica().configurations().in_force();
         let newest = it.disk.stored.entries.iter().rev().find(|it| it.kind == crate::base::EntryKind::Change);
-        let Some(newest) = newest.filter(|_| it.disk.jobs.is_empty()) else { return Ok(()) };
+        if !it.disk.jobs.is_empty() {
+            return Ok(());
+        }
+        let Some(newest) = newest else { return Ok(()) };
         let held = it.consensus.term_at(newest.index) == Some(newest.term);
         must!(
             !held || in_force.index >= newest.index,
