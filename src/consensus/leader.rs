@@ -38,6 +38,8 @@ use crate::base::{Index, NodeId, Prng, Term, Time};
 pub(super) struct Leader {
     /// Present while raft-rs leads.
     current: Option<Leadership>,
+    /// The last term that this process has led, or 0.
+    last_term: Term,
     /// Between leaderships: what the last one has learnt of the peers' libraries.
     known: KnownPeers,
     /// For the numbers in read-index probes.
@@ -89,6 +91,7 @@ impl Leader {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             current: None,
+            last_term: Term(0),
             known: KnownPeers::default(),
             prng: Prng::new(seed),
             last_read: ReadIndexId::default(),
@@ -105,6 +108,14 @@ impl Leader {
         }
         if let Some(ended) = self.current.take() {
             self.known = ended.known;
+        }
+        if let Some(term) = term {
+            debug_assert!(
+                term > self.last_term,
+                "term {term} is led after term {}: an index and term could identify two entries",
+                self.last_term
+            );
+            self.last_term = term;
         }
         self.known.handle_new_term();
         self.current = term.map(|term| Leadership {

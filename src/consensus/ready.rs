@@ -206,6 +206,12 @@ impl Persistence {
             self.outstanding.push_back(work);
             Next::Wait
         };
+        debug_assert!(
+            messages.is_empty()
+                || self.durable_term() == Some(vote.0)
+                || replica.has_bug(SeededBug::EarlyVotes),
+            "a message is sent before its term and vote are durable"
+        );
         (messages, next)
     }
 
