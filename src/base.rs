@@ -1,7 +1,6 @@
 //! Basic types for every other module. Imports no other module of the crate.
 
 pub mod backlog;
-pub mod chunk;
 pub mod counters;
 pub mod crc;
 pub mod entry;
@@ -17,12 +16,10 @@ pub mod mutex;
 pub mod page_address;
 pub mod page_pool;
 pub mod prng;
-pub mod role;
 pub mod space;
 pub mod time;
 
-pub use backlog::Backlog;
-pub use chunk::Chunk;
+pub use backlog::{Backlog, Chunk};
 pub use dqlite_formats::protocol::sql_tokens;
 pub use dqlite_formats::protocol::{DecodeError, Part, Reader, Writer, bytes, health};
 pub use entry::{Entry, EntryKind, Payload, Unread};
@@ -32,6 +29,9 @@ pub use ids::{CommitId, History, Index, Lineage, NodeId, PageNo, Term};
 pub use mutex::lock;
 pub use page_address::{PageAddress, SLOT_BYTES, bytes_of_slots, slot_offset};
 pub use prng::Prng;
-pub use role::Role;
 pub use space::{FileUsage, Resource, SpaceRequest};
 pub use time::Time;
+
+// Only codecs give roles numbers, because those differ between the client protocol (0 voter, 1 stand-by, 2 spare) and
+// the log (0 stand-by, 1 voter, 2 spare).
+pub use dqlite_formats::cluster::Role;

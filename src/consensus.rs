@@ -64,7 +64,6 @@ mod common_prefix;
 mod disk_stall;
 mod divergence;
 mod failover;
-mod full_followers;
 mod history;
 mod inbound;
 mod known_peers;

@@ -7,14 +7,12 @@
 //! [`successors`] chooses the servers that get a vote in a handover.
 //! [`Readiness`] says whether a node does its part. Nothing here opens connections or changes a configuration.
 
-mod candidates;
+mod availability;
 mod lead;
 mod manager;
 mod placement;
 mod plan;
 mod readiness;
-mod replacements;
-mod silences;
 
 pub use lead::{LeadPreference, LeadWish, OwnLead, TransferCause};
 pub use manager::{Effect, Manager, RolePolicy};

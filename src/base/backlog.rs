@@ -1,6 +1,8 @@
 //! Backlog: received bytes of a socket that are not read yet.
 
-use super::memory;
+use std::sync::Arc;
+
+use super::{memory, page_pool};
 use crate::base::Part;
 
 /// Capacity above which an emptied buffer is freed.
@@ -93,5 +95,33 @@ impl Backlog {
     /// The reserved memory.
     pub fn capacity(&self) -> usize {
         self.buffer.capacity()
+    }
+}
+
+/// A run of bytes: owned, or shared with other users.
+#[derive(Debug)]
+pub enum Chunk {
+    /// Bytes of this chunk alone.
+    Owned(Vec<u8>),
+    /// Bytes that are not copied, such as pages.
+    Shared(Arc<[u8]>),
+}
+
+impl Chunk {
+    /// The bytes.
+    pub fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Owned(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        // It may be the last to hold a page.
+        if let Self::Shared(bytes) = self {
+            page_pool::give_back(bytes);
+        }
     }
 }

@@ -23,7 +23,6 @@ use raft::{GetEntriesContext, ProgressState};
 use self::snapshots::Delivery;
 pub use self::snapshots::snapshot_pause;
 use super::disk_stall::Lag;
-use super::full_followers::{Copies, stores_nothing};
 use super::known_peers::KnownPeers;
 use super::lease::Lease;
 use super::membership::is_voter;
@@ -31,6 +30,7 @@ use super::read_index::{ReadIndexId, ReadIndexRounds};
 use super::read_leases::Grants;
 use super::replica::RaftReplica;
 use super::{Effect, Reads};
+use crate::base::limits::SNAPSHOT_RETRY_MAX;
 use crate::base::{Index, NodeId, Prng, Term, Time};
 
 /// The present leadership, and what passes from one leadership to the next.
@@ -248,7 +248,7 @@ impl Leadership {
         self.has_heard(id, 2 * replica.config().heartbeat, now)
     }
 
-    /// Whether this leader cannot commit because voters that answer do not store its entries (`full_followers`).
+    /// Whether this leader cannot commit because voters that answer do not store its entries (see [`Copies`]).
     pub(super) fn lacks_storing_majority(&self, replica: &RaftReplica, now: Time) -> bool {
         let members = replica.configuration();
         let committed = replica.commit_index();
@@ -290,6 +290,54 @@ impl PeerProgress {
         self.sent_to = self.sent_to.max(Some(end));
         self.commit_sent = self.commit_sent.max(commit.min(end));
     }
+}
+
+/// How long a follower may drop entries while it frees disk space. Writes that fail have an unknown outcome.
+const DROP_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The same before the first commit of a term: reads wait too, and the requests that fail have not run.
+const FIRST_DROP_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A broken connection explains fewer copies of one append.
+const COPIES_MIN: u32 = 5;
+
+// The pause doubles with each failed snapshot, so it tells for how long snapshots have failed.
+const _: () = assert!(DROP_TIME_MAX.as_secs() <= SNAPSHOT_RETRY_MAX.as_secs());
+
+/// Full followers: a leader whose followers answer heartbeats, but lack the disk space for a majority to store entries.
+///
+/// The peer protocol has no message for a full disk. Such a follower drops the entries, so the leader sends the same
+/// append again after each heartbeat. A slow link or disk causes no such repetitions, because answers come in order.
+///
+/// The leader stays: it can serve reads, which a successor could not before an entry of its term is committed.
+#[derive(Debug, Default)]
+struct Copies {
+    /// The last entry that the peer was known to have, and the entry before the append.
+    matched: u64,
+    prev_index: Index,
+    count: u32,
+    first: Time,
+    last: Time,
+}
+
+impl Copies {
+    /// An append with entries leaves.
+    fn handle_sent(&mut self, matched: u64, prev_index: Index, now: Time) {
+        if self.count == 0 || matched != self.matched || prev_index < self.prev_index {
+            *self = Self { matched, prev_index, count: 1, first: now, last: now };
+        } else if prev_index == self.prev_index {
+            self.count = self.count.saturating_add(1);
+            self.last = now;
+        }
+    }
+}
+
+/// Whether a peer that has the entries up to `matched` has stored nothing for too long. `has_committed`: an entry of
+/// the leader's term is committed.
+fn stores_nothing(copies: &Copies, matched: u64, snapshot_failures: u32, has_committed: bool) -> bool {
+    let time_max = if has_committed { DROP_TIME_MAX } else { FIRST_DROP_TIME_MAX };
+    (copies.matched == matched && copies.count >= COPIES_MIN && copies.last.since(copies.first) >= time_max)
+        || snapshot_pause(snapshot_failures) >= time_max
 }
 
 #[cfg(test)]

@@ -16,7 +16,6 @@
 
 mod bounds;
 mod cache;
-mod catch_up;
 mod fingerprints;
 mod storage;
 mod supply;
@@ -30,9 +29,8 @@ use super::Restored;
 use crate::base::{Entry, EntryKind, Index, Payload, Term, limits};
 use crate::codec::membership::SnapshotMeta;
 use cache::PayloadCache;
-use catch_up::CatchUp;
 use fingerprints::Fingerprints;
-use supply::Supply;
+use supply::{CatchUp, Supply};
 pub(super) use supply::{SnapshotPause, Wanted};
 
 /// `Entry.context` of a configuration entry inside raft-rs.

@@ -11,10 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::candidates::Candidates;
+use super::availability::{Candidates, Replacements, Silences};
 use super::placement::{Placement, TransferBackoff};
-use super::replacements::Replacements;
-use super::silences::Silences;
 use super::{
     LeadPreference, NodeMetadata, NodeView, Resignation, RoleChange, Targets, VoterReport, plan, resignation,
 };
