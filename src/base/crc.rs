@@ -19,12 +19,12 @@ pub fn checksum(initial: u32, bytes: &[u8]) -> u32 {
     if page_pool::is_zero(bytes) {
         hasher.update(bytes);
     } else {
-        let mut turned = [0; CHUNK];
+        let mut reversed = [0; CHUNK];
         for chunk in bytes.chunks(CHUNK) {
-            let turned = turned.part_mut(..chunk.len());
-            turned.copy_from_slice(chunk);
-            turn_round(turned);
-            hasher.update(turned);
+            let reversed = reversed.part_mut(..chunk.len());
+            reversed.copy_from_slice(chunk);
+            reverse_bits_of_bytes(reversed);
+            hasher.update(reversed);
         }
     }
     (!hasher.finalize()).reverse_bits()
@@ -36,7 +36,7 @@ pub fn page_checksum(image: &[u8]) -> u32 {
 }
 
 /// Reverses the bits of each byte, eight bytes at a time: the compiler makes vector instructions of it.
-fn turn_round(bytes: &mut [u8]) {
+fn reverse_bits_of_bytes(bytes: &mut [u8]) {
     let (words, rest) = bytes.as_chunks_mut::<8>();
     for word in words {
         let mut bits = u64::from_ne_bytes(*word);

@@ -103,7 +103,7 @@ impl Application {
         let entries: Vec<Entry> =
             ahead.filter(|index| *index > self.handed_out).map_while(|index| log.entry(index)).collect();
         replica.handle_applied_ahead(entries.last()?);
-        self.give(replica, entries)
+        self.emit_apply(replica, entries)
     }
 
     /// The caller has applied everything up to `index`. Returns the new applied index, if it has grown.
@@ -149,7 +149,7 @@ impl Application {
         match found {
             Ok(entries) => {
                 self.failures = 0;
-                return self.give(replica, entries);
+                return self.emit_apply(replica, entries);
             }
             Err(Unread { text, passes: true }) => {
                 log::warn!("committed entries from {first} on cannot be read yet: {text}");
@@ -219,7 +219,7 @@ impl Application {
         if self.reads() || first > last {
             return None;
         }
-        if let Some(last) = replica.log()?.piece_on_disk(first, last) {
+        if let Some(last) = replica.log()?.end_of_chunk_on_disk(first, last) {
             self.reading = Some(first);
             return Some(Effect::ReadEntries { first, last });
         }
@@ -230,10 +230,10 @@ impl Application {
             };
             (first.0..=last.0).map(cached).collect::<Vec<Entry>>()
         })?;
-        self.give(replica, entries)
+        self.emit_apply(replica, entries)
     }
 
-    fn give(&mut self, replica: &mut RaftReplica, entries: Vec<Entry>) -> Option<Effect> {
+    fn emit_apply(&mut self, replica: &mut RaftReplica, entries: Vec<Entry>) -> Option<Effect> {
         self.handed_out = entries.last()?.index;
         for entry in &entries {
             if let Some((_, placed)) = replica.decode_change(entry) {

@@ -29,7 +29,7 @@ use crate::codec::peer::{AppendEntries, AppendResult, Message};
 pub(super) const READ_PROBES_FROM: u64 = 1 << 62;
 
 /// No cluster reaches such terms. A peer that claims one would keep all others from ever being elected again.
-pub(super) const TERMS_FROM: u64 = 1 << 62;
+pub(super) const INVALID_TERMS_FROM: u64 = 1 << 62;
 
 /// What this node has received from leaders, beyond its log.
 ///

@@ -2,7 +2,7 @@
 //!
 //! - [`add`], [`assign`], [`remove`] and [`transfer_target`] are pure: a configuration and a request in, the
 //!   next configuration out, or the error with the C library's code and text.
-//! - [`Ownership`] knows the configuration *in force* (the newest in the log: from the append on for a
+//! - [`ConfigurationTracker`] knows the configuration *in force* (the newest in the log: from the append on for a
 //!   leader, from persistence on for a follower) and the last *committed* one. Truncation returns to the newest
 //!   one that is left in the log.
 //! - [`Promotion`] is the wait until a node that is to become a voter has caught up, in rounds.
@@ -185,7 +185,7 @@ pub struct Placed {
 
 /// Which configuration is in force, and which is the last committed one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ownership {
+pub(super) struct ConfigurationTracker {
     /// Configurations before the committed one, oldest first, back to the snapshot's. After a recovery or a rollback, even
     /// one that counts as committed may be cut off.
     earlier: Vec<Placed>,
@@ -198,7 +198,7 @@ pub(super) struct Ownership {
     had_several_voters: bool,
 }
 
-impl Ownership {
+impl ConfigurationTracker {
     pub(super) fn new(in_force: Placed, committed: Placed) -> Self {
         let later = (in_force.index > committed.index).then_some(in_force);
         let had_several_voters = committed.configuration.voters().count() > 1;

@@ -27,10 +27,10 @@ use crate::codec::membership::{Configuration, Server};
 use crate::codec::peer::{AppendEntries, Message};
 
 /// Heartbeats after which a round appends an entry instead.
-const DEAF_AFTER: u32 = 3;
+const BARRIER_AFTER_HEARTBEATS: u32 = 3;
 
 /// The delay after which a round that had asked a few voters asks all.
-const FEW_DELAY: Duration = Duration::from_millis(5);
+const ASK_ALL_DELAY: Duration = Duration::from_millis(5);
 
 /// The id of a read. Stands for all reads up to this one, in the order of [`super::Consensus::request_read`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +139,7 @@ impl ReadIndexRounds {
     /// The time at which a round that has asked a few voters asks all of them.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         let round = self.round.as_ref()?;
-        (round.few && !round.confirmed).then(|| round.asked.after(FEW_DELAY))
+        (round.few && !round.confirmed).then(|| round.asked.after(ASK_ALL_DELAY))
     }
 
     /// Asks all voters when the few that were asked are silent.
@@ -160,8 +160,9 @@ impl ReadIndexRounds {
         let round =
             self.round.as_mut().filter(|round| !round.confirmed && now.since(round.asked) >= heartbeat)?;
         round.asked = now;
-        let deaf = round.barrier.is_none() && now.since(round.began) >= heartbeat * DEAF_AFTER;
-        Some((self.ask_voters(replica), deaf))
+        let wants_barrier =
+            round.barrier.is_none() && now.since(round.began) >= heartbeat * BARRIER_AFTER_HEARTBEATS;
+        Some((self.ask_voters(replica), wants_barrier))
     }
 
     /// This entry was appended to confirm the round.

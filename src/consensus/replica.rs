@@ -16,10 +16,10 @@ use slog::Logger;
 
 use self::commit_gate::CommitGate;
 use super::log_view::{LogView, SnapshotPause, handle};
-use super::membership::{Ownership, Placed, RaftMembers};
+use super::membership::{ConfigurationTracker, Placed, RaftMembers};
 use super::seeded_bugs::{Bugs, SeededBug};
 use super::start::{Start, conf_state, configurations, raft_config, restore_log};
-use super::timer::PinnedTimeout;
+use super::timer::SeededTimeout;
 use super::{Config, ConsensusError, Restored, logger};
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
@@ -41,8 +41,8 @@ pub(super) struct RaftReplica {
     state: State,
     raft_config: raft::Config,
     logger: Logger,
-    election_timeout: PinnedTimeout,
-    configurations: Ownership,
+    election_timeout: SeededTimeout,
+    configurations: ConfigurationTracker,
     /// raft-rs was called since the last time when there was nothing to do.
     touched: bool,
     /// Followers get each new commit index at once, even without a change of members.
@@ -68,7 +68,7 @@ impl RaftReplica {
         let logger = logger::forwarding();
         let members = configurations.raft_members(config.id, false, None);
         let mut raw = launch(&raft_config, &logger, log, hard_state, &members)?;
-        let mut election_timeout = PinnedTimeout::new(config.seed, raft_config.election_tick);
+        let mut election_timeout = SeededTimeout::new(config.seed, raft_config.election_tick);
         election_timeout.set(&mut raw);
         let replica = Self {
             config,
@@ -304,7 +304,7 @@ impl RaftReplica {
     }
 
     /// Brings raft-rs's voters and learners in line with the configuration in force. Returns the nodes to which
-    /// replication begins now. `leads` and `promoted` are as for [`Ownership::raft_members`].
+    /// replication begins now. `leads` and `promoted` are as for [`ConfigurationTracker::raft_members`].
     pub(super) fn sync_members(&mut self, leads: bool, promoted: Option<NodeId>) -> Vec<NodeId> {
         let wanted = self.configurations.raft_members(self.config.id, leads, promoted);
         match self.call("configuration", |raw| change_members(raw, &wanted)) {
@@ -363,7 +363,7 @@ impl RaftReplica {
             raw.raft.restore(snapshot)
         });
         if replaced == Some(true) {
-            self.configurations = Ownership::new(placed.clone(), placed);
+            self.configurations = ConfigurationTracker::new(placed.clone(), placed);
             self.applied_ahead = None;
         }
         replaced == Some(true)
@@ -392,7 +392,7 @@ impl RaftReplica {
         }
     }
 
-    pub(super) fn configurations_mut(&mut self) -> &mut Ownership {
+    pub(super) fn configurations_mut(&mut self) -> &mut ConfigurationTracker {
         &mut self.configurations
     }
 

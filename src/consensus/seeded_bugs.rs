@@ -113,14 +113,14 @@ impl SeededBug {
     /// Gives this bug, or none, to the nodes that start on this thread from now on.
     #[cfg(feature = "seeded-bugs")]
     pub fn seed(bug: Option<Self>) {
-        PLANTED.set(bug);
+        SEEDED.set(bug);
     }
 }
 
 #[cfg(feature = "seeded-bugs")]
 std::thread_local! {
     /// The bug for nodes that start on this thread. Tests of whole processes name one in the environment.
-    pub(super) static PLANTED: std::cell::Cell<Option<SeededBug>> = std::cell::Cell::new(
+    pub(super) static SEEDED: std::cell::Cell<Option<SeededBug>> = std::cell::Cell::new(
         [
             ("LIBDQLITE_TEST_UNCHECKED_READS", SeededBug::UncheckedReads),
             ("LIBDQLITE_TEST_LOCAL_LEASE", SeededBug::LocalLeaseWithoutClock),
@@ -142,7 +142,7 @@ pub(super) struct Bugs {
 #[cfg(feature = "seeded-bugs")]
 impl Bugs {
     pub(super) fn of_this_thread() -> Self {
-        Self { seeded: PLANTED.get() }
+        Self { seeded: SEEDED.get() }
     }
 
     pub(super) fn has(self, bug: SeededBug) -> bool {

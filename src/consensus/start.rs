@@ -6,7 +6,7 @@ use raft::eraftpb::{ConfState, HardState};
 use raft::{NO_LIMIT, ReadOnlyOption};
 
 use super::log_view::LogView;
-use super::membership::{Ownership, Placed, RaftMembers, is_only_voter};
+use super::membership::{ConfigurationTracker, Placed, RaftMembers, is_only_voter};
 use super::recovery::{self, OwnRecovery};
 use super::{Config, Restored};
 use crate::base::{EntryKind, Index, NodeId, Role, Term, limits};
@@ -80,11 +80,11 @@ pub(super) fn raft_config(config: &Config, tick: Duration) -> raft::Config {
 
 /// The configuration in force and the last committed one: the newest counts as uncommitted unless it is entry
 /// 1 or covered by the snapshot, and the one before it as committed.
-pub(super) fn configurations(restored: &Restored) -> Ownership {
+pub(super) fn configurations(restored: &Restored) -> ConfigurationTracker {
     let in_force =
         Placed { configuration: restored.configuration.clone(), index: restored.configuration_index };
     if restored.configuration_committed {
-        return Ownership::new(in_force.clone(), in_force);
+        return ConfigurationTracker::new(in_force.clone(), in_force);
     }
     let covered = restored.snapshot.as_ref().map(|snapshot| Placed {
         configuration: snapshot.configuration.clone(),
@@ -99,7 +99,7 @@ pub(super) fn configurations(restored: &Restored) -> Ownership {
         Some(Placed { configuration, index: entry.index })
     });
     let mut earlier: Vec<Placed> = covered.into_iter().chain(earlier).collect();
-    Ownership::new(in_force, earlier.pop().unwrap_or_default()).after(earlier)
+    ConfigurationTracker::new(in_force, earlier.pop().unwrap_or_default()).after(earlier)
 }
 
 /// Whether this start wrote the log, and the log is unchanged since.

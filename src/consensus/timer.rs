@@ -58,14 +58,14 @@ pub(super) fn tick_length(heartbeat: Duration) -> Duration {
 /// The election timeout in ticks, drawn from our own generator. raft-rs draws one from the system's at each
 /// role change; ours replaces it after every call.
 #[derive(Debug)]
-pub(super) struct PinnedTimeout {
+pub(super) struct SeededTimeout {
     prng: Prng,
     ticks_min: usize,
     ticks: usize,
     drawn_for: (u64, StateRole, u64),
 }
 
-impl PinnedTimeout {
+impl SeededTimeout {
     pub(super) fn new(seed: u64, ticks_min: usize) -> Self {
         let mut pin =
             Self { prng: Prng::new(seed), ticks_min, ticks: 0, drawn_for: (0, StateRole::Follower, 0) };

@@ -39,12 +39,13 @@ pub fn plan(
     // A leader that must resign needs a voter to hand over to.
     let must_resign = servers.iter().any(|server| server.id == me && refuses_vote(server));
     let voters = if must_resign { voters.max(2) } else { voters };
-    round.thin_out(Role::Voter, voters);
-    while (round.count(Role::Voter) < voters || round.is_lopsided()) && round.promote(Role::Voter) {
-        round.thin_out(Role::Voter, voters);
+    round.demote_surplus(Role::Voter, voters);
+    while (round.count(Role::Voter) < voters || round.has_unbalanced_domains()) && round.promote(Role::Voter)
+    {
+        round.demote_surplus(Role::Voter, voters);
     }
     while round.count(Role::StandBy) < standbys && round.promote(Role::StandBy) {}
-    round.thin_out(Role::StandBy, standbys);
+    round.demote_surplus(Role::StandBy, standbys);
     round.changes
 }
 
@@ -159,7 +160,7 @@ impl<'a> Round<'a> {
 
     /// Whether a vote could move to a failure domain with at least two voters fewer. The domains of absent voters
     /// are unknown, so all must have responded.
-    fn is_lopsided(&self) -> bool {
+    fn has_unbalanced_domains(&self) -> bool {
         let domains = domains(&self.servers, Role::Voter);
         let most = domains.values().copied().max().unwrap_or(0);
         let mut candidates = self.servers.iter().filter(|server| is_candidate(server, Role::Voter));
@@ -195,7 +196,7 @@ impl<'a> Round<'a> {
     }
 
     /// Turns servers with `role` into spares, except the leader, until no more than `wanted` have it.
-    fn thin_out(&mut self, role: Role, wanted: usize) {
+    fn demote_surplus(&mut self, role: Role, wanted: usize) {
         while self.with_role(role).count() > wanted {
             let domains = domains(&self.servers, role);
             let others = self.with_role(role).filter(|server| server.id != self.me);

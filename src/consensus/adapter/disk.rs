@@ -18,7 +18,7 @@ impl Consensus {
             self.report_failure();
             if let Some(mut effect) = self.effects.pop_front() {
                 if let Effect::Send { to, message, .. } = &mut effect {
-                    self.handle_leaving(*to, message);
+                    self.finalize_message(*to, message);
                 }
                 return Some(effect);
             }
@@ -51,7 +51,7 @@ impl Consensus {
     }
 
     /// Adds to a message what holds only at the moment when it leaves.
-    fn handle_leaving(&mut self, to: NodeId, message: &mut Message) {
+    fn finalize_message(&mut self, to: NodeId, message: &mut Message) {
         let replica = &self.replica;
         let now = self.clock.now();
         match (message, self.leader.current_mut()) {

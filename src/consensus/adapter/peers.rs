@@ -6,7 +6,7 @@ use super::Consensus;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot, Message, ReadLeaseRequest};
 use crate::consensus::divergence::Decision;
-use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
+use crate::consensus::inbound::{INVALID_TERMS_FROM, READ_PROBES_FROM};
 use crate::consensus::lineage::Verdict;
 use crate::consensus::outbound::OutboundMessage;
 use crate::consensus::partial_appends::commit_for;
@@ -20,9 +20,9 @@ impl Consensus {
         if !self.listens_to(from) {
             return;
         }
-        if message.term().0 >= TERMS_FROM {
+        if message.term().0 >= INVALID_TERMS_FROM {
             log::error!(
-                "message of node {from} refused: a term below {TERMS_FROM} expected, found {}",
+                "message of node {from} refused: a term below {INVALID_TERMS_FROM} expected, found {}",
                 message.term()
             );
             return;
@@ -184,8 +184,8 @@ impl Consensus {
     /// count as contact, and the leader gets a receipt.
     pub fn handle_append_arriving(&mut self, from: NodeId, from_address: &str, term: Term, now: Time) {
         self.note_time(now);
-        if !(self.term().0.max(1)..TERMS_FROM).contains(&term.0)
-            || !self.may_follow_unseen(from, term)
+        if !(self.term().0.max(1)..INVALID_TERMS_FROM).contains(&term.0)
+            || !self.may_follow_before_comparison(from, term)
             || !self.follower.accepts_leader(&mut self.replica, from, term)
         {
             return;
@@ -203,7 +203,7 @@ impl Consensus {
 
     /// Whether a leader may be followed before its append was compared with this log. A working leader gives way only after
     /// the comparison.
-    fn may_follow_unseen(&self, from: NodeId, term: Term) -> bool {
+    fn may_follow_before_comparison(&self, from: NodeId, term: Term) -> bool {
         self.term_of_other_history(from) != Some(term)
             && (self.last_index() <= Index(1)
                 || self.replica.active_leader().is_none_or(|leader| leader == from))
@@ -351,7 +351,7 @@ impl Consensus {
         {
             return Offer::Skip;
         }
-        if head.term.0 >= TERMS_FROM || head.meta.index.0 >= READ_PROBES_FROM / 2 {
+        if head.term.0 >= INVALID_TERMS_FROM || head.meta.index.0 >= READ_PROBES_FROM / 2 {
             log::error!("snapshot of node {from} refused: index {} in term {}", head.meta.index, head.term);
             return Offer::Skip;
         }

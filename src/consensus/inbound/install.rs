@@ -31,11 +31,11 @@ pub(super) struct PendingInstall {
     term: Term,
     meta: SnapshotMeta,
     installing: bool,
-    passed_by: Option<PassedBy>,
+    skipped: Option<SkippedSnapshot>,
 }
 
 /// Another snapshot that arrived meanwhile: its sender, its term, and the last entry that it covers.
-type PassedBy = (NodeId, Term, (Index, Term));
+type SkippedSnapshot = (NodeId, Term, (Index, Term));
 
 impl PendingInstall {
     /// Whether the snapshot is of use in this term. It ends with its leader's term, unless it is being
@@ -83,7 +83,7 @@ impl Follower {
     ) -> (Offer, Option<Effect>) {
         let place = (head.meta.index, head.meta.term);
         if let Some(intake) = self.intake.as_mut().filter(|intake| intake.counts(head.term)) {
-            intake.passed_by = Some((from, head.term, place));
+            intake.skipped = Some((from, head.term, place));
             return (Offer::Skip, None);
         }
         if self.declines(replica, from, place, disk_full) {
@@ -97,8 +97,7 @@ impl Follower {
             }
         };
         let meta = head.meta;
-        self.intake =
-            Some(PendingInstall { from, term: head.term, meta, installing: false, passed_by: None });
+        self.intake = Some(PendingInstall { from, term: head.term, meta, installing: false, skipped: None });
         (Offer::Take, effect)
     }
 
@@ -142,7 +141,7 @@ impl Follower {
         replica: &mut RaftReplica,
         success: bool,
     ) {
-        let Some(PendingInstall { from, term, meta, passed_by, .. }) = self.intake.take() else { return };
+        let Some(PendingInstall { from, term, meta, skipped, .. }) = self.intake.take() else { return };
         // After a change of term the answer would mean something else.
         if replica.term() == term {
             let mut message = raft_message(MessageType::MsgAppendResponse, replica.id(), from, term);
@@ -150,7 +149,7 @@ impl Follower {
             message.reject = !success;
             replica.answer(message);
         }
-        self.answer_passed_by(replica, passed_by);
+        self.answer_skipped(replica, skipped);
     }
 
     /// The snapshot that is being installed.
@@ -213,14 +212,14 @@ impl Follower {
 
     fn end_intake(&mut self, replica: &mut RaftReplica) {
         if let Some(intake) = self.intake.take() {
-            self.answer_passed_by(replica, intake.passed_by);
+            self.answer_skipped(replica, intake.skipped);
         }
     }
 
     /// Answers the sender of another snapshot that arrived meanwhile: otherwise it would send again only
     /// after a timeout.
-    fn answer_passed_by(&mut self, replica: &mut RaftReplica, passed_by: Option<PassedBy>) {
-        if let Some((from, term, place)) = passed_by
+    fn answer_skipped(&mut self, replica: &mut RaftReplica, skipped: Option<SkippedSnapshot>) {
+        if let Some((from, term, place)) = skipped
             && term == replica.term()
             && !self.covers(replica, from, place)
         {

@@ -19,7 +19,7 @@ use crate::consensus::{Effect, SeededBug};
 
 /// Snapshots in a row for which a promotion waits: meanwhile the members cannot be changed. After as many failures
 /// the log is sent instead, if it reaches back.
-const HOPEFUL_ATTEMPTS: u32 = 3;
+const SNAPSHOT_ATTEMPTS_MAX: u32 = 3;
 
 /// The snapshots for one peer.
 #[derive(Debug, Default)]
@@ -139,7 +139,7 @@ impl Leadership {
         );
         replica.call("snapshot failed", |raw| {
             raw.mut_store().begin_pause(to, SnapshotPause { until: now.after(pause), unreadable });
-            if failures >= HOPEFUL_ATTEMPTS {
+            if failures >= SNAPSHOT_ATTEMPTS_MAX {
                 raw.mut_store().prefer_entries();
             }
             raw.report_snapshot(to.0, SnapshotStatus::Failure);
@@ -244,7 +244,7 @@ impl Leadership {
     pub(in crate::consensus) fn takes_snapshot(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
         let Some(peer) = self.peers.get(&id) else { return false };
         replica.awaits_snapshot(id)
-            && peer.snapshot.failures < HOPEFUL_ATTEMPTS
+            && peer.snapshot.failures < SNAPSHOT_ATTEMPTS_MAX
             && (peer.snapshot.installs_until.is_none() || self.has_heard(id, SNAPSHOT_TIMEOUT, now))
     }
 

@@ -40,7 +40,7 @@ impl LogView {
 
     /// The end of the chunk to read from disk, if `first` is not in memory. It ends with enough bytes, at
     /// `last`, or where the cache begins.
-    pub(in crate::consensus) fn piece_on_disk(&self, first: Index, last: Index) -> Option<Index> {
+    pub(in crate::consensus) fn end_of_chunk_on_disk(&self, first: Index, last: Index) -> Option<Index> {
         let end = last.0.min(self.first_cached().saturating_sub(1));
         let skipped = usize::try_from(first.0.checked_sub(self.first())?).ok()?;
         let mut bytes = 0;

@@ -24,7 +24,7 @@ pub(super) struct Supply {
     /// Entries up to here could not be read from disk.
     unreadable_to: u64,
     /// Entries up to here found no memory, descriptor or thread, and are read again from this time on.
-    short_to: Option<(u64, Time)>,
+    retry_to: Option<(u64, Time)>,
     /// Peers that get no snapshot for now.
     pauses: BTreeMap<NodeId, SnapshotPause>,
     /// The pauses of earlier leaderships, where a test has seeded the bug that they last.
@@ -72,19 +72,19 @@ impl LogView {
     /// Entries up to `last` cannot be read: for good, or until this time. Peers that need them get a snapshot.
     pub(in crate::consensus) fn note_unreadable(&mut self, last: Index, until: Option<Time>) {
         match until {
-            Some(until) => self.supply.short_to = self.supply.short_to.max(Some((last.0, until))),
+            Some(until) => self.supply.retry_to = self.supply.retry_to.max(Some((last.0, until))),
             None => self.supply.unreadable_to = self.supply.unreadable_to.max(last.0),
         }
     }
 
     /// There may be memory, descriptors and threads again.
     pub(in crate::consensus) fn end_shortage(&mut self, now: Time) {
-        self.supply.short_to.take_if(|(_, until)| *until <= now);
+        self.supply.retry_to.take_if(|(_, until)| *until <= now);
     }
 
     /// Whether this entry can be read, as far as is known.
     pub(super) fn is_readable(&self, index: u64) -> bool {
-        index > self.supply.unreadable_to && self.supply.short_to.is_none_or(|(last, _)| index > last)
+        index > self.supply.unreadable_to && self.supply.retry_to.is_none_or(|(last, _)| index > last)
     }
 
     /// Returns the entries that appends needed since the last call.

@@ -49,7 +49,7 @@ fn a_leader_outside_its_configuration_stays_a_learner() {
 #[test]
 fn truncation_returns_to_an_earlier_configuration_but_not_past_a_snapshot() {
     let placed = |index| Placed { configuration: servers(&[(index, Role::Voter)]), index: Index(index) };
-    let mut ownership = Ownership::new(placed(1), placed(1));
+    let mut ownership = ConfigurationTracker::new(placed(1), placed(1));
     ownership.handle_stored(placed(5));
     assert!(ownership.is_pending());
     assert!(!ownership.handle_truncated(Index(6)));
@@ -71,7 +71,7 @@ fn truncation_returns_to_an_earlier_configuration_but_not_past_a_snapshot() {
 #[test]
 fn truncation_returns_to_a_configuration_that_is_not_applied_yet() {
     let placed = |index| Placed { configuration: servers(&[(index, Role::Voter)]), index: Index(index) };
-    let mut ownership = Ownership::new(placed(1), placed(1));
+    let mut ownership = ConfigurationTracker::new(placed(1), placed(1));
     ownership.handle_stored(placed(5));
     ownership.handle_stored(placed(7));
     assert!(ownership.handle_truncated(Index(7)));

@@ -6,7 +6,7 @@ use super::{RaftReplica, State};
 use crate::base::{Index, NodeId, Term, limits};
 use crate::codec::membership::Configuration;
 use crate::consensus::log_view::LogView;
-use crate::consensus::membership::{Ownership, is_only_voter, is_voter};
+use crate::consensus::membership::{ConfigurationTracker, is_only_voter, is_voter};
 use crate::consensus::{Config, SeededBug};
 
 impl RaftReplica {
@@ -126,7 +126,7 @@ impl RaftReplica {
         self.leads() && self.progress(id).is_some_and(|progress| progress.state == ProgressState::Snapshot)
     }
 
-    pub(in crate::consensus) fn configurations(&self) -> &Ownership {
+    pub(in crate::consensus) fn configurations(&self) -> &ConfigurationTracker {
         &self.configurations
     }
 

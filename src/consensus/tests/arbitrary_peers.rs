@@ -25,7 +25,7 @@ use super::simulation::ours::Ours;
 use crate::base::{Entry, EntryKind, Index, NodeId, Prng, Role, Term, Time, Unread};
 use crate::codec::peer::Message;
 use crate::consensus::Config;
-use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
+use crate::consensus::inbound::{INVALID_TERMS_FROM, READ_PROBES_FROM};
 use crate::consensus::replica::panic_text;
 use crate::consensus::seeded_bugs::SeededBug;
 use crate::consensus::{Change, ConsensusError};
@@ -465,7 +465,7 @@ fn run(seed: u64, steps: u64, seeded_bugs: Option<SeededBug>) -> Result<Done, St
             step += 1;
             storm.step()?;
             must!(
-                storm.server.consensus.term().0 < TERMS_FROM,
+                storm.server.consensus.term().0 < INVALID_TERMS_FROM,
                 "a term that no cluster reaches was taken over"
             );
         }

@@ -5,7 +5,7 @@ use crate::base::{EntryKind, Index, NodeId, Role, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message, TimeoutNow};
 use crate::consensus::Offer;
-use crate::consensus::inbound::{READ_PROBES_FROM, TERMS_FROM};
+use crate::consensus::inbound::{INVALID_TERMS_FROM, READ_PROBES_FROM};
 
 fn head(term: u64, last: (u64, u64)) -> InstallSnapshot {
     InstallSnapshot {
@@ -113,7 +113,7 @@ fn while_a_snapshot_is_installed_nothing_is_committed_that_contradicts_it() {
 
 #[test]
 fn terms_and_indexes_that_no_cluster_reaches_change_nothing() {
-    for huge in [TERMS_FROM, u64::MAX - 1, u64::MAX] {
+    for huge in [INVALID_TERMS_FROM, u64::MAX - 1, u64::MAX] {
         let mut node = follower();
         let handed = TimeoutNow { term: Term(huge), last_index: Index(3), last_term: Term(2) };
         let messages = [

@@ -7,7 +7,7 @@ use super::net::MS;
 use super::scenario::{SLOW_DISK, Scenario};
 use super::{Done, Kind, Simulation};
 use crate::consensus::replica::panic_text;
-use crate::consensus::seeded_bugs::{PLANTED, SeededBug};
+use crate::consensus::seeded_bugs::{SEEDED, SeededBug};
 use crate::consensus::tests::{leases, legacy_peers, reads, wire};
 
 const FOUND_BY_CHANCE: [SeededBug; 14] = [
@@ -196,9 +196,9 @@ fn directed_tests_find_what_random_runs_hardly_do() {
         (SeededBug::UncappedMatch, wire::a_peer_that_says_it_stores_more_counts_only_for_what_it_was_sent),
     ];
     for (mistake, test) in tests {
-        PLANTED.set(Some(mistake));
+        SEEDED.set(Some(mistake));
         let failed = catch_unwind(test).is_err();
-        PLANTED.set(None);
+        SEEDED.set(None);
         assert!(failed, "{mistake:?} is not found");
     }
 }
