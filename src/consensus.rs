@@ -26,22 +26,20 @@
 //!
 //! # Contract with the disk
 //!
-//! - [`Effect::Persist`]s are carried out in the order of their tickets; within one: truncation, then
-//!   metadata, then entries, all durable before [`Consensus::handle_persisted`]. A later ticket may be
-//!   reported alone: it speaks for all before it.
-//! - After a ticket failed because the disk is full, *every* later one fails too (nothing of it is written),
-//!   up to the first with a `truncate_from`: that one was made after this state machine knew of the failure.
+//! - [`Effect::Persist`]s are performed in ticket order. Within one, the order is truncation, metadata, entries, and
+//!   all must be durable before [`Consensus::handle_persisted`]. Reporting a ticket implies all earlier ones.
+//! - Once a ticket has failed because the disk is full, *every* later one must fail without writing anything, until one
+//!   has a `truncate_from`. That ticket was issued after this state machine learnt of the failure.
 //!
 //! # When the log cannot be written
 //!
-//! An (index, term) is never used for two different entries, also not when the first was lost:
+//! An (index, term) pair never identifies two different entries, even if the first was lost:
 //!
 //! - A failed write or sync makes this node *unavailable*, for good.
-//! - A full disk is different. All entries that were not durable are dropped, with the configuration that one
-//!   of them may have brought. Terms and votes are kept in memory and written again before anything that
-//!   depends on them leaves. raft-rs starts anew, as a follower, on the durable rest of the log: it will
-//!   never again append in the term it led. Then,
-//!   - the only voter goes on to *lead* as far as readers are concerned, with all that is durable, since no
+//! - A full disk is different. All entries that were not durable are dropped, including any configuration among them.
+//!   The term and vote are kept in memory, and are rewritten before anything that depends on them is sent. raft-rs
+//!   restarts as a follower on the durable part of the log, so it never again appends in the term that it led. Then,
+//!   - the only voter continues to *lead* as far as readers are concerned, with all that is durable, since no
 //!     other node can. It does so also just after a start, without an entry of its own term.
 //!     [`Effect::OutOfSpace`] names the first index that is lost, and proposals are refused with
 //!     [`ConsensusError::OutOfSpace`]. From time to time, and at [`Consensus::handle_space_available`], it
@@ -54,8 +52,8 @@
 //!
 //! # What is not here
 //!
-//! Decoding and encoding: messages come in decoded through [`Consensus::handle_peer`] and go out in
-//! [`Effect::Send`]. The data of snapshots: they go from file to file without this module.
+//! Messages arrive decoded through [`Consensus::handle_peer`], and leave unencoded in [`Effect::Send`]. Snapshot data
+//! is streamed from file to file, and never passes through this module.
 
 mod adapter;
 mod addresses;
@@ -157,7 +155,7 @@ pub struct Restored {
     pub ends_with_recovery: bool,
     /// The reason of an earlier [`Effect::Diverged`]. The node is then unavailable from its start, and writes nothing.
     pub divergence: Option<String>,
-    /// That of the last [`Effect::StoreLineage`].
+    /// The value of the last [`Effect::StoreLineage`].
     pub lineage: Lineage,
 }
 
@@ -198,7 +196,7 @@ pub enum Effect {
     /// Send this to a peer.
     Send {
         to: NodeId,
-        /// The peer's address in the configuration or, of an answer, the one it gave when it connected.
+        /// The peer's address in the configuration or, for a response, the one that it reported when it connected.
         address: String,
         message: Message,
     },
@@ -217,8 +215,8 @@ pub enum Effect {
     /// Read these entries from the segments, for a peer that lags or to apply them; answered by
     /// [`Consensus::handle_entries_read`].
     ReadEntries { first: Index, last: Index },
-    /// All reads up to this one may be answered now. This node led after they had arrived, and all that was
-    /// committed then is applied.
+    /// All reads up to this one may be answered. This node was still the leader after they arrived, and has applied
+    /// everything that was committed at that time.
     ReadsReady { up_to: ReadIndexId },
     /// Connect to this peer, unless there is a connection: messages for it may follow soon.
     Connect { to: NodeId, address: String },
@@ -233,8 +231,8 @@ pub enum Effect {
         /// The leader, once known.
         leader: Option<NodeId>,
     },
-    /// The disk is full. This node goes on as leader for readers, but all proposals from `lost_from` on are
-    /// lost and new ones are refused, until the next [`Effect::BecameLeader`].
+    /// The disk is full. This node continues to serve reads as the leader, but all proposals from `lost_from` on are
+    /// lost, and new ones are refused until the next [`Effect::BecameLeader`].
     OutOfSpace {
         /// The first index that is lost.
         lost_from: Index,
@@ -250,17 +248,17 @@ pub enum Effect {
     TransferEnded {
         /// The node that was to lead.
         target: NodeId,
-        /// Whether this node leads no more. Most of the time the other one does.
+        /// Whether this node has stopped leading. If so, the target is usually the new leader.
         given_up: bool,
     },
-    /// Applied entries without data were dropped from the log: this entry is the last applied one again.
+    /// Applied entries that changed no database were dropped from the log. This entry is now the last applied one.
     Rewound { index: Index, term: Term },
     /// After all earlier work for the disk, keep a copy of the log and its snapshot for the operator. Answered by
     /// [`Consensus::handle_copied`].
     KeepCopy { reason: String },
     /// Store this for [`Restored::lineage`], before any later work for the disk.
     StoreLineage(Lineage),
-    /// The cluster has gone on with another history. Store the reason for [`Restored::divergence`].
+    /// The cluster has continued with a different history. Store the reason for [`Restored::divergence`].
     /// [`Effect::Unavailable`] follows.
     Diverged { reason: String },
     /// This node has stopped taking part; no other effect follows.

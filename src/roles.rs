@@ -40,7 +40,7 @@ impl NodeMetadata {
         self.weight != Self::NEVER_VOTES
     }
 
-    /// Takes the weight that a client has sent. That does not undo the operator's choice that the node never votes.
+    /// Sets a weight that a client has sent, unless the operator has configured the node never to vote.
     pub fn reweigh(&mut self, weight: u64) {
         if self.weight != Self::NEVER_VOTES {
             self.weight = weight;
@@ -82,6 +82,6 @@ impl Targets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleChange {
     pub id: NodeId,
-    /// What it is to be.
+    /// The role to assign to it.
     pub role: Role,
 }

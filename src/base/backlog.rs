@@ -1,4 +1,4 @@
-//! Backlog: received bytes of a socket that are not read yet.
+//! Socket buffers: [`Backlog`] holds received bytes until they are decoded, and [`Chunk`] holds bytes to be sent.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::base::Part;
 /// Capacity above which an emptied buffer is freed.
 const KEPT_CAPACITY: usize = 64 << 10;
 
-/// The unread end of a stream. Memory grows with the bytes that arrive, never by an announced length.
+/// The unread part of a stream. Memory grows with the bytes that arrive, never with a length that the sender claims.
 #[derive(Debug, Default)]
 pub struct Backlog {
     buffer: Vec<u8>,
@@ -17,8 +17,8 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Appends the next bytes. `due` is the length of their message, as far as it is known. `false`: there is
-    /// no memory for them, and they were not taken.
+    /// Appends `bytes`. `due` is the length of the message that they belong to, as far as it is known. Returns `false`,
+    /// and appends nothing, if the allocation fails.
     #[must_use]
     pub fn push(&mut self, bytes: &[u8], due: usize) -> bool {
         // Moving the rest to the front only when it is the smaller half keeps the total cost linear.
@@ -34,7 +34,7 @@ impl Backlog {
         true
     }
 
-    /// Doubles the buffer each time, so that the bytes are moved a few times only; but not beyond the
+    /// Reserves space for `more` bytes. The capacity doubles, to keep copying rare, but not beyond the end of the
     /// message.
     fn grow(&mut self, more: usize, due: usize) -> bool {
         let len = self.buffer.len();
@@ -98,10 +98,10 @@ impl Backlog {
     }
 }
 
-/// A run of bytes: owned, or shared with other users.
+/// Bytes that wait to be written to a socket, either owned or shared.
 #[derive(Debug)]
 pub enum Chunk {
-    /// Bytes of this chunk alone.
+    /// Bytes that this chunk owns.
     Owned(Vec<u8>),
     /// Bytes that are not copied, such as pages.
     Shared(Arc<[u8]>),
@@ -119,7 +119,7 @@ impl Chunk {
 
 impl Drop for Chunk {
     fn drop(&mut self) {
-        // It may be the last to hold a page.
+        // This may be the last reference to a page buffer, which then returns to the pool.
         if let Self::Shared(bytes) = self {
             page_pool::give_back(bytes);
         }

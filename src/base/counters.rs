@@ -20,7 +20,7 @@ impl Counter {
     }
 }
 
-/// Steps of [`Sizes`]: the last one takes everything from 2^15 on.
+/// The number of buckets in [`Sizes`]. The last one counts all values above 2^15.
 const STEPS: usize = 17;
 
 /// A histogram of small numbers, in powers of two.
@@ -40,7 +40,7 @@ impl Sizes {
         self.total.fetch_add(size as u64, Ordering::Relaxed);
     }
 
-    /// Each step's upper bound, and the count of numbers up to it. The last one has no bound.
+    /// Returns each bucket's upper bound and cumulative count. The last bucket has no bound.
     pub fn up_to(&self) -> impl Iterator<Item = (Option<u64>, u64)> {
         let counts = self.steps.iter().map(|step| step.load(Ordering::Relaxed));
         counts.enumerate().scan(0_u64, |sum, (at, count)| {
@@ -75,11 +75,11 @@ impl DiskCounters {
 /// Counters of reads from a page file.
 #[derive(Debug, Default)]
 pub struct PageCounters {
-    /// Pages that the system had in memory.
+    /// Pages that were in the operating system's page cache.
     pub from_system: Counter,
-    /// Pages for which a thread had to wait, or of which the system could not tell.
+    /// Pages that needed a blocking read, or for which the system could not report whether they were cached.
     pub from_disk: Counter,
-    /// How long each of the latter took.
+    /// The duration of each read that `from_disk` counts.
     pub waits: Latency,
     /// Reads that failed, or found a damaged page.
     pub errors: Counter,

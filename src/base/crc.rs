@@ -35,7 +35,7 @@ pub fn page_checksum(image: &[u8]) -> u32 {
     crc32fast::hash(image)
 }
 
-/// Reverses the bits of each byte, eight bytes at a time: the compiler makes vector instructions of it.
+/// Reverses the bits of each byte. It works on eight bytes at a time, so that the compiler vectorises it.
 fn reverse_bits_of_bytes(bytes: &mut [u8]) {
     let (words, rest) = bytes.as_chunks_mut::<8>();
     for word in words {

@@ -69,7 +69,7 @@ impl Payload {
         Self::from_parts(vec![Arc::from(bytes)])
     }
 
-    /// A payload that is only in the log on disk: of its bytes only the number is known.
+    /// A placeholder for a payload that is only on disk. Only its length is known.
     pub fn on_disk(len: usize) -> Self {
         Self { parts: Arc::default(), len, dropped: None }
     }
@@ -123,7 +123,7 @@ impl Payload {
         self.parts.0.iter()
     }
 
-    /// All bytes in a row: borrowed when there is one part, else copied.
+    /// Returns the payload as one slice, which is borrowed if there is a single part and copied otherwise.
     pub fn contiguous(&self) -> Cow<'_, [u8]> {
         match &*self.parts.0 {
             [] => Cow::Borrowed(&[]),
@@ -159,9 +159,10 @@ pub struct Entry {
 /// Why entries were not read from the log on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unread {
-    /// The reason in words.
+    /// The error message, for the log.
     pub text: String,
-    /// It was for want of memory, descriptors or threads, or the log kept changing, so that the same may succeed later.
+    /// The failure is transient, so a retry may succeed: memory, descriptors or threads ran out, or the log kept
+    /// changing.
     pub passes: bool,
 }
 

@@ -12,7 +12,7 @@ use super::Time;
 /// The number of events in the ring.
 pub const EVENTS_MAX: usize = 256;
 
-/// The kind of an event. Each has two numbers.
+/// The kind of an event. Each event is recorded with up to two numeric arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Event {
@@ -37,7 +37,7 @@ pub enum Event {
     Restored,
     /// A client's connection is closed.
     Gone,
-    /// A client's connection of SQLite broke by a panic.
+    /// A panic has broken a client's SQLite connection.
     Broken,
     /// Another node connected: its id.
     PeerConnected,
@@ -66,7 +66,7 @@ impl Event {
         Self::Unavailable,
     ];
 
-    /// The words for the log: those of the event, and of its numbers.
+    /// Returns the event's name and the labels of its arguments, for the log.
     fn words(self) -> (&'static str, [&'static str; 2]) {
         match self {
             Self::Leads => ("leads", ["term", ""]),

@@ -1,5 +1,5 @@
-//! Fork-safe statics. A child has a copy of every mutex, but not the thread that would unlock it. So the mutexes that
-//! it may need are listed here, and the forking thread holds them all.
+//! Fork-safe statics. A forked child inherits every mutex, but not the thread that would unlock it. So the mutexes that
+//! a child may need are registered here, and the forking thread holds them all across the fork.
 
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,7 @@ impl<T: Send> ProcessMutex<T> {
         Self { mutex: Mutex::new(value), is_listed: AtomicBool::new(false) }
     }
 
-    /// Locks it, also after a thread panicked with it.
+    /// Locks the mutex, ignoring poisoning.
     pub fn lock(&'static self) -> MutexGuard<'static, T> {
         if !self.is_listed.load(Ordering::Acquire) {
             let mut listed = lock(&LISTED);
@@ -44,7 +44,7 @@ impl<T: Send> ProcessMutex<T> {
     }
 }
 
-/// A static `OnceLock` that no fork finds half initialised.
+/// A static `OnceLock` that a forked child never sees half initialised.
 #[derive(Debug)]
 pub struct ProcessOnce<T> {
     value: OnceLock<T>,
@@ -64,7 +64,7 @@ impl<T> ProcessOnce<T> {
     }
 }
 
-/// Locks all of them, or none if one is in use. It never waits, so their order does not matter.
+/// Locks all registered mutexes, or none if one is in use. It never blocks, so lock order does not matter.
 pub fn try_hold_all() -> Option<impl Any> {
     let listed = try_lock(&LISTED)?;
     let held = listed.iter().map(|mutex| mutex.try_hold()).collect::<Option<Vec<_>>>()?;

@@ -1,14 +1,14 @@
-//! Histograms of durations: turns of the event loop, syncs, commits.
+//! Histograms of durations, such as event loop iterations, syncs and commits.
 //!
-//! Counted without a lock, so that any thread may read at any time. A turn of the event loop lasts from the
-//! first event until the loop waits again. It includes a statement on the loop's own thread, and ends with
-//! another thread after a takeover: the time that others wait is what counts.
+//! They are lock-free, so any thread may read them at any time. An event loop iteration lasts from its first event
+//! until the loop waits again, including statements that run on the loop's thread. If another thread takes over the
+//! loop, the iteration ends on that thread, because the aim is to measure how long other clients wait.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Parts of each power of two of nanoseconds.
+/// The number of buckets per power of two of nanoseconds.
 const PARTS: u64 = 4;
 /// The last bucket has all durations from about four minutes on.
 const BUCKETS: usize = 38 * 4;
@@ -78,7 +78,7 @@ impl Latencies {
         self.total
     }
 
-    /// The number of durations below 2 to the power of so many nanoseconds.
+    /// The number of durations below 2^`power` nanoseconds.
     pub fn below_power(&self, power: u32) -> u64 {
         let end = bucket_of(1_u64.checked_shl(power).unwrap_or(u64::MAX));
         self.counts.iter().take(end).sum()

@@ -47,7 +47,7 @@ pub struct History {
     pub base_fingerprint: u32,
 }
 
-/// The history that a node's log belongs to, and the term of the leader from which the node took it.
+/// The history that a node's log belongs to, and the term of the leader from which the node adopted it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lineage {
     pub history: History,

@@ -1,4 +1,4 @@
-//! Lines for the log, as tests see them.
+//! Captures log lines for tests.
 
 use std::cell::RefCell;
 use std::sync::Once;

@@ -1,9 +1,9 @@
 //! Out-of-memory handling, which must not end the program.
 //!
-//! Buffers that grow with a client's input, or with a database, are reserved here, so that this can fail. The
-//! many small allocations around them cannot: for them the allocator has a reserve (`sqlite/memory.rs`).
-//! Memory is short from the moment when the reserve is spent until it is there again. Meanwhile all requests
-//! that can be refused are refused.
+//! Buffers that grow with client input or with a database are allocated fallibly through this module. The many small
+//! allocations around them cannot fail gracefully, so the allocator keeps a reserve for them (`sqlite/memory.rs`).
+//! Memory counts as *short* from when the reserve is spent until it is restored. During that time, every request that
+//! can be refused is refused.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -25,7 +25,7 @@ pub fn has_reserve() -> bool {
     RESERVE.load(Ordering::Relaxed) > NONE_YET
 }
 
-/// Stores the address of a new reserve. `false`: another thread has created one.
+/// Stores the address of a new reserve. Returns `false` if another thread has already created one.
 pub fn keep_reserve(address: usize) -> bool {
     let kept = |found| (found <= NONE_YET).then_some(address);
     RESERVE.fetch_update(Ordering::AcqRel, Ordering::Acquire, kept).is_ok()
@@ -41,11 +41,11 @@ pub fn end_reserve() -> Option<usize> {
     Some(RESERVE.swap(NONE_YET, Ordering::AcqRel)).filter(|address| *address > NONE_YET)
 }
 
-/// Whether there is memory for so many bytes in small allocations, which cannot be checked one by one.
+/// Tests whether `bytes` can be allocated. Use it before many small allocations that cannot be checked one by one.
 pub fn has_room(bytes: usize) -> bool {
     let mut probe = Vec::<u8>::new();
     let found = !is_short() && (bytes < LARGE_BYTES || probe.try_reserve_exact(bytes).is_ok());
-    // Else the compiler removes an unused allocation.
+    // Keep the compiler from optimising away the unused allocation.
     std::hint::black_box(&probe);
     found
 }

@@ -1,8 +1,8 @@
-//! Locks that outlive a panic.
+//! Locking that ignores poisoning.
 
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
-/// Locks the mutex, also after a thread panicked with it: that thread has reported its panic itself.
+/// Locks the mutex even if it is poisoned. The thread that panicked has already reported its panic.
 pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

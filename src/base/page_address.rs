@@ -56,7 +56,7 @@ pub fn slot_offset(slot: u32) -> u64 {
     u64::from(slot) * SLOT_BYTES as u64
 }
 
-/// The size of so many slots, in bytes. On 32 bits a file has more than `usize` can count.
+/// The size of `count` slots in bytes. It is a `u64` because the file can exceed `usize` on 32-bit systems.
 pub fn bytes_of_slots(count: usize) -> u64 {
     count as u64 * SLOT_BYTES as u64
 }

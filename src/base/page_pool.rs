@@ -1,9 +1,9 @@
 //! Page pool: free page buffers, for the whole process.
 //!
-//! A page is made by the thread that runs a statement and freed by the one that drops the last version or log
-//! entry with it. The system's allocator returns it to the first thread, which may make no more for long.
-//! With a dozen threads taking turns, three times the memory in use was kept. Here each free page is for any
-//! thread, as long as there is a node.
+//! A page is allocated by the thread that runs a statement, and freed by the one that drops the last version or log
+//! entry that refers to it. The system allocator returns it to the first thread's arena, where it may stay unused for a
+//! long time. With a dozen threads, that retains three times the memory in use. This pool makes each free page
+//! available to any thread, for as long as the process has a node.
 //!
 //! Pages of zeros share one buffer. A SQLite that was built to erase deleted data writes them for all pages
 //! of a dropped table.
@@ -14,13 +14,14 @@ use std::sync::{Arc, MutexGuard};
 use super::fork_safe::{ProcessMutex, ProcessOnce};
 use super::limits::FREE_PAGES_MAX;
 
-/// The size of pages. Others are rare, and left to the system.
+/// The usual page size. Other sizes are rare, and are not pooled.
 pub const BUFFER_BYTES: usize = 4096;
 
 static FREE: ProcessMutex<Free> =
     ProcessMutex::new(Free { process: 0, users: 0, buffers: Vec::new(), freed: 0 });
 
-/// The heap grows by so many buffers at a time. From 128 KiB on, glibc would map a block separately or trim the heap again.
+/// The number of buffers by which the heap grows at a time. From 128 KiB on, glibc would map the block separately or
+/// trim the heap again.
 const GROWTH_BUFFERS: usize = 28;
 
 thread_local! {
@@ -32,9 +33,9 @@ static ZEROS: ProcessOnce<Arc<[u8]>> = ProcessOnce::empty();
 
 #[derive(Default)]
 struct Free {
-    /// The process of these users. One that was forked from it has none of their nodes.
+    /// The ID of the process that `users` refers to. A forked child inherits none of its nodes.
     process: u32,
-    /// Nodes of the process.
+    /// The number of nodes in the process.
     users: usize,
     buffers: Vec<Arc<[u8]>>,
     /// Bytes of buffers that were not kept since the last [`empty`].
@@ -42,7 +43,7 @@ struct Free {
 }
 
 impl Free {
-    /// Keeps a buffer, if a node may need it, and the pool has room.
+    /// Keeps a buffer for reuse, unless there is no node or the pool is full.
     fn keep(&mut self, buffer: &mut Arc<[u8]>) {
         if self.users > 0 && self.buffers.len() < FREE_PAGES_MAX {
             self.buffers.push(std::mem::take(buffer));
@@ -120,7 +121,7 @@ fn allocate(bytes: &[u8]) -> Arc<[u8]> {
     ALLOCATED.set((ALLOCATED.get() + 1) % GROWTH_BUFFERS);
     if ALLOCATED.get() == 0 {
         let mut block = Vec::<u8>::new();
-        // Without that much memory, the heap grows page by page. One more covers the buffers' headers.
+        // If this fails, the heap just grows page by page. The extra buffer accounts for allocation headers.
         let _ = block.try_reserve_exact((GROWTH_BUFFERS + 1) * BUFFER_BYTES);
         std::hint::black_box(block);
     }
@@ -128,9 +129,6 @@ fn allocate(bytes: &[u8]) -> Arc<[u8]> {
 }
 
 /// A buffer of [`BUFFER_BYTES`], whose content `fill` provides.
-///
-/// # Errors
-/// That of `fill`.
 pub fn filled_by<E>(fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Arc<[u8]>, E> {
     let waiting = free().buffers.pop();
     let mut buffer = waiting.unwrap_or_else(|| allocate(&[0; BUFFER_BYTES]));
@@ -153,7 +151,7 @@ pub fn is_zero(bytes: &[u8]) -> bool {
     std::ptr::eq(bytes, zeros) || bytes.chunks(BUFFER_BYTES).all(|chunk| zeros.starts_with(chunk))
 }
 
-/// Drops a reference to a buffer, which is kept if it was the last one.
+/// Moves the buffer into the pool if this is its last reference.
 pub fn give_back(buffer: &mut Arc<[u8]>) {
     if is_reusable(buffer) {
         free().keep(buffer);
@@ -165,12 +163,12 @@ fn is_reusable(buffer: &mut Arc<[u8]>) -> bool {
     buffer.len() == BUFFER_BYTES && Arc::strong_count(buffer) == 1 && Arc::get_mut(buffer).is_some()
 }
 
-/// Bytes of buffers that were freed since [`empty`] was called, as the pool was full.
+/// Bytes of buffers that were freed instead of pooled since the last call of [`empty`].
 pub fn freed() -> usize {
     free().freed
 }
 
-/// Frees all buffers of the pool too, and counts from zero again.
+/// Frees all pooled buffers, and resets [`freed`].
 pub fn empty() {
     let mut pool = free();
     let waiting = std::mem::take(&mut pool.buffers);

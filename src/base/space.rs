@@ -1,6 +1,6 @@
-//! Disk space, as the log writer and the node's owner of disk space tell each other about it. All figures are bytes.
+//! Types that the log writer and the node's disk space management exchange. All sizes are in bytes.
 
-/// What a write lacked that may succeed later.
+/// The resource whose shortage made a write fail. A retry may succeed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Resource {
     #[default]
@@ -8,23 +8,23 @@ pub enum Resource {
     FileDescriptors,
 }
 
-/// What the log writer is asked to do before it measures.
+/// What the log writer should free before it measures disk usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceRequest {
-    /// Deletes the log before the newest snapshot but for so many entries, and those that an older snapshot needs.
+    /// Deletes the log before the newest snapshot, except for this many entries and those that an older snapshot needs.
     pub trailing: Option<u64>,
-    /// Deletes obsolete files, the oldest first, until so much is free.
+    /// Deletes obsolete files, oldest first, until this much space is free.
     pub wanted: u64,
-    /// Gives back the space that is reserved for later entries, and reserves none until the next request.
+    /// Releases the space reserved for future entries, and reserves none until the next request.
     pub unreserves: bool,
 }
 
-/// What the log and the snapshots hold of the disk.
+/// The disk usage of the log and the snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FileUsage {
-    /// `u64::MAX` where the file system does not report it.
+    /// Free space, or `u64::MAX` if the file system does not report it.
     pub free: u64,
-    /// Space for later entries that the log can give back.
+    /// Space reserved for future entries, which the log can release.
     pub reserved: u64,
     /// Older snapshots, and segments that end before the newest snapshot. They only serve nodes that lag, and a start
     /// that finds the newest snapshot damaged.

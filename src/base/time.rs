@@ -1,4 +1,4 @@
-//! Monotonic time as an argument: cores never read a clock.
+//! Monotonic time, passed as an argument because state machines never read a clock.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use std::time::Duration;
 pub struct Time(pub u64);
 
 impl Time {
-    /// The earliest of these times. Compares whole numbers: the optimised code for `min` on options reads values that are not
-    /// there, without effect, but memory checkers report it.
+    /// Returns the earliest of these times. It compares plain integers because the optimised `min` of options reads the
+    /// uninitialised payload of `None`, which is harmless but is reported by memory checkers.
     pub fn earliest<const N: usize>(times: [Option<Self>; N]) -> Option<Self> {
         const NEVER: Time = Time(u64::MAX);
         let first = times.into_iter().map(|time| time.unwrap_or(NEVER)).min();

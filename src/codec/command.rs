@@ -1,8 +1,8 @@
 //! The commands of the state machine: payloads of log entries of kind command.
 //!
-//! Every command that a release of the C library wrote is decoded. We write FRAMES, each with one whole
-//! transaction or several merged ones. We write UNDO only behind a transaction that an old release has left
-//! incomplete. The engine carries the commands out.
+//! The decoder accepts every command that any release of the C library has written. This library writes FRAMES, each
+//! with one whole transaction or several merged ones. It writes UNDO only after a transaction that an old release left
+//! incomplete. The engine applies the commands.
 
 use std::sync::Arc;
 
@@ -48,9 +48,6 @@ pub struct Frames<'a> {
 
 impl Command<'_> {
     /// Decodes a command. Bytes after it are ignored, as in C.
-    ///
-    /// # Errors
-    /// The field that is cut, or has an invalid value.
     pub fn decode(bytes: &[u8]) -> Result<Command<'_>, DecodeError> {
         let mut reader = Reader::new(bytes);
         let format = reader.u8("command format")?;
@@ -102,7 +99,7 @@ struct FramesHead<'a> {
     numbers: Vec<PageNo>,
 }
 
-/// `elsewhere`: so many bytes of the pages are not in the reader.
+/// Reads a FRAMES command up to its pages. `elsewhere` is the number of the command's bytes that `reader` lacks.
 fn frames_head<'a>(reader: &mut Reader<'a>, elsewhere: usize) -> Result<FramesHead<'a>, DecodeError> {
     let filename = filename(reader)?;
     reader.u64("transaction id")?;
@@ -152,8 +149,8 @@ pub struct SharedFrames<'a> {
     pub pages: Vec<(PageNo, &'a Arc<[u8]>)>,
 }
 
-/// The payload with these bytes, copied once: the pages of a FRAMES command each on its own, so that
-/// [`shared_frames`] finds them and the log and the databases hold them once between them.
+/// Copies `bytes` into a payload. Each page of a FRAMES command becomes a separate part, so that [`shared_frames`] can
+/// find it, and the log and the databases can share its buffer.
 pub fn split(kind: EntryKind, bytes: &[u8]) -> Payload {
     let pages = if kind == EntryKind::Command { pages_of(bytes) } else { None };
     let Some((head, pages, rest)) = pages else { return Payload::from_bytes(bytes) };
@@ -186,8 +183,8 @@ fn starts_frames(reader: &mut Reader<'_>) -> bool {
     reader.take("command header", 8).is_ok_and(|header| header.starts_with(&[FORMAT, FRAMES]))
 }
 
-/// The FRAMES command in a payload whose parts are its head and its pages, as [`encode_frames`] and [`split`]
-/// make them. `None`: it is something else, or no command; [`Command::decode`] decides.
+/// Returns the FRAMES command of a payload that is split into a head and pages, as by [`encode_frames`] and [`split`].
+/// Returns `None` for any other payload, which then needs [`Command::decode`].
 pub fn shared_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
     let mut parts = payload.shared_parts();
     let head = parts.next()?;
@@ -207,7 +204,7 @@ pub fn frames_filename(start: &[u8]) -> Option<&[u8]> {
     if starts_frames(&mut reader) { filename(&mut reader).ok() } else { None }
 }
 
-/// Where a FRAMES command has its pages.
+/// The position of the pages within a FRAMES command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FramesLayout<'a> {
     pub filename: &'a [u8],
@@ -229,7 +226,8 @@ impl<'a> FramesLayout<'a> {
     }
 }
 
-/// Stands before the ids of commits, behind the pages of a FRAMES command. Every release ignores what is there.
+/// The marker that introduces the commit IDs after the pages of a FRAMES command. Every release's decoder ignores such
+/// trailing bytes.
 const COMMIT_IDS: &[u8; 8] = b"txn ids:";
 
 /// The payload of a FRAMES command with the ids of the commits in it.
@@ -255,8 +253,7 @@ pub fn commit_ids(payload: &Payload) -> Vec<CommitId> {
     ids.iter().take(count).copied().collect()
 }
 
-/// Encodes UNDO. Releases of the C library from 1.18.3 on, which know no transactions in several commands,
-/// ignore it.
+/// Encodes UNDO. The C library ignores it from 1.18.3 on, where transactions no longer span several commands.
 pub fn encode_undo() -> Payload {
     let mut bytes = Writer::new();
     bytes.u8(FORMAT).u8(UNDO).bytes(&[0; 6]).u64(0);
@@ -266,7 +263,7 @@ pub fn encode_undo() -> Payload {
 /// Encodes FRAMES as we write it: one whole transaction. The page images become part of the payload uncopied.
 ///
 /// # Panics
-/// When a page does not have `page_size` bytes, or the size or count has no place in the command.
+/// If a page is not `page_size` bytes long, or the page size or count does not fit its field.
 pub fn encode_frames(filename: &[u8], page_size: u32, pages: Vec<(PageNo, Arc<[u8]>)>) -> Payload {
     let size = u16::try_from(page_size).unwrap_or(0);
     let count = u32::try_from(pages.len()).unwrap_or(0);

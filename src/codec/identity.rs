@@ -1,5 +1,5 @@
-//! The cluster identity in messages: in a report, and behind the address in a CONNECT request, where the C library and
-//! earlier releases ignore it.
+//! Encodes the cluster identity in messages. It is an item of a report, and follows the address in a CONNECT request,
+//! where the C library and earlier releases ignore it.
 
 pub use dqlite_formats::cluster::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation, SURVIVORS_MAX};
 use dqlite_formats::protocol::extension::{REPORT_AND_PARTS, decode_offers, decode_report};
@@ -13,7 +13,7 @@ use crate::base::{NodeId, Reader};
 pub fn encode_connect(identity: &ClusterIdentity, id: NodeId, address: &str) -> Vec<u8> {
     let mut message = begin();
     message.u64(id.0).text(address.as_bytes()).text(identity.encode().as_bytes());
-    // Only an address of 32 GiB has no encoding.
+    // Encoding fails only for an address of 32 GiB.
     finish(message, request::CONNECT, 0).unwrap_or_default()
 }
 

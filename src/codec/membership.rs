@@ -10,7 +10,7 @@ use std::fmt;
 use crate::base::{DecodeError, Index, NodeId, Reader, Role, Term, Writer};
 
 const FORMAT: u8 = 1;
-/// Id, the NUL of an empty address, role.
+/// The smallest encoded node: an ID, the NUL of an empty address, and a role.
 const SERVER_BYTES_MIN: usize = 10;
 
 /// One node of the cluster.
@@ -39,14 +39,14 @@ pub struct SnapshotMeta {
     pub term: Term,
     /// The last configuration committed at that index.
     pub configuration: Configuration,
-    /// The index of its entry.
+    /// The index of the configuration's entry.
     pub configuration_index: Index,
 }
 
-/// The reason why bytes are no configuration.
+/// Why a configuration could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipError {
-    /// A field is cut or out of range.
+    /// A field is truncated or out of range.
     Field(DecodeError),
     /// Two nodes have this id.
     DuplicateId(NodeId),
@@ -81,7 +81,7 @@ impl From<DecodeError> for MembershipError {
     }
 }
 
-/// The number of a role in the log, in snapshots and between peers; the client protocol has others.
+/// The code of a role in the log, in snapshots and between peers. The client protocol uses different codes.
 pub fn role_code(role: Role) -> u8 {
     match role {
         Role::StandBy => 0,
@@ -102,9 +102,6 @@ pub fn role_from_code(code: u8) -> Option<Role> {
 
 impl Configuration {
     /// Decodes a configuration; what follows the last node is padding.
-    ///
-    /// # Errors
-    /// [`MembershipError`]: cut, an unknown version or role, a duplicate.
     pub fn decode(bytes: &[u8]) -> Result<Self, MembershipError> {
         let mut reader = Reader::new(bytes);
         let format = reader.u8("encoding version")?;
@@ -143,8 +140,8 @@ impl Configuration {
     }
 }
 
-/// Whether each node has an id and an address of its own. A connection may send hundreds of thousands of
-/// them: comparing each with all others would stop the node for minutes.
+/// Checks that all IDs and addresses are unique. It uses sets because a peer may send hundreds of thousands of nodes,
+/// and a quadratic comparison would stall this node for minutes.
 fn check_unique(servers: &[Server]) -> Result<(), MembershipError> {
     let mut ids = BTreeSet::new();
     let mut addresses = BTreeSet::new();

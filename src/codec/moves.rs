@@ -1,7 +1,7 @@
 //! New addresses of members that the log does not have yet, after a stopped cluster was renumbered.
 //!
-//! Nodes dial the new addresses, and the first leader commits them. An entry that each node appended by itself, as in
-//! a recovery, could give the election to a log that lacks acknowledged writes.
+//! Nodes dial the new addresses, and the first leader commits them. If each node appended the entry itself, as in a
+//! recovery, a log that lacks acknowledged writes could win the election.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ impl Moves {
         found.map_or(&server.address, |it| &it.new)
     }
 
-    /// The configuration with the new addresses; `None` if it has them, or two members would share one.
+    /// Returns the configuration with the new addresses, or `None` if nothing changes or two members would share one.
     pub fn apply(&self, configuration: &Configuration) -> Option<Configuration> {
         let moved = |server: &Server| Server { address: self.address(server).clone(), ..server.clone() };
         let next = Configuration { servers: configuration.servers.iter().map(moved).collect() };

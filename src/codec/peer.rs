@@ -1,9 +1,9 @@
-//! The peer protocol: Raft messages between nodes, in both widths that releases of the C library write and
-//! read.
+//! The peer protocol: Raft messages between nodes, in both the short and the long forms that releases of the C library
+//! use.
 //!
 //! A connection carries messages in one direction only. It begins as a client connection, with the bytes of
-//! [`encode_connect`]; from then on [`PeerReader`] cuts it into messages and [`encode()`] makes them. No
-//! sockets and no rules of Raft here: a message that can be read may still be nonsense.
+//! [`encode_connect`]. After that, [`encode()`] writes messages and [`PeerReader`] reads them. This module knows
+//! neither sockets nor Raft's rules, so a message that decodes may still be invalid.
 //!
 //! Nodes of this library agree on extensions for each connection: see `offer`.
 

@@ -53,7 +53,7 @@ impl Consensus {
     /// Starts from the content of the data directory. The only voter campaigns at once.
     ///
     /// # Errors
-    /// A text, when log, snapshot and configuration do not fit together.
+    /// If the log, the snapshot and the configuration are inconsistent.
     pub fn new(config: Config, mut restored: Restored, now: Time) -> Result<Self, String> {
         let clock = Clock::new(config.heartbeat, now);
         let leader = Leader::new(!config.seed);
@@ -105,7 +105,7 @@ impl Consensus {
         self.report_failure();
     }
 
-    /// Takes over a new role or a failure of the replica. Follows every step that can change raft-rs's role.
+    /// Reacts to a role change or a failure of the replica. Call it after every step that can change raft-rs's role.
     fn observe_replica(&mut self) {
         self.leader.follow_role(&mut self.replica);
         self.report_failure();
@@ -150,8 +150,8 @@ impl Consensus {
         self.observe_replica();
     }
 
-    /// Whether an election may begin. Log and vote must be durable, which raft-rs takes for granted, and the
-    /// disk must not be full. This node must have no lost entries, and must be able to serve clients.
+    /// Whether this node may start an election. Its log and vote must be durable, as raft-rs assumes, and its disk must
+    /// not be full. It must also have no lost entries, and be able to serve clients.
     fn is_settled(&self) -> bool {
         self.replica.raw().is_some_and(|raw| raw.raft.raft_log.unstable_entries().is_empty())
             && self.persistence.is_idle()
@@ -167,7 +167,7 @@ impl Consensus {
 
 /// Getters, available at any time.
 impl Consensus {
-    /// Whether this bug is switched on. In the library none is.
+    /// Whether this seeded bug is enabled. Always false outside tests.
     pub(crate) fn has_bug(&self, bug: SeededBug) -> bool {
         self.replica.has_bug(bug)
     }
@@ -177,8 +177,8 @@ impl Consensus {
         self.replica.is_running() && self.role.current(&self.replica).leads()
     }
 
-    /// Whether this node leads and accepts proposals now. During a transfer, or after it has proposed that it
-    /// votes no more, proposals have to wait for the end of that.
+    /// Whether this node leads and accepts proposals now. It accepts none during a transfer, or after proposing its own
+    /// demotion or removal.
     pub fn takes_proposals(&self) -> bool {
         self.may_propose().is_ok()
     }
@@ -201,8 +201,8 @@ impl Consensus {
         }
     }
 
-    /// The leader and its address: the one that the leader sends on its connections. The members may have an
-    /// old address of the leader.
+    /// The leader's ID and address. The address that the leader reported when it connected is preferred, because the
+    /// one in the configuration may be outdated.
     pub fn leader_place(&self) -> Option<(NodeId, &str)> {
         let id = self.leader()?;
         let own = (id == self.replica.id()).then_some(&self.replica.config().address);
@@ -233,8 +233,8 @@ impl Consensus {
         self.replica.durable_commit_index()
     }
 
-    /// Whether applied entries may never become durable here: their write has failed, and no leader has committed them
-    /// here again. An unavailable node cannot tell.
+    /// Whether applied entries may never become durable on this node, because writing them failed and no leader has
+    /// replicated and committed them here again. An unavailable node cannot know, and assumes so.
     pub fn may_lack_applied(&self) -> bool {
         self.applied_index() > self.replica.commit_index()
     }
@@ -244,8 +244,8 @@ impl Consensus {
         self.application.applied()
     }
 
-    /// Whether an entry of this leader's own term is applied: until then what is committed may lag behind
-    /// what an earlier leader has acknowledged.
+    /// Whether this leader has applied an entry of its own term. Until then, its state may lack writes that an earlier
+    /// leader acknowledged.
     pub fn has_applied_own_term(&self) -> bool {
         self.role.may_read(&self.replica, self.application.applied())
     }
@@ -303,7 +303,7 @@ impl Consensus {
         self.replica.configurations().is_pending()
     }
 
-    /// Whether this node is the only voter, in both configurations.
+    /// Whether this node is the only voter, in both the committed configuration and the one in force.
     pub fn is_only_voter(&self) -> bool {
         self.replica.is_only_voter()
     }
@@ -313,7 +313,7 @@ impl Consensus {
         self.replica.unavailable()
     }
 
-    /// Whether work for the disk is not done.
+    /// Whether any disk write is outstanding.
     pub fn is_persisting(&self) -> bool {
         !self.persistence.is_idle()
     }
@@ -328,14 +328,14 @@ impl Consensus {
         self.replica.lacks()
     }
 
-    /// The last time for which it is known that all entries committed by then are applied here, give or take
-    /// an election timeout. For nodes that do not lead.
+    /// On a follower: the latest time such that everything committed by then is known to be applied here. It is
+    /// accurate to about an election timeout.
     pub fn up_to_date_at(&self) -> Option<Time> {
         if self.may_lack_applied() { None } else { self.follower.up_to_date_at() }
     }
 
-    /// The end of the promises that this process has made. A node that stops waits until then: the next process on its
-    /// directory may be a library that votes at once.
+    /// When this process's promises not to vote expire. A stopping node waits until then, because the next process on
+    /// its directory may run a library that votes at once.
     pub fn promised_until(&self) -> Time {
         self.elections.promise().own_end()
     }

@@ -76,8 +76,8 @@ impl Addresses {
         ends
     }
 
-    /// The configuration with the present addresses, if the one in force has old ones. Only the only member takes its
-    /// own address: other members may have reasons to use another address than the node's own.
+    /// Returns a configuration with the current addresses, if the one in force is outdated. A node substitutes its own
+    /// address only if it is the sole member, since other members may deliberately reach it at a different one.
     pub(super) fn corrected(&self, replica: &RaftReplica) -> Option<Configuration> {
         match replica.configuration().servers.as_slice() {
             [member] if member.id == replica.id() => {

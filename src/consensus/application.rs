@@ -1,16 +1,16 @@
-//! Committed entries on their way to the databases.
+//! Hands committed entries to the caller, which applies them to the databases.
 //!
-//! After a start, or on a follower that lagged at an election, most of them may be on disk only. They are read and
-//! applied in chunks, one after the other. So a start takes no more memory than the entries after it.
+//! After a start, or on a follower that lagged at an election, most of them may be only on disk. They are read and
+//! applied one chunk at a time, so replaying the log needs no more memory than normal operation.
 //!
-//! raft-rs hands out what is committed and durable here. A leader also applies *ahead* of its own disk what a majority
-//! of the other voters has on theirs. raft-rs learns of that only once those entries are durable here too.
+//! raft-rs hands out entries that are committed and locally durable. A leader also applies entries *ahead* of its own
+//! disk, once other voters that form a majority have stored them. raft-rs is told only when they are durable here too.
 
 use super::replica::RaftReplica;
 use super::{Effect, SeededBug};
 use crate::base::{Entry, Index, Time, Unread, limits};
 
-/// How often a chunk that was not found is read again. The log writer renames and cuts segments meanwhile.
+/// How often a failed chunk read is retried. It can race with the log writer, which renames and truncates segments.
 const TRIES: u32 = 5;
 
 /// How far a leader applies ahead of its own disk; further entries wait for that disk. Their payloads cannot leave
@@ -29,7 +29,7 @@ pub(super) struct Application {
     /// The first entry of the chunk that is being read.
     reading: Option<Index>,
     failures: u32,
-    /// When to read the chunk again for which there was no descriptor, thread or memory.
+    /// When to retry a read that failed for lack of descriptors, threads or memory.
     again_at: Option<Time>,
     may_run_ahead: bool,
     may_rewind: bool,
@@ -64,8 +64,8 @@ impl Application {
         self.may_rewind = allows;
     }
 
-    /// Takes back the entries after `kept`, which have no data, unless any are being applied or that is not allowed. Returns
-    /// whether it did.
+    /// Moves the applied index back to `kept`. The later entries must not have changed a database. Returns `false`, and
+    /// does nothing, if entries are being applied or rewinding is disallowed.
     pub(super) fn rewind(&mut self, replica: &RaftReplica, kept: Index) -> bool {
         let rewinds = self.may_rewind && self.applied == replica.commit_index();
         if rewinds {
@@ -77,8 +77,9 @@ impl Application {
         rewinds
     }
 
-    /// Hands out a leader's committed entries that are not durable here yet. They are of its own term, since a
-    /// candidate's log is durable. None is a configuration: the voters that a restart finds are those that were applied.
+    /// Hands out a leader's committed entries that are not yet durable locally. They all belong to its own term, since
+    /// a candidate's log is durable. Configurations are excluded, so that a restart always finds the voters that were
+    /// applied.
     pub(super) fn run_ahead(&mut self, replica: &mut RaftReplica) -> Option<Effect> {
         let durable = replica.durable_commit_index();
         let mut committed = replica.commit_index();
@@ -128,7 +129,7 @@ impl Application {
         self.applied = index;
     }
 
-    /// The chunk that [`Self::awaits`] has been read, or not. `installing`: a snapshot is being installed.
+    /// Handles the result of the read that [`Self::awaits`]. `installing` means that a snapshot is being installed.
     pub(super) fn handle_read(
         &mut self,
         replica: &mut RaftReplica,
@@ -172,8 +173,8 @@ impl Application {
         self.hand_out(replica)
     }
 
-    /// Lets the cache drop durable and applied payloads beyond its bound. A follower that gets partial appends
-    /// also drops what it cannot apply yet: its leader may commit nothing until the follower has got them all.
+    /// Lets the cache evict payloads that are durable and applied. A follower that receives partial appends may also
+    /// evict unapplied ones, because its leader may be unable to commit anything until the follower has them all.
     pub(super) fn pin_payloads(&self, replica: &mut RaftReplica) {
         let applied = self.applied.0;
         let replays = self.reads();
@@ -207,7 +208,7 @@ impl Application {
         self.reading.is_some() || self.waits()
     }
 
-    /// Whether there is something to do when time has passed.
+    /// Whether a failed read is waiting to be retried.
     pub(super) fn waits(&self) -> bool {
         self.again_at.is_some()
     }

@@ -1,4 +1,4 @@
-//! The common prefix of this log and a leader's that differs: whether it includes all of this node's writes.
+//! Determines whether the common prefix of this log and a diverging leader's log includes all of this node's writes.
 //!
 //! If it does, the rest of this log is barriers and configurations. They have changed no database, so the node can drop them
 //! even if they are committed. An append shows that only if it begins at or before the last write.
@@ -12,10 +12,10 @@ use crate::codec::peer::{AppendEntries, LogSummary};
 /// What one append says about the prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Prefix {
-    /// It has all writes, and reaches to this entry at least.
+    /// The prefix includes all writes, and extends at least to this entry.
     HasAllWrites(Index),
     LacksWrite,
-    /// An append that follows this entry would tell.
+    /// Undecided. An append that starts right after this entry would decide it.
     Unknown(Index),
 }
 
@@ -68,7 +68,8 @@ pub(super) fn last_before_barriers(replica: &RaftReplica) -> Index {
     last_before(replica, replica.last_index(), &[EntryKind::Barrier])
 }
 
-/// Entry 1 and a snapshot's entries are never skipped: they cannot be dropped.
+/// Searches backwards from `end` for an entry whose kind is not `skipped`. It stops at entry 1 and at the snapshot,
+/// which cannot be dropped.
 fn last_before(replica: &RaftReplica, end: Index, skipped: &[EntryKind]) -> Index {
     let mut index = end;
     let Some(log) = replica.log() else { return index };

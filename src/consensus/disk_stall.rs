@@ -1,18 +1,18 @@
 //! Stall detection: a leader whose disk hangs or is slow, or that can run no SQL. It still sends heartbeats,
 //! so no other node would be elected.
 //!
-//! - Slow disk: a leader runs only a bounded way ahead of its own disk, and then waits for it. If that stays
-//!   much slower than a majority's, leadership goes to the voter with the longest log. Where the others are no
-//!   faster there is no such majority, and nothing changes.
-//! - Hanging disk: where nothing that the leader accepts becomes durable on any node, it gives up leadership
-//!   without a successor. Until its disk answers it starts no election either.
+//! - Slow disk: a leader runs only a bounded distance ahead of its own disk, and then waits for it. If the disk stays
+//!   much slower than those of a majority, leadership moves to the voter with the longest log. If the others are no
+//!   faster, nothing changes.
+//! - Hung disk: if the leader's log writes stop completing, it steps down without a successor, and starts no election
+//!   until the disk responds.
 //! - Any other disk operation that does not return, such as a spill or the read of a page: leadership goes to another
 //!   voter, and this one starts no election meanwhile.
 //! - Blocked SQLite: where all of SQLite is behind one lock, one function that SQLite cannot interrupt blocks
 //!   all statements. Then leadership goes to another voter, and this one starts no election before a
 //!   statement gets the lock. Storing entries and voting need no SQL.
 //!
-//! Health reports have these stalls on any node, and a leader's members that stall.
+//! Health reports show these stalls for any node. A leader's report also shows members that have stalled.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,19 +24,19 @@ use crate::base::{Index, NodeId};
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
 
-/// The least time for one disk operation after which a leader hands over, however short its timeouts are. Deletions
-/// and snapshots take seconds on a busy disk.
+/// The minimum time that one disk operation may take before the leader hands over, however short the timeouts are.
+/// Deletions and snapshots take seconds on a busy disk.
 const OPERATION_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// Election timeouts for which others have to wait for the leader's disk before it hands over.
 const LATE_TIMEOUTS: usize = 2;
 
-/// The factor that makes a disk much slower: so many times more entries wait for the leader's disk alone than
-/// for a majority of the others.
+/// The leader's disk counts as much slower if this many times more entries wait only for it than wait for a majority of
+/// the others.
 const MUCH_SLOWER: u64 = 4;
 
-/// Limit of the growing wait before repeated handovers, in multiples of the first. Where the load that makes
-/// a disk slow follows the leader, leadership would go round for ever.
+/// The limit of the backoff between handovers, as a multiple of the first delay. Without a backoff, leadership would
+/// rotate for ever if it is the leader's own load that makes a disk slow.
 const BACKOFF_MAX: usize = 64;
 
 /// How far the disk of this leader is behind the others'.
@@ -80,8 +80,8 @@ impl Lag {
     }
 }
 
-/// The time without progress, in ticks that were worked off. So a pause of the whole process, after which
-/// events may wait to be read, counts little.
+/// Measures time without progress in processed ticks, not on the clock. So a pause of the whole process, after which
+/// completions may be waiting to be read, barely counts.
 #[derive(Debug, Default)]
 struct Stall {
     mark: Option<u64>,
@@ -89,7 +89,7 @@ struct Stall {
 }
 
 impl Stall {
-    /// One tick passed. The mark changes with each progress; it is `None` while there is nothing to do.
+    /// Counts one tick. `mark` changes whenever there is progress, and is `None` while there is nothing to do.
     fn tick(&mut self, mark: Option<u64>) {
         if mark.is_none() || mark != self.mark {
             *self = Self { mark, ticks: 0 };
@@ -97,7 +97,7 @@ impl Stall {
         self.ticks += usize::from(mark.is_some());
     }
 
-    /// Whether the work with this mark has made no progress for more than so many ticks.
+    /// Whether the work with this mark has made no progress for more than `ticks_max` ticks.
     fn exceeds(&self, mark: Option<u64>, ticks_max: usize) -> bool {
         self.mark == mark && self.ticks > ticks_max
     }
@@ -108,14 +108,14 @@ impl Stall {
 pub(super) enum Remedy {
     /// Give up leadership without a successor, for this reason.
     GiveUp(String),
-    /// Transfer leadership for this reason, or else give up.
+    /// Transfer leadership for this reason, and step down if that is refused.
     HandOver(&'static str),
 }
 
 /// Stalls that make this node useless as a leader. Outlives leaderships.
 #[derive(Debug)]
 pub(super) struct StallDetector {
-    /// The oldest work for the disk.
+    /// The oldest outstanding log write.
     disk: Stall,
     /// Statements that wait for SQLite.
     sql: Stall,
@@ -128,7 +128,7 @@ pub(super) struct StallDetector {
     election_ticks: usize,
     /// Ticks for which others wait for this disk before leadership is handed over.
     late_ticks_max: usize,
-    /// This leader's last index at each tick, for as long as a disk operation may run.
+    /// This leader's last index at each of the past `operation_ticks_max` ticks.
     last_indexes: VecDeque<Index>,
 }
 
@@ -156,7 +156,8 @@ impl StallDetector {
         self.operation_mark = mark;
     }
 
-    /// What has kept clients waiting for so long that this node could not lead, and the ticks beyond that limit.
+    /// If a stall has made this node unfit to lead, returns its description and the ticks by which it exceeds its
+    /// limit.
     pub(super) fn blockage(&self) -> Option<(&'static str, usize)> {
         let beyond = |stall: &Stall, mark: Option<u64>, ticks_max: usize| {
             stall.ticks.checked_sub(ticks_max).filter(|ticks| *ticks > 0 && mark.is_some())
@@ -184,8 +185,8 @@ impl StallDetector {
         found
     }
 
-    /// Whether a member has taken longer for an entry than a disk operation may. A new leader cannot know for how long
-    /// a member has lagged, so it expects the entries with which it began at once.
+    /// Whether a member has taken longer to store an entry than a disk operation may take. A new leader cannot know how
+    /// long a member has lagged, so the entries that it had when elected are due immediately.
     pub(super) fn lags(&self, replica: &RaftReplica, id: NodeId) -> bool {
         replica.stored_by(id) < self.last_indexes.front().copied().unwrap_or(replica.last_index())
     }
@@ -211,7 +212,7 @@ impl StallDetector {
         self.sql.tick(self.sql_mark);
         self.operation.tick(self.operation_mark);
         self.note_last_index(replica);
-        // The only voter goes on waiting: it has no successor.
+        // The only voter has no successor, so it keeps waiting.
         let has_successors =
             replica.raw()?.raft.prs().conf().voters().ids().iter().any(|id| id != replica.id().0);
         if !has_successors || !replica.leads() {
@@ -225,7 +226,7 @@ impl StallDetector {
             return None;
         }
         let (why, ticks) = self.blockage()?;
-        // After an election timeout the successor has not answered.
+        // Step down if a handover has not succeeded within an election timeout.
         Some(if ticks > self.election_ticks { Remedy::GiveUp(why.to_owned()) } else { Remedy::HandOver(why) })
     }
 

@@ -1,13 +1,14 @@
-//! What a node does about leaders of another history, which `history` recognises.
+//! Decides how a node treats a leader whose history differs from its own. `history` detects the difference.
 //!
-//! A difference does not say which side is the stray one. So the node first only ignores that leader: no answer, no new
-//! term, and after a proof no vote. The other history prevails in two cases:
+//! A difference does not show which side is wrong. So at first the node only ignores that leader: it does not respond
+//! or adopt its term, and once the difference is proven it denies it votes. The other history prevails in two cases:
 //!
-//! - The node has no leader, while the other one keeps its majority.
-//! - It has always been the only voter, and the other leader has committed a later configuration.
+//! - This node has no leader, while the other leader keeps its majority.
+//! - This node has always been the only voter, and the other leader has committed a later configuration.
 //!
-//! The node then finds out whether that leader has all its writes (`common_prefix`). If so, it drops the rest of its log and
-//! follows. Otherwise it gives up. A leader that Raft would follow need not wait for the first of these outcomes.
+//! The node then checks whether that leader has all its writes (`common_prefix`). If so, it drops the rest of its log
+//! and follows. Otherwise it gives up, and becomes unavailable. A leader that has all the writes, and that Raft would
+//! accept, is followed without waiting for it to prevail.
 //!
 //! Invariant: a member of a working majority of several voters never gives up, and a single node never makes another do so.
 
@@ -24,14 +25,15 @@ use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, LogSummary};
 
-/// A period is an election timeout, and at least this. Messages can be late by seconds whatever the settings are.
+/// This module measures time in *periods*: an election timeout, but at least this long, since messages can be delayed
+/// by seconds whatever the settings are.
 const PERIOD_MIN: Duration = Duration::from_millis(2500);
 
 /// Periods for which another leader must keep its majority, and for which it is remembered. A deposed leader loses its
 /// majority within one, and this node's own voters elect a leader within two.
 const PERIODS: u32 = 4;
 
-/// Limit for remembered leaders, since any peer can claim any ID. The one that was heard longest ago makes way.
+/// The limit on remembered leaders, since any peer can claim any ID. The least recently heard one is evicted.
 const LEADERS_MAX: usize = 16;
 
 /// What to do with an append.
@@ -42,7 +44,7 @@ pub(super) enum Decision {
     Ignore,
     /// Step down, and drop the barriers after this entry. The next append is compared with the rest.
     Rewind(Index),
-    /// Refuse it in the sender's term, as if the log ended with this entry. The sender goes on from there.
+    /// Reject it in the sender's term, as if the log ended at this entry, so that the sender retries from there.
     AskAfter(Index),
     /// Drop the entries after this one, which have no data, and accept the append.
     FollowAfter(Index),
@@ -58,11 +60,11 @@ struct IgnoredLeader {
     heard: Time,
     /// The first and the last time at which it had a majority, without a period's gap between them.
     majority: Option<(Time, Time)>,
-    /// The last time at which this node had a leader of its own, or that of the first append.
+    /// When this node last had a leader of its own, or else when the first ignored append arrived.
     led: Time,
     /// This node has had a leader of its own since the first append.
     was_opposed: bool,
-    /// Several voters back it, and they may be this node's: it is one of them, or has a later configuration.
+    /// It is backed by several voters that may be this node's, because it is one of them or has a later configuration.
     may_lead: bool,
     is_proven: bool,
     is_reported: bool,
@@ -74,19 +76,20 @@ struct IgnoredLeader {
 enum Writes {
     Unknown,
     Asked,
-    /// It lacks one, or has too little of its log left to show otherwise.
+    /// It lacks a write, or has compacted too much of its log to prove otherwise.
     Lacking,
 }
 
-/// See the module's description.
+/// Tracks the leaders that this node ignores because their history differs.
 #[derive(Debug, Default)]
 pub(super) struct Divergence {
     ignored: BTreeMap<NodeId, IgnoredLeader>,
     /// When this node's own leader last said that it had a majority.
     own_majority: Option<Time>,
-    /// The leadership whose log this one continues. Digests that differ beside equal writes then stem from old entries.
+    /// The leader and term whose log this one continues. If its digests differ although the writes match, old entries
+    /// are the cause.
     joined: Option<(NodeId, Term)>,
-    /// When the end of the log was dropped, if no leader's entries have fitted since.
+    /// When the end of the log was dropped, unless a leader's append has matched the log since.
     rewound: Option<Time>,
     /// Why this node has given up its history.
     given_up: Option<String>,
@@ -166,7 +169,7 @@ impl Divergence {
         // One history cannot have two leaders with lasting majorities.
         leader.is_proven |= difference.is_proof() || (has_lasted && has_own_majority && leader.led == now);
         let has_prevailed = has_lasted && now.since(leader.led) >= PERIODS * period(replica);
-        // Where the voters have become fewer, the former ones may be the strays.
+        // If the cluster once had more voters, the former voters may be the ones that diverged.
         let was_replaced = is_alone
             && !replica.configurations().had_several_voters()
             && (replica.leads() || leader.is_proven);
@@ -182,8 +185,8 @@ impl Divergence {
         }
     }
 
-    /// Whether a leader without other voters has to wait, because this log has three or more. If they still work, their
-    /// leader reaches this node within an election timeout.
+    /// Whether to ignore, for now, a leader that claims to be the only voter although this log has three or more. If
+    /// those voters still work, their leader will reach this node within an election timeout.
     fn awaits_own_leader(
         &self,
         replica: &RaftReplica,
@@ -200,9 +203,9 @@ impl Divergence {
             && !self.ignored.get(&from).is_some_and(has_waited)
     }
 
-    /// Whether this node has lately heard only of a majority with another history. It must not campaign: if that
-    /// majority's leader fails, a higher term could win its votes. Nor may one that has just made way for it, and whose old
-    /// configuration may let it lead alone.
+    /// Whether this node must not campaign, because the only majority that it has heard from recently has a different
+    /// history. If that majority's leader failed, a higher term could win its votes. The same applies just after the
+    /// node has rewound its log for such a leader, since its old configuration may let it lead alone.
     pub(super) fn is_outvoted(&self, replica: &RaftReplica, now: Time) -> bool {
         let mut unopposed =
             self.ignored.values().filter(|it| it.may_lead && !it.was_opposed && it.is_recent(replica, now));
@@ -246,7 +249,7 @@ impl Divergence {
         self.given_up = Some(reason.to_owned());
     }
 
-    /// The term in which this node has recently led with a provably different history, and the proof.
+    /// If node `id` has recently led with a provably different history, returns its term and the difference.
     pub(super) fn proof_against(
         &self,
         replica: &RaftReplica,
@@ -334,7 +337,8 @@ impl IgnoredLeader {
         if self.writes == Writes::Lacking {
             return None;
         }
-        // The refusal of a read-index probe would confirm the leader, and that of earlier entries would send it further back.
+        // Rejecting a read-index probe would confirm the leader, and rejecting earlier entries would make it back up
+        // further.
         let may_refuse = |write| {
             (1..READ_PROBES_FROM).contains(&append.prev_index.0)
                 && (append.prev_index > write || append.entries.is_empty())
@@ -377,8 +381,9 @@ fn period(replica: &RaftReplica) -> Duration {
     replica.config().election_timeout.max(PERIOD_MIN)
 }
 
-/// The entry after which an only voter's log may be continued by the sender's. With a higher term than the sender's, the
-/// node could follow only by deposing it. The last of several voters also stays if it has taken writes in its term.
+/// For a sole voter, returns the entry after which the sender's log may continue this one. There is none if this node's
+/// term is higher, since it could then follow only by deposing the sender, or if it is the last of several voters and
+/// has accepted writes in its term.
 fn rewind_point(replica: &RaftReplica, append: &AppendEntries, summary: &LogSummary) -> Option<Index> {
     let written_before =
         if replica.configurations().had_several_voters() { replica.term() } else { append.term };
@@ -391,7 +396,7 @@ fn has_later_members(replica: &RaftReplica, summary: &LogSummary) -> bool {
     summary.configuration_index > replica.configurations().in_force().index
 }
 
-/// Whether this first node has only restarted since its directory was empty. Like a new one, it follows any leader.
+/// Whether this is a bootstrap node that has done nothing but restart. Like a new node, it follows any leader.
 fn has_only_restarted(replica: &RaftReplica) -> bool {
     replica.last_index() > Index(1)
         && matches!(replica.configuration().servers.as_slice(), [only] if only.id == replica.id())

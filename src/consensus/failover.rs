@@ -43,7 +43,7 @@ pub(super) enum Reply {
     AfterProbe(Option<Box<Effect>>),
 }
 
-/// This follower's doubts about its leader.
+/// A follower's progress in finding out whether its leader is gone.
 #[derive(Debug, Default)]
 pub(super) struct Failover {
     doubt: Option<Doubt>,
@@ -81,7 +81,7 @@ impl Failover {
         self.doubt = None;
     }
 
-    /// An election makes progress, this node's or another's: a new pre-vote would only disturb it.
+    /// Postpones the next pre-vote, which would disturb an election that is making progress.
     pub(super) fn handle_vote_granted(&mut self, now: Time) {
         if let Some(Doubt { step: Step::Elect { at, pause }, .. }) = &mut self.doubt {
             *at = now.after(*pause).max(*at);
@@ -95,7 +95,8 @@ impl Failover {
         }
     }
 
-    /// A connection from the leader, which is at `address`, has ended. `promise_end` is that of this node's promise.
+    /// A connection from the leader at `address` has closed. `promise_end` is when this node's promise not to vote
+    /// expires.
     pub(super) fn handle_leader_closed(
         &mut self,
         replica: &RaftReplica,
@@ -201,7 +202,7 @@ impl Failover {
     fn give_up_leader(&mut self, replica: &mut RaftReplica, leader: NodeId, now: Time) {
         log::info!("the leader, node {leader}, is gone: this node does not wait for the election timeout");
         replica.call("leader gone", |raw| raw.raft.leader_id = 0);
-        // The first voter waits a moment too, until the others' probes have ended.
+        // Voters campaign in ID order. Even the first waits briefly, so that the others can finish their probes.
         let before =
             replica.configuration().voters().filter(|it| it.id != leader && it.id < replica.config().id);
         let turn = u32::try_from(before.count()).unwrap_or(0).saturating_mul(4).saturating_add(1);
@@ -222,7 +223,7 @@ impl Failover {
     }
 }
 
-/// Whether this node is a voter, and the leader that it has `followed` is the other node `id`.
+/// Whether this node is a voter whose current leader, `followed`, is the other node `id`.
 fn votes_under(replica: &RaftReplica, followed: Option<NodeId>, id: NodeId) -> bool {
     id != replica.id() && followed == Some(id) && replica.votes()
 }

@@ -19,7 +19,7 @@ use crate::codec::peer::{AppendEntries, LogSummary};
 /// Why an append does not continue this node's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Difference {
-    /// Both logs have this entry in one term, but it or an earlier one has other content.
+    /// Both logs have this entry with the same term, but its content, or that of an earlier entry, differs.
     Content(Index),
     /// The sender has another entry in place of this committed one.
     Committed(Index),
@@ -34,8 +34,8 @@ pub(super) enum Difference {
 }
 
 impl Difference {
-    /// Whether one append proves two histories. The other differences also show in a late message, or in one of a
-    /// deposed leader. They are proof only if the sender keeps its majority.
+    /// Whether a single append proves that the histories differ. The other differences can also come from a delayed
+    /// message or a deposed leader, so they count as proof only if the sender keeps its majority.
     pub(super) fn is_proof(self) -> bool {
         matches!(self, Self::Content(_) | Self::Committed(_))
     }
@@ -54,7 +54,7 @@ impl fmt::Display for Difference {
     }
 }
 
-/// The summary for an append that leaves now.
+/// Builds the summary for an append that is about to be sent.
 pub(super) fn summarize(
     replica: &RaftReplica,
     leadership: &Leadership,
@@ -116,8 +116,8 @@ pub(super) fn compare(
     (has_other_leader && append.term == replica.term()).then_some(Difference::SecondLeader)
 }
 
-/// The first committed entry that has another term in the sender's log, with both terms. Then the two
-/// nodes were never of one cluster, or one of them has lost entries.
+/// Finds the first committed entry whose term differs in the sender's log. Returns its index, the sender's term and the
+/// local term. Such nodes never belonged to the same cluster, or one of them has lost entries.
 pub(super) fn find_conflict(replica: &RaftReplica, append: &AppendEntries) -> Option<(Index, Term, Term)> {
     let names = append.entries.iter().map(|entry| (entry.index, entry.term));
     let mut names = std::iter::once((append.prev_index, append.prev_term)).chain(names);
@@ -136,8 +136,9 @@ fn find_other_content(replica: &RaftReplica, append: &AppendEntries, summary: &L
     other_entries(log, append).find(|entry| is_write_in_either(log, entry)).map(|entry| entry.index)
 }
 
-/// Whether the logs may differ after this one's last write, where Raft would take them for equal. A recovery on each member
-/// has that effect, since its entry always has term 1. Without a summary, only the append's entries are compared.
+/// Whether the logs may differ after this node's last write, although Raft would consider them equal. This happens if
+/// each member was recovered separately, since a recovery's entry always has term 1. Without a summary, only the
+/// append's entries are compared.
 pub(super) fn differs_after_writes(
     replica: &RaftReplica,
     append: &AppendEntries,
@@ -154,7 +155,8 @@ pub(super) fn differs_after_writes(
     last.is_some_and(|index| index > last_write(replica))
 }
 
-/// Whether the digests show other writes before the append. With release 6, any entry has to count as one.
+/// Whether the digests show different writes before the append. Release 6 sends no write digests, so every entry has to
+/// count as a write.
 pub(super) fn has_other_writes(log: &LogView, append: &AppendEntries, summary: &LogSummary) -> bool {
     match summary.write_digests {
         Some(theirs) => differ(theirs, |span| log.fingerprints().write_digest(append.prev_index, span)),

@@ -1,8 +1,8 @@
 //! [`Follower`]: a leader's appends and snapshots, filtered and translated for raft-rs.
 //!
-//! The sender is known from its connection. Where raft-rs would answer differently from the C library, or not
-//! at all, this module answers. Such answers go through raft-rs's own queue. So they leave in order, and
-//! never before their term is durable. Only the answer to a read-index probe may leave at once.
+//! The sender is identified by its connection. This module responds itself where raft-rs would respond differently from
+//! the C library, or not at all. Those responses go through raft-rs's queue, so they are sent in order and never before
+//! their term is durable. Only the response to a read-index probe may bypass the queue.
 
 mod install;
 
@@ -25,10 +25,11 @@ use crate::base::{Entry, EntryKind, Index, NodeId, Term, Time};
 use crate::codec::membership::Configuration;
 use crate::codec::peer::{AppendEntries, AppendResult, Message};
 
-/// Refused indexes from here on are read-index probes: no log is that long.
+/// Indexes from this one on identify read-index probes. No real log grows that long.
 pub(super) const READ_PROBES_FROM: u64 = 1 << 62;
 
-/// No cluster reaches such terms. A peer that claims one would keep all others from ever being elected again.
+/// Terms from this one on are refused. No cluster reaches them, and a peer that claimed one could prevent all future
+/// elections.
 pub(super) const INVALID_TERMS_FROM: u64 = 1 << 62;
 
 /// What this node has received from leaders, beyond its log.
@@ -122,7 +123,7 @@ impl Follower {
         true
     }
 
-    /// Handles an admitted append. Returns the answer if it is to leave at once.
+    /// Handles an admitted append. Returns the response if it is to be sent at once.
     pub(super) fn take_append(
         &self,
         replica: &mut RaftReplica,
@@ -213,9 +214,8 @@ impl Follower {
         self.announced
     }
 
-    /// Whether `from` may lead `term` as far as is known here. A term has two leaders only when the first
-    /// took its own vote away and left a single other voter. In the C library that voter leads without
-    /// raising the term.
+    /// Whether `from` may be the leader of `term`, as far as this node knows. A term has two leaders only if the first
+    /// gave up its own vote and left a single voter. In the C library, that voter then leads without raising the term.
     pub(super) fn accepts_leader(&mut self, replica: &mut RaftReplica, from: NodeId, term: Term) -> bool {
         let Some(raw) = replica.raw() else { return false };
         let known = raw.raft.leader_id;
@@ -223,7 +223,7 @@ impl Follower {
         if term > current || known == 0 || known == from.0 {
             return true;
         }
-        // `from` is the only voter, so this node is none.
+        // If `from` is the only voter, this node is not a voter.
         if !is_only_voter(replica.configuration(), from) {
             return false;
         }
@@ -232,9 +232,8 @@ impl Follower {
         true
     }
 
-    /// While a snapshot replaces a log that does not have its last entry: whether the sender has the same
-    /// entries as this log there or behind it. These must be neither acknowledged nor committed, as they are
-    /// about to be cut off.
+    /// While a snapshot is replacing a conflicting log, detects a sender that disagrees with the snapshot, or matches
+    /// the old log beyond it. Those entries are about to be discarded, so they must not be acknowledged or committed.
     fn find_install_conflict(
         &self,
         replica: &RaftReplica,
@@ -271,8 +270,8 @@ impl Follower {
         }
     }
 
-    /// Where a second leader writes in the term of the first, one (index, term) may stand for two entries.
-    /// raft-rs would not notice, and nothing can repair it.
+    /// Fails if a second leader in the same term has written a different entry at the same index. raft-rs would not
+    /// notice, and the damage cannot be repaired.
     fn check_overlap(&self, replica: &RaftReplica, append: &AppendEntries) -> Result<(), String> {
         if self.taken_over != Some(append.term) {
             return Ok(());
@@ -345,7 +344,7 @@ fn same_content(one: &Entry, other: &Entry) -> bool {
     one.kind == other.kind
         && match one.kind {
             EntryKind::Command => one.payload == other.payload,
-            // What pads a configuration, and all of a barrier, is arbitrary.
+            // The padding of a configuration and the whole payload of a barrier are arbitrary bytes.
             EntryKind::Change => decode(one) == decode(other),
             EntryKind::Barrier => true,
         }

@@ -20,9 +20,9 @@
 //! has accepted an append of this term. Afterwards they are right: what the node wrote for earlier leaders is cut off
 //! by then, and a write that was cut off is never acknowledged.
 //!
-//! The handshake is a read-index probe, the append and another probe, in one row. When both probes are answered and
-//! the append was not refused in between, the append was accepted. The acknowledgements that did not count come again
-//! with the next heartbeat.
+//! The handshake is a read-index probe, the append and another probe, sent back to back. If both probes are answered
+//! with no rejection between them, the append was accepted. The acknowledgements that were ignored are repeated after
+//! the next heartbeat.
 //!
 //! The same holds for a node that was sent partial appends, and then answers as a C node.
 
@@ -51,20 +51,21 @@ struct Peer {
 /// What a peer's echoes of this term have said.
 #[derive(Clone, Copy, Debug, Default)]
 struct Echoes {
-    /// When the newest tag was sent for which it has promised.
+    /// The send time of the newest tag that the peer has answered with a promise.
     promised: Option<Time>,
-    /// It has confirmed a release since the last one began.
+    /// The peer has confirmed the most recent release.
     released: bool,
 }
 
-/// What a peer's acknowledgements name, by its answers in this term.
+/// What the index in a peer's acknowledgements means, judging by its responses in this term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Acknowledges {
     #[default]
     Unknown,
     /// The end of the append.
     Append,
-    /// The end of its log. That stays for the term: a late answer of its last process must not undo it.
+    /// The end of its log. This is final for the term, so that a late response from its previous process cannot undo
+    /// it.
     Log,
 }
 
@@ -92,7 +93,7 @@ impl KnownPeers {
         self.0.values_mut().for_each(|peer| *peer = Peer { short_form: true, ..Peer::default() });
     }
 
-    /// Replication to this node begins anew: it may have been emptied or replaced.
+    /// Replication to this node starts over, since it may have been emptied or replaced.
     pub(super) fn handle_added(&mut self, id: NodeId) {
         if let Some(peer) = self.0.get_mut(&id) {
             *peer = Peer { short_form: peer.short_form, got_partial: peer.got_partial, ..Peer::default() };
@@ -168,7 +169,7 @@ impl KnownPeers {
         }
     }
 
-    /// The peer has echoed a tag that was sent at `sent`, and has done this.
+    /// The peer has echoed a tag that was sent at `sent`. `done` is the request that it has granted.
     pub(super) fn handle_echo(&mut self, id: NodeId, done: LeaseRequest, sent: Time) {
         let echoes = self.0.entry(id).or_default().echoes.get_or_insert_default();
         match done {
@@ -188,7 +189,7 @@ impl KnownPeers {
         self.0.get(&id).is_some_and(|peer| peer.echoes.is_some())
     }
 
-    /// When the newest tag was sent for which the peer has promised.
+    /// The send time of the newest tag for which the peer has made a promise.
     pub(super) fn promised_at(&self, id: NodeId) -> Option<Time> {
         self.0.get(&id)?.echoes?.promised
     }

@@ -33,7 +33,7 @@ use super::{Effect, Reads};
 use crate::base::limits::SNAPSHOT_RETRY_MAX;
 use crate::base::{Index, NodeId, Prng, Term, Time};
 
-/// The present leadership, and what passes from one leadership to the next.
+/// The current leadership, and the state that carries over from one leadership to the next.
 #[derive(Debug)]
 pub(super) struct Leader {
     /// Present while raft-rs leads.
@@ -54,8 +54,8 @@ pub(super) struct Leader {
 #[derive(Debug)]
 pub(super) struct Leadership {
     term: Term,
-    /// The first entry of the term. Each append to a C node ends there or beyond. So all that the node stores
-    /// after it accepted one is part of this leader's log, however far its answer says it reaches.
+    /// The first entry of the term. Every append to a C node ends here or later. So once such a node has accepted an
+    /// append, its whole log matches this leader's, whatever index it acknowledges.
     first: Index,
     peers: BTreeMap<NodeId, PeerProgress>,
     known: KnownPeers,
@@ -66,7 +66,7 @@ pub(super) struct Leadership {
     /// The commit index at the last tick.
     committed_at_tick: Index,
     lag: Lag,
-    /// Entries that are being read from disk for peers that lag, by the first.
+    /// Disk reads in progress for lagging peers, keyed by first index: the last index, and raft-rs's waiting requests.
     reading: BTreeMap<Index, (Index, Vec<GetEntriesContext>)>,
 }
 
@@ -77,11 +77,11 @@ struct PeerProgress {
     sent_to: Option<Index>,
     /// The highest commit index that was sent to this peer.
     commit_sent: Index,
-    /// A heartbeat was sent whose answer raft-rs has not got.
+    /// A heartbeat was sent, and raft-rs has not yet been given a response to it.
     heartbeat_due: bool,
     /// When the peer answered last.
     heard: Option<Time>,
-    /// Answers in a row without entries that the peer had acknowledged.
+    /// Consecutive responses in which the peer lacked entries that it had acknowledged.
     denials: u32,
     copies: Copies,
     snapshot: Delivery,
@@ -99,8 +99,8 @@ impl Leader {
         }
     }
 
-    /// Begins or ends a leadership as raft-rs has. Must run before anything is appended after an election: until then
-    /// the log ends with the entry that begins the term.
+    /// Begins or ends a leadership to match raft-rs's role. It must run before anything is appended after an election,
+    /// because it assumes that the log ends with the term's first entry.
     pub(super) fn follow_role(&mut self, replica: &mut RaftReplica) {
         let term = replica.leads().then(|| replica.term());
         if term == self.current.as_ref().map(Leadership::term) || !replica.is_running() {
@@ -151,7 +151,7 @@ impl Leader {
         self.current.as_mut()
     }
 
-    /// Draws from the generator of this node's numbers in messages.
+    /// Returns a seeded random number for use in messages.
     pub(super) fn random(&mut self) -> u64 {
         self.prng.next_u64()
     }
@@ -214,9 +214,9 @@ impl Leadership {
 
     /// Sends followers the commit index of the last tick, if no message since has carried that index.
     ///
-    /// raft-rs would send each commit index to each follower at once, in a message of its own that each answers. With
-    /// a single writer these would be half of all messages, and no client waits for them. Only while the configuration
-    /// changes or leadership moves do followers get the index at once.
+    /// raft-rs would send every new commit index to every follower in a separate message, which also gets a response.
+    /// With a single writer that would be half of all messages, and no client waits for them. Followers get the index
+    /// immediately only during a configuration change or a leadership transfer.
     pub(super) fn broadcast_commit(&mut self, replica: &mut RaftReplica) {
         let Some(raw) = replica.raw() else { return };
         let before = std::mem::replace(&mut self.committed_at_tick, Index(raw.raft.raft_log.committed));
@@ -227,13 +227,13 @@ impl Leadership {
         let sent = |id: u64| self.peers.get(&NodeId(id)).map_or(Index(0), |peer| peer.commit_sent);
         let peers = raw.raft.prs().iter().filter(|(id, _)| **id != replica.id().0);
         let replicating = peers.filter(|(_, progress)| progress.state == ProgressState::Replicate);
-        // A follower cannot take as committed what it is not known to have.
+        // A follower's commit index can advance only as far as it is known to have the entries.
         let behind = replicating.filter(|(id, progress)| sent(**id) < before.min(Index(progress.matched)));
         let mut behind: Vec<u64> = behind.map(|(id, _)| *id).collect();
         if behind.is_empty() {
             return;
         }
-        // raft-rs keeps its peers in a hash map.
+        // Sort for determinism, since raft-rs keeps its peers in a hash map.
         behind.sort_unstable();
         replica.call("tell commit", |raw| behind.into_iter().for_each(|id| raw.raft.send_append(id)));
     }
@@ -243,7 +243,7 @@ impl Leadership {
         self.has_heard(id, replica.config().election_timeout, now)
     }
 
-    /// Whether the peer has answered a moment ago.
+    /// Whether the peer has responded within two heartbeat intervals.
     pub(super) fn is_up(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
         self.has_heard(id, 2 * replica.config().heartbeat, now)
     }
@@ -295,21 +295,23 @@ impl PeerProgress {
 /// How long a follower may drop entries while it frees disk space. Writes that fail have an unknown outcome.
 const DROP_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The same before the first commit of a term: reads wait too, and the requests that fail have not run.
+/// The shorter limit that applies before a term's first commit, when reads wait too, and failed requests have not run.
 const FIRST_DROP_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A broken connection explains fewer copies of one append.
+/// The number of repetitions that indicates a full disk. Fewer can be caused by a broken connection.
 const COPIES_MIN: u32 = 5;
 
-// The pause doubles with each failed snapshot, so it tells for how long snapshots have failed.
+// The pause doubles with each failed snapshot, so it also measures how long snapshots have been failing.
 const _: () = assert!(DROP_TIME_MAX.as_secs() <= SNAPSHOT_RETRY_MAX.as_secs());
 
-/// Full followers: a leader whose followers answer heartbeats, but lack the disk space for a majority to store entries.
+/// Counts how often the same append was sent to a peer, to detect followers that answer heartbeats but have a full
+/// disk.
 ///
 /// The peer protocol has no message for a full disk. Such a follower drops the entries, so the leader sends the same
 /// append again after each heartbeat. A slow link or disk causes no such repetitions, because answers come in order.
 ///
-/// The leader stays: it can serve reads, which a successor could not before an entry of its term is committed.
+/// Even if that prevents commits, the leader does not step down. It can still serve reads, which a successor could not
+/// do before committing an entry of its own term.
 #[derive(Debug, Default)]
 struct Copies {
     /// The last entry that the peer was known to have, and the entry before the append.
@@ -321,7 +323,7 @@ struct Copies {
 }
 
 impl Copies {
-    /// An append with entries leaves.
+    /// Records that an append with entries was sent.
     fn handle_sent(&mut self, matched: u64, prev_index: Index, now: Time) {
         if self.count == 0 || matched != self.matched || prev_index < self.prev_index {
             *self = Self { matched, prev_index, count: 1, first: now, last: now };

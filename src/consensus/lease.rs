@@ -1,9 +1,9 @@
 //! The leader's side of a lease: while a majority has promised to elect nobody else, reads need no round trip.
 //!
-//! Each append carries a tag with the leader's clock. A follower that echoes the tag as promised helps elect no
-//! other leader for the tag's length, counted from when it read the append (`promise`). The leader counts from
-//! when it sent the append, and a tenth less. So the lease ends first as long as clock rates differ by less than
-//! 10 %. Any majority that elects another leader contains this node or one that promised.
+//! Each append carries a tag with the leader's clock. By echoing it, a follower *promises* not to help elect another
+//! leader for the tag's duration, counted from when it read the append (see `promise`). The leader counts from when it
+//! sent the append, and subtracts a tenth. So the lease expires first, as long as clock rates differ by less than 10 %.
+//! Any majority that could elect another leader includes this node or one that has promised.
 //!
 //! There is no lease during a change of members or a transfer. C nodes promise nothing, so reads use the read
 //! index unless a majority runs this library.
@@ -36,7 +36,7 @@ pub(super) struct Lease {
 
 #[derive(Clone, Copy, Debug)]
 enum State {
-    /// Voters that have stored `floor` are asked for promises. Those for tags up to `released` are void.
+    /// Voters that have stored `floor` are asked for promises. Promises for tags sent up to `released` do not count.
     Asking { floor: Index, released: Option<Time> },
     /// Since this time followers may be free to elect another leader.
     Released(Time),
@@ -51,7 +51,7 @@ impl Lease {
         }
     }
 
-    /// The tag for an append that leaves for `to` now. A release waits until `may_release`.
+    /// The tag for an append that is about to be sent to `to`. A release is deferred while `may_release` is false.
     pub(super) fn tag(&self, replica: &RaftReplica, to: NodeId, may_release: bool, now: Time) -> LeaseTag {
         let request = self.request(is_voter(replica.configuration(), to).then(|| replica.stored_by(to)));
         let request = if self.asks() || may_release { request } else { LeaseRequest::Keep };
@@ -76,8 +76,8 @@ impl Lease {
         (!released).then(|| self.end(sent))
     }
 
-    /// A read has arrived. Returns whether to renew the lease, since it is half over. The next heartbeat is too late
-    /// where a round trip takes most of an interval, or where intervals are longer than any promise.
+    /// Returns whether a read should trigger a renewal, because half of the lease has passed. The next heartbeat would
+    /// be too late if a round trip takes most of the interval, or if the interval is longer than any promise.
     pub(super) fn handle_read(&mut self, replica: &RaftReplica, peers: &KnownPeers, now: Time) -> bool {
         let soon = now.after(self.length / 2);
         !replica.is_majority(|id| self.counts_promise(replica, peers, id, soon))
@@ -94,7 +94,7 @@ impl Lease {
         }
     }
 
-    /// When a promise ceases to count, by the time at which its tag was sent.
+    /// When the leader stops relying on a promise whose tag was sent at `sent`.
     fn end(&self, sent: Time) -> Time {
         sent.after(self.length * 9 / 10)
     }
@@ -130,7 +130,7 @@ impl Lease {
         }
     }
 
-    /// Whether reads may cause a renewal now; if so, not again for a while.
+    /// Rate-limits renewals by reads. Returns whether one is allowed now, and if so records it.
     fn take_renewal(&mut self, now: Time) -> bool {
         let due = self.asks() && self.renewed.is_none_or(|at| now.since(at) >= self.length / 8);
         if due {

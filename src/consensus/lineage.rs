@@ -6,7 +6,8 @@
 //! leader's. Any of these shows one:
 //!
 //! - The leader names another history. The first leader after a recovery draws a new ID, and its followers store that.
-//! - The leader's term has taken another number of steps (see `recovery`). Releases before 8 and C nodes name no history.
+//! - The leader's term reflects a different number of recoveries (see `recovery`). This covers releases before 8 and C
+//!   nodes, which name no history.
 //! - This log has a recovery's entry after the point where the logs differ.
 //! - The leader's log has an older term in place of this node's last write. A leader of this library takes writes only after
 //!   it has committed an entry of its term, so no later leader of the same history has that. A C leader may take them
@@ -38,13 +39,13 @@ const LEADERS_MAX: usize = 16;
 /// What to do with a leader's entries or snapshot.
 #[derive(Debug)]
 pub(super) enum Verdict {
-    /// Take them, after this effect.
+    /// Accept them, after performing this effect.
     Take(Option<Effect>),
     /// Carry out this effect, and leave the log as it is. The leader will send them again.
     Wait(Option<Effect>),
 }
 
-/// The copy of a log, which is named by the term and index of its last write.
+/// The state of the log's safety copy, which is identified by the term and index of its last write.
 #[derive(Debug, Default)]
 enum LogCopy {
     #[default]
@@ -53,7 +54,7 @@ enum LogCopy {
     Kept((Term, Index)),
 }
 
-/// See the module's description.
+/// Tracks the log's history, and demands a copy of the log before another history overwrites it.
 #[derive(Debug, Default)]
 pub(super) struct LineageGuard {
     own: Lineage,
@@ -74,8 +75,8 @@ impl LineageGuard {
         self.own.history
     }
 
-    /// This node has been elected. It begins a new history if it is the first leader after a recovery, or if it has not
-    /// got far enough in its last leader's history to prove that it belongs there.
+    /// This node has been elected. It begins a new history if it is the first leader after a recovery, or if it has
+    /// replicated too little from its last leader to prove that it shares that leader's history.
     pub(super) fn handle_elected(&mut self, replica: &RaftReplica) -> Option<Effect> {
         // The entry that begins this term is not in the log yet.
         let log = replica.log()?;
@@ -159,7 +160,7 @@ impl LineageGuard {
         let is_foreign = self.is_foreign(replica, head.term, history);
         let committed = replica.term_at(replica.commit_index()).unwrap_or_default();
         let goes_back = committed.max(last_write(replica).0) > head.meta.term;
-        // A leader that names no history may come from any recovery with as many steps.
+        // A leader that names no history could come from any history with the same number of recoveries.
         let is_unproven = history.is_none() && self.own.history.id != 0;
         if (is_foreign || goes_back || is_unproven || self.recovery.ends_log(replica))
             && !history.is_some_and(|history| self.is_continued_by(replica, history))
@@ -188,7 +189,7 @@ impl LineageGuard {
         let write = last_write(replica);
         let is_base = write == history.base
             && fingerprint(replica, write.1).is_some_and(|own| own.get() == history.base_fingerprint);
-        // After a step of the term, the ID 0 only says that the history is not known.
+        // Once a recovery has raised the term, ID 0 only means that the history is unknown.
         let is_named = self.own.history.id != 0 || recovery::steps(write.0) == 0;
         let is_parent = is_named
             && history.parent == self.own.history.id
@@ -203,7 +204,8 @@ impl LineageGuard {
         names_another || recovery::steps(term) != recovery::steps(highest)
     }
 
-    /// Returns `None` if the entries from `first` on may be dropped: they have no write, or their copy is durable.
+    /// Ensures that the entries from `first` on are copied. Returns `None` if they may be dropped, because they contain
+    /// no write or the copy is durable. Otherwise returns the verdict to wait.
     fn keep(
         &mut self,
         replica: &RaftReplica,

@@ -1,18 +1,18 @@
 //! The log as raft-rs sees it: a complete index in memory, and a byte-bounded cache of payloads.
 //!
-//! raft-rs gets *handles*: the data of its entries hold only the kind and the payload's length. `(term,
-//! index)` names the payload. It waits in [`LogView::stage`] until the entry enters the log, and is in the
-//! cache afterwards. Kinds and lengths of all entries are kept, terms as runs.
+//! raft-rs only sees *handles*: entries whose data is just the kind and the payload's length. The payload itself is
+//! looked up by term and index. It is staged ([`LogView::stage`]) until the entry enters the log, and cached
+//! afterwards. The kinds and lengths of all entries stay in memory, and their terms are run-length encoded.
 //!
 //! Invariants:
-//! - the cache holds the payloads of an unbroken tail of the log. Its front is dropped beyond the bound, but
-//!   never an entry that is not yet persisted, or about to be applied ([`LogView::pin_after`]). The rest is on
-//!   disk only, applied or not;
-//! - the term of the entry before the first one is known. Where a directory does not have it, the first entry
-//!   serves as that entry and is kept for its term alone.
+//! - the cache holds the payloads of a contiguous tail of the log. Above its size limit it evicts the oldest, but never
+//!   one that is not yet persisted or is about to be applied ([`LogView::pin_after`]). All other payloads are only on
+//!   disk, whether applied or not;
+//! - the term of the entry before the first is known. If the data directory does not record it, the first stored entry
+//!   takes that role, and only its term is kept.
 //!
-//! Terms may fall along the log (offline recovery writes term 1): nothing here assumes the contrary.
-//! A broken invariant panics; `RaftReplica::call` turns the panic into an unavailable node.
+//! Terms may decrease along the log, since offline recovery writes term 1. A broken invariant panics, and
+//! `RaftReplica::call` then makes the node unavailable.
 
 mod bounds;
 mod cache;
@@ -36,7 +36,7 @@ pub(super) use supply::{SnapshotPause, Wanted};
 /// `Entry.context` of a configuration entry inside raft-rs.
 pub(super) const CHANGE_CONTEXT: [u8; 1] = [EntryKind::Change as u8];
 
-/// Fingerprints that stay before the first entry, so that the longest digest is known for all entries.
+/// The number of fingerprints kept for compacted entries, so that the longest digest is available at every entry.
 const FINGERPRINTS_KEPT: u64 = 1024;
 
 /// Kind and payload length of one entry in eight bytes.
@@ -58,7 +58,8 @@ impl Shape {
     }
 }
 
-/// The data that stand for a payload inside raft-rs: none for a barrier, else kind and length.
+/// Returns the `context` and `data` that represent a payload inside raft-rs. The data is the kind and length, or empty
+/// for a barrier.
 pub(super) fn handle(kind: EntryKind, len: u64) -> (Vec<u8>, Vec<u8>) {
     let mut data = Vec::new();
     let mut context = Vec::new();
@@ -85,7 +86,7 @@ pub(super) struct Appended {
     pub(super) entries: Vec<Entry>,
 }
 
-/// See the module's description.
+/// The in-memory index and payload cache that serve as raft-rs's storage.
 #[derive(Debug, Default)]
 pub(super) struct LogView {
     initial: RaftState,
@@ -115,7 +116,7 @@ impl LogView {
     /// The log that a data directory holds.
     ///
     /// # Errors
-    /// When the entries do not join each other or the snapshot; the text says what was expected and found.
+    /// If the entries are not contiguous with each other or with the snapshot.
     pub(super) fn restore(restored: &mut Restored, cached_bytes_max: usize) -> Result<Self, String> {
         let mut view = Self::new(cached_bytes_max);
         let entries = std::mem::take(&mut restored.entries);
@@ -190,7 +191,7 @@ impl LogView {
         self.before.0 + 1
     }
 
-    /// The index of the last entry; that before the first when there is none.
+    /// The index of the last entry, or `first() - 1` if the log is empty.
     pub(super) fn last(&self) -> u64 {
         self.before.0 + self.shapes.len() as u64
     }
@@ -273,13 +274,12 @@ impl LogView {
         })
     }
 
-    /// The appends that needed entries from disk are made.
+    /// Drops the entries read from disk, once the appends that needed them have been built.
     pub(super) fn drop_fetched(&mut self) {
         self.supply.fetched.clear();
     }
 
-    /// Bytes of the payloads from `low` up to, and without, `high`; no further than it takes to exceed
-    /// `limit`.
+    /// The total payload size of the entries in `low..high`. Counting stops once it exceeds `limit`.
     pub(super) fn bytes_between(&self, low: u64, high: u64, limit: u64) -> u64 {
         let skip = usize::try_from(low.saturating_sub(self.first())).unwrap_or(usize::MAX);
         let count = usize::try_from(high.saturating_sub(low)).unwrap_or(usize::MAX);
@@ -293,19 +293,18 @@ impl LogView {
         bytes
     }
 
-    /// Whether the entries behind `committed`, with those that are about to be appended, and `more` bytes
-    /// fit into `max`.
+    /// Whether the entries after `committed`, the staged entries and `more` bytes together fit into `max`.
     pub(super) fn has_space_after(&self, committed: u64, more: u64, max: u64) -> bool {
         let staged: u64 = self.staged.values().map(|(_, payload)| payload.len() as u64).sum();
         let more = more.saturating_add(staged);
-        // As a rule uncommitted entries are in memory. So the cache's size mostly answers this.
+        // Uncommitted entries are usually all cached, so the cache's size is a cheap upper bound.
         (committed + 1 >= self.first_cached() && (self.cache.bytes() as u64).saturating_add(more) <= max)
             || self.bytes_between(committed + 1, self.last() + 1, max).saturating_add(more) <= max
     }
 
-    /// The end of an append that begins at `low`. It is not before the floor, and
-    /// beyond that the append gets no more bytes than a message should have. `None`: it would be larger than
-    /// a peer takes.
+    /// Returns the exclusive end of an append that begins at `low`. The append reaches at least the append floor, and
+    /// extends further only up to the target size. Returns `None` if it would exceed a peer's limits, or its entries
+    /// are unreadable or not to be sent.
     fn end_of_append(&self, low: u64, high: u64) -> Option<u64> {
         let least = low.max(self.supply.append_floor).saturating_add(1).min(high);
         let bytes_max = limits::PEER_PAYLOAD_BYTES_MAX;
@@ -335,7 +334,8 @@ impl LogView {
         Some(end)
     }
 
-    /// The end of an append for which everything is in memory, or why there is none.
+    /// Returns the end of an append whose payloads are all in memory. Otherwise records what is missing, and returns
+    /// the error for raft-rs.
     fn prepare_append(&self, low: u64, high: u64, context: GetEntriesContext) -> Result<u64, StorageError> {
         let Some(end) = self.end_of_append(low, high) else {
             let covered = self.snapshot.as_ref().is_some_and(|(meta, _)| meta.index.0 >= low);
@@ -364,12 +364,12 @@ impl LogView {
         self.staged.insert((index.0, term.0), (kind, payload));
     }
 
-    /// Takes back what [`LogView::stage`] was given: raft-rs refused the entry.
+    /// Undoes [`LogView::stage`] after raft-rs has refused the entry.
     pub(super) fn unstage(&mut self, index: Index, term: Term) {
         self.staged.remove(&(index.0, term.0));
     }
 
-    /// Adds entries that raft-rs put into its log, overwriting what stood from the first one's index on.
+    /// Adds entries that raft-rs has appended, replacing any existing entries from the first one's index on.
     pub(super) fn append(&mut self, entries: &[RaftEntry]) -> Appended {
         let mut done = Appended::default();
         let Some(first) = entries.first() else { return done };
@@ -432,7 +432,7 @@ impl LogView {
         self.evict();
     }
 
-    /// Makes `new_before` the entry before the first: its term is kept, all else up to it dropped.
+    /// Drops the entries up to and including `new_before`, keeping only that entry's term.
     fn drop_front(&mut self, new_before: u64) {
         let term = self.term_at(Index(new_before)).unwrap_or_default();
         while self.before.0 < new_before

@@ -35,13 +35,13 @@ pub enum ChangeError {
     NotFound,
     /// The member has this role already, or the cluster would be left without a voter.
     BadRole,
-    /// No member that the request could mean, or the cluster would be left without a voter.
+    /// The ID matches no suitable member, or the cluster would be left without a voter.
     BadId,
     /// The node to promote did not catch up in time.
     NoConnection,
     /// The log cannot be written at the moment.
     Io,
-    /// No snapshot could carry so long a configuration: no node would start from it.
+    /// The configuration would be too large for a snapshot, from which no node could then start.
     TooLong,
 }
 
@@ -146,7 +146,7 @@ pub fn transfer_target<K: Ord>(
 ) -> Result<NodeId, ChangeError> {
     let mut others = current.voters().map(|server| server.id).filter(|&id| id != me);
     if wanted == NodeId(0) {
-        // `max_by_key` takes the last of equals; the first is wanted, so compare places too.
+        // `max_by_key` returns the last of equal elements, so include the position to get the first.
         return others
             .enumerate()
             .max_by_key(|&(place, id)| (stored(id), std::cmp::Reverse(place)))
@@ -190,8 +190,8 @@ pub(super) struct ConfigurationTracker {
     /// one that counts as committed may be cut off.
     earlier: Vec<Placed>,
     committed: Placed,
-    /// Configurations of later entries, oldest first: the last one is in force. Several, where entries are
-    /// committed but not applied yet.
+    /// Configurations of later entries, oldest first. The last one is in force. There can be several if entries are
+    /// committed but not yet applied.
     later: VecDeque<Placed>,
     /// Configurations handed out for application, oldest first.
     applying: VecDeque<Placed>,
@@ -205,7 +205,7 @@ impl ConfigurationTracker {
         Self { committed, later: later.into_iter().collect(), had_several_voters, ..Self::default() }
     }
 
-    /// The same, in a log with these earlier configurations.
+    /// Sets the configurations that precede the committed one in the log.
     pub(super) fn after(self, earlier: Vec<Placed>) -> Self {
         Self { earlier, ..self }
     }
@@ -233,9 +233,9 @@ impl ConfigurationTracker {
         !self.later.is_empty()
     }
 
-    /// Whether node `me` may ask for votes although it votes no more. The configuration that says so is not
-    /// committed, and perhaps no other node has that entry. Then this log is the longest, no other node can be
-    /// elected without this node's vote, and this node has to finish the change. Its own vote does not count.
+    /// Whether node `me` may campaign although an uncommitted configuration has removed its vote. It may be the only
+    /// node with that entry. Its log is then the longest, no other node can be elected without its vote, and it has to
+    /// finish the change itself. Its own vote does not count.
     pub(super) fn may_finish_removal_of(&self, me: NodeId) -> bool {
         self.is_pending()
             && !is_voter(&self.in_force().configuration, me)
@@ -298,13 +298,12 @@ pub(super) struct RaftMembers {
 }
 
 impl RaftMembers {
-    /// Voters vote, stand-bys learn, spares are unknown to raft-rs. `kept` is this node when raft-rs has to
-    /// know it, as it does a leader; `catching_up` is the one that is being promoted. Both are learners
-    /// unless they vote.
+    /// Maps voters to voters and stand-bys to learners, and omits spares. `kept` is this node if raft-rs must track it
+    /// regardless, as when it leads. `catching_up` is the node being promoted. Both become learners unless they vote.
     ///
-    /// Where no node votes, raft-rs gets one voter that does not exist: it refuses to remove the last one,
-    /// and no node is elected either way. C's recovery can write such a configuration, and the log of a new
-    /// node is empty.
+    /// If there is no voter, a nonexistent one is added, because raft-rs refuses to remove the last voter. No node can
+    /// be elected either way. This happens with a new node's empty log, and the C library's recovery can write such a
+    /// configuration.
     pub(super) fn of(
         configuration: &Configuration,
         kept: Option<NodeId>,
@@ -330,7 +329,7 @@ impl RaftMembers {
     }
 }
 
-/// Rounds after which a node that still lags is given up.
+/// The number of catch-up rounds after which a promotion is abandoned.
 const ROUNDS_MAX: u32 = 100;
 
 /// The longest that one round may take.
@@ -340,13 +339,13 @@ const ROUND_MAX: Duration = Duration::from_secs(50);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CatchUp {
     Waiting,
-    /// The change entry: the node is up to date, or nearly.
+    /// The node has caught up, or nearly, so the change can be proposed.
     Ready,
-    /// The node must be given up.
+    /// The promotion must be abandoned.
     TooSlow,
 }
 
-/// A node on its way to become a voter.
+/// The progress of a node that catches up in order to become a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Promotion {
     pub(super) id: NodeId,
@@ -358,20 +357,20 @@ pub(super) struct Promotion {
 }
 
 impl Promotion {
-    /// Round 1, whose aim is the present end of the log.
+    /// Starts the first round, whose target is the current end of the log.
     pub(super) fn new(id: NodeId, last: Index, now: Time) -> Self {
         Self { id, round: 1, target: last, since: now, busy: (now, Index(0)) }
     }
 
-    /// The node gets a snapshot, or with `stored` the entries behind one. That takes as long as the databases are large,
-    /// and would have to begin anew: the time does not count.
+    /// Notes that the node is receiving a snapshot or, if `stored` is set, the entries after one. This time does not
+    /// count towards the timeout, because it grows with the databases and a new attempt would start from scratch.
     pub(super) fn handle_snapshot(&mut self, stored: Option<Index>, now: Time) {
         if stored.is_none_or(|stored| stored > self.busy.1) {
             self.busy = (now, stored.unwrap_or(self.busy.1));
         }
     }
 
-    /// The node stores the log up to `stored` of `last`.
+    /// Decides the next step, given that the node has stored up to `stored` and the leader's log ends at `last`.
     pub(super) fn handle_progress(
         &mut self,
         stored: Index,

@@ -1,9 +1,8 @@
 //! Membership changes, promotions and transfers of leadership.
 //!
-//! A change is one entry with the complete next configuration. It is in force here from its append on. It is
-//! refused while another change is not committed, during a promotion or transfer, and before an entry of this
-//! leader's own term is committed. The last rule closes the known hole of single-server changes across leader
-//! changes.
+//! A change is one entry with the complete next configuration, and takes effect on the leader when it is appended. It
+//! is refused while another change is uncommitted, during a promotion or transfer, and until the leader has committed
+//! an entry of its own term. The last rule fixes Raft's known safety bug with single-server changes across terms.
 
 use super::leader::Leadership;
 use super::membership::{self, CatchUp, ChangeError, Promotion, transfer_target};
@@ -55,7 +54,7 @@ pub enum Started {
 struct Transfer {
     target: NodeId,
     until: Time,
-    /// Until this time at most, the order to take over waits for the voters to confirm their release.
+    /// `TimeoutNow` waits for the voters to confirm the release of their promises, but no longer than until this time.
     releases_until: Option<Time>,
 }
 
@@ -95,8 +94,8 @@ impl PendingChanges {
         lags
     }
 
-    /// Ends the promotion if its node has caught up, or is too slow (the error). Not during a transfer: nothing may be
-    /// proposed then, and most transfers end with this leadership.
+    /// Ends the promotion if its node has caught up, or with an error if it is too slow. It does nothing during a
+    /// transfer, when nothing may be proposed and leadership is likely to end anyway.
     pub(super) fn poll_promotion(
         &mut self,
         replica: &RaftReplica,
@@ -151,7 +150,7 @@ impl PendingChanges {
             transfer.releases_until = Some(now.after(replica.config().heartbeat));
             return;
         }
-        // A voter that is down would make a majority that gives no votes.
+        // Count only responsive voters, since one that is down cannot vote for the target.
         let is_free = |id| leadership.is_some_and(|it| it.is_free(id) && it.is_up(replica, id, now));
         if replica.config().reads == Reads::Quorum
             || now >= until

@@ -1,7 +1,7 @@
 //! Outbound messages: raft-rs's messages, translated for the peer protocol.
 //!
-//! The messages of a Ready are translated at once, while the log is as they describe it; those that wait for
-//! the disk wait translated. A leader's own messages are in `leader`.
+//! A Ready's messages are translated immediately, while the log still matches them, even if they then have to wait for
+//! the disk. A leader's messages are translated in `leader`.
 
 use raft::eraftpb::{Message as RaftMessage, MessageType};
 
@@ -10,7 +10,7 @@ use super::replica::RaftReplica;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendResult, Message, RequestVote, VoteResult};
 
-/// The mark of raft-rs on votes asked for by a leader that hands over.
+/// The context with which raft-rs marks the vote requests of a leadership transfer.
 pub(super) const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
 /// A message on its way out.
@@ -60,7 +60,8 @@ fn translate_one(me: NodeId, message: &RaftMessage, installing: bool) -> Option<
             term,
             rejected: if message.reject { index.0 } else { 0 },
             last_index: match message.reject {
-                // As in answers to read-index probes: the leader takes another index for the end of the installation.
+                // Report 0, as for read-index probes. Any other index would make the leader think that the installation
+                // has ended.
                 true if installing => Index(0),
                 true => Index(message.reject_hint),
                 false => index,

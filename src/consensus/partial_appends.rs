@@ -1,15 +1,15 @@
 //! Partial appends: those that end before the first entry of the leader's term. Only nodes of this library get them.
 //!
-//! A node of the C library acknowledges the end of its whole log, and takes all of that as committed up to the
-//! leader's commit index. Behind a partial append its log may hold entries that the leader does not have. So after
-//! an election it gets all that it lacks in one message (I1), which is in the memory of both nodes: up to 500 MiB.
+//! A C node acknowledges the end of its whole log, and treats all of it as committed up to the leader's commit index.
+//! But beyond a partial append, its log may hold entries that the leader lacks. So after an election, it is sent all
+//! missing entries in one message (I1), which takes up to 500 MiB of memory on both nodes.
 //!
 //! A node of this library acknowledges the end of the append, and says so in each answer (`AppendResult::EXACT`).
 //! It gets old entries like new ones, a few MiB at a time.
 //!
-//! At any moment it may be restarted on the C library, which then gets what was meant for it. Hence:
+//! Such a node may be restarted on the C library at any time, which then receives the partial appends. Hence:
 //! - a partial append carries no commit index beyond its own end;
-//! - other acknowledgements of a peer that was sent one count only after a handshake (`known_peers`).
+//! - once a peer was sent a partial append, its C-style acknowledgements count only after a handshake (`known_peers`).
 
 use crate::base::Index;
 use crate::codec::peer::AppendEntries;
@@ -29,7 +29,7 @@ pub(super) fn withholds_commit(append: &AppendEntries) -> bool {
     append.is_partial() && (!append.entries.is_empty() || append.commit == Index(0))
 }
 
-/// An entry that the sender of this append is known to have: the last committed one, or one behind a partial append.
+/// An index that the sender is known to have: its commit index, or the entry that follows a partial append.
 pub(super) fn announced_by(append: &AppendEntries) -> Index {
     let end = append.entries.last().map_or(append.prev_index, |last| last.index);
     if withholds_commit(append) { Index(end.0.saturating_add(1)) } else { append.commit }

@@ -1,7 +1,7 @@
-//! The follower's side of a leader lease: its promise to help elect no other leader for a while.
+//! The follower's side of a leader lease: its promise not to help elect another leader for a while.
 //!
-//! While promised, a node grants no vote or pre-vote, whatever the request's flags, starts no election, and ignores
-//! an order to take over. The promise runs on the clock, not on ticks, which come in bursts after a pause.
+//! While the promise holds, the node grants no vote or pre-vote, whatever the request's flags. It also starts no
+//! election and ignores `TimeoutNow`. The promise is timed by the clock, because ticks come in bursts after a pause.
 //!
 //! Promises are not stored. Instead none is longer than [`limits::PROMISE_MAX`], and every start counts as a promise
 //! of that length, whatever the node's settings and log are now.
@@ -21,7 +21,7 @@ use super::{Reads, lease};
 use crate::base::{Index, NodeId, Term, Time, limits};
 use crate::codec::peer::{AppendEntries, AppendResult, LeaseRequest, LeaseTag};
 
-/// The time until which this node helps elect no leader.
+/// The time until which this node must not help to elect a leader.
 #[derive(Debug, Default)]
 pub(super) struct Promise {
     /// The end of what an earlier process may have promised.
@@ -29,7 +29,7 @@ pub(super) struct Promise {
     made: Time,
     /// The end of the read leases that this node has granted as leader. No other node releases it from those.
     granted: Time,
-    /// Once the node stops: the number of its request to be freed. It promises nothing more.
+    /// Set once the node is stopping: the random number in its request to be released. It makes no further promises.
     withdrawal: Option<u32>,
 }
 

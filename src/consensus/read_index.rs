@@ -1,19 +1,19 @@
 //! Read index: confirms that this node still led after a read had arrived, for linearizable reads.
 //!
-//! A *read-index probe* is an append without entries after an index that exists nowhere. Every node answers a probe at
-//! once with a refusal of exactly that number: "after you sent this I was still in your term". Reads that wait
-//! form a batch and share one round: one probe to each voter, with a number that no probe had before, sent
-//! after the last read of the batch had arrived. The round ends once a majority has answered that number or a
-//! later one, in the configuration in force *and* in the committed one. Then no other leader can have
-//! acknowledged anything before the batch arrived that is not in this log: any majority that elects one
-//! contains a node that answered, and does so later. No clock is involved, and answers are told apart by
-//! their numbers alone, never by their order.
+//! A *read-index probe* is an empty append whose previous index exists in no log. Every node immediately rejects it
+//! with that same index, which proves that the node was still in the leader's term after the probe was sent.
 //!
-//! Right after a confirmed round, the next one asks only a majority, chosen from the nodes that answered it:
-//! each message costs both nodes a wake-up. If they are silent for a moment all voters are asked.
+//! Waiting reads form a batch that shares one *round*. After the batch's last read has arrived, each voter is sent a
+//! probe with a new number. The round ends once a majority has answered that number or a later one, both in the
+//! configuration in force and in the committed one. Any majority that elects another leader includes one of those
+//! nodes, and so elects it later. Hence this log has every write that was acknowledged before the batch arrived. No
+//! clock is involved, and responses are matched by number, never by order.
 //!
-//! If a round is not over after a few heartbeats although this node still leads, an entry of its own confirms
-//! the round: perhaps some nodes do not know probes.
+//! Right after a confirmed round, the next one asks only a majority, chosen from the nodes that responded, because each
+//! message wakes up both nodes. If they do not respond promptly, all voters are asked.
+//!
+//! If a round is still open after a few heartbeats, the leader confirms it by committing a barrier instead, in case
+//! some nodes do not answer probes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,8 +40,8 @@ pub struct ReadIndexId(pub u64);
 #[derive(Debug)]
 pub(super) struct ReadIndexRounds {
     term: Term,
-    /// The index in probe number 0. Random, so that the probes of other leaderships are different; and low enough
-    /// that no leadership comes to the end of the indexes.
+    /// The index of probe number 0. It is random, so that other leaderships use different indexes, and low enough never
+    /// to overflow.
     base: u64,
     /// The number of the newest probe.
     seq: u64,
@@ -71,7 +71,7 @@ struct Round {
 
 impl ReadIndexRounds {
     pub(super) fn new(term: Term, random: u64) -> Self {
-        // Up to a quarter of all indexes: as many are left above.
+        // The offset is at most a quarter of the index range, which leaves as much again for probe numbers.
         let base = READ_PROBES_FROM + (random >> 2);
         Self { term, base, seq: 0, answered: BTreeMap::new(), round: None, waiting: None, confirmed: None }
     }
@@ -118,7 +118,7 @@ impl ReadIndexRounds {
         Some(seq)
     }
 
-    /// Replication to this node begins anew: its earlier answers count no more.
+    /// Replication to this node starts over, so its earlier responses no longer count.
     pub(super) fn handle_added(&mut self, id: NodeId) {
         self.answered.remove(&id);
     }

@@ -2,7 +2,7 @@
 //!
 //! | Rule | Where |
 //! |---|---|
-//! | 1. A follower asks only while it has readers. It counts the lease from its request, and a tenth less. | `holder` |
+//! | 1. A follower asks only while it has readers. It times the lease from its request, and subtracts a tenth. | `holder` |
 //! | 2. A lease ends with the leader's own at the latest. Until then the leader helps elect nobody. | `grants`, `promise` |
 //! | 3. Meanwhile the leader commits only what the holder has acknowledged. A grant names the leader's last entry. | `commit_gate` |
 //! | 4. A read includes that entry, and all that the holder has acknowledged. | `holder` |
@@ -10,9 +10,9 @@
 //! | 6. An append without an offer revokes the lease. No promise is released while a lease may hold. | `grants` |
 //! | 7. A holder for which commits wait most of the time, or once for long, gets no offer until it keeps up. | `pace` |
 //!
-//! There is no offer during a change of members, so a holder gives its lease up before it acknowledges the change. A
-//! lease therefore overlaps one change at most, whose majorities still meet the one that has promised. Leases need three
-//! voters: with two, that change could leave an only voter, which leads right after a restart.
+//! Leases are not offered during a membership change, so a holder gives up its lease before it acknowledges the change.
+//! A lease therefore overlaps at most one change, whose majorities still intersect the majority that has promised.
+//! Leases need three voters: with two, that change could leave a sole voter, which leads right after a restart.
 
 mod grants;
 mod holder;

@@ -1,10 +1,9 @@
-//! Ready handling: what of raft-rs's Ready goes to the disk, and what waits until the disk has answered.
+//! Handles raft-rs's Ready: which parts are written to disk, and which must wait until that write is durable.
 //!
-//! The order per Ready: a leader's messages, the work for the disk, committed entries. What depends on
-//! persistence waits in [`Outstanding`]. Two rules go beyond raft-rs's own:
-//! - a leader's messages wait too while its term and vote are not durable. Only a voter that won without
-//!   asking another node can be in this state. If it crashed it would lead the same term again, with other
-//!   entries;
+//! Each Ready yields a leader's messages, then the disk write, then committed entries. Anything that depends on the
+//! write waits in [`Outstanding`]. Two rules go beyond those of raft-rs:
+//! - even a leader's messages wait until its term and vote are durable. This affects only a sole voter, which wins
+//!   without asking anyone. After a crash it could otherwise lead the same term again, with different entries;
 //! - a Ready without work for the disk counts as persisted only after those before it.
 
 use std::collections::VecDeque;
@@ -45,7 +44,7 @@ pub(super) struct Completion {
     /// raft-rs's number of the Ready; 0 when raft-rs knows nothing of this work.
     number: u64,
     messages: Vec<OutboundMessage>,
-    /// Configurations that a follower takes over.
+    /// Configurations that take effect on a follower once the write is durable.
     changes: Vec<(Term, Placed)>,
     /// The last entry that is written.
     last: Option<Index>,
@@ -62,10 +61,10 @@ pub(super) enum Next {
     Wait,
 }
 
-/// A Ready whose work for the disk, or that of one before it, is not done.
+/// A Ready that waits for its own disk write, or for an earlier one.
 #[derive(Debug, Default)]
 struct Outstanding {
-    /// The work for the disk; `None` when there is none.
+    /// The ticket of its write, or `None` if it writes nothing.
     ticket: Option<u64>,
     /// The first index that is written or cut off.
     first: Option<Index>,
@@ -73,7 +72,7 @@ struct Outstanding {
     completion: Completion,
 }
 
-/// Requests to the disk that are not answered.
+/// Tracks outstanding disk writes, and the messages that wait for them.
 #[derive(Debug)]
 pub(super) struct Persistence {
     tickets: u64,
@@ -81,9 +80,9 @@ pub(super) struct Persistence {
     /// Term and vote that are stored, or will be once all tickets are done. `None`: not known, after a
     /// failure.
     metadata: Option<(Term, NodeId)>,
-    /// The log on disk may hold lost entries from this index on, or half of what was to be cut off.
+    /// From this index on, the log on disk may hold lost entries, or the remains of an incomplete truncation.
     lost_from: Option<Index>,
-    /// The last entry of work that is done and that raft-rs does not know of: the entry is about to be cut off.
+    /// The last entry of a completed write that was not reported to raft-rs, because it is about to be truncated.
     withheld: Option<Index>,
     /// The first entry after a bootstrap, which is on disk already.
     bootstrap_entry: Option<(Index, Term)>,
@@ -113,7 +112,7 @@ pub(super) fn take_ready(replica: &mut RaftReplica) -> Option<Taken> {
         let vote = (Term(raft.term), NodeId(raft.vote));
         Some(Taken { messages, writes: Writes { number, leads, vote, installed, appended }, committed })
     })??;
-    // raft-rs keeps its peers in a hash map; the order per peer stays.
+    // Sort for determinism, since raft-rs keeps its peers in a hash map. The stable sort keeps each peer's order.
     taken.messages.sort_by_key(|message| message.to);
     Some(taken)
 }
@@ -152,8 +151,8 @@ impl Persistence {
         }
     }
 
-    /// Returns the messages of a Ready that may leave at once, and the step after sending them. `installing`: a
-    /// snapshot replaces the whole log before this work reaches the disk.
+    /// Returns the messages of a Ready that may be sent at once, and the step that follows. `installing` means that a
+    /// snapshot will replace the whole log before this write reaches the disk.
     pub(super) fn handle_ready(
         &mut self,
         replica: &mut RaftReplica,
@@ -230,8 +229,8 @@ impl Persistence {
         self.tickets
     }
 
-    /// The oldest Ready, if it is done now that `ticket` is durable. Readies behind the ticket that need no disk are
-    /// done as well.
+    /// Pops the oldest Ready if it is complete now that `ticket` is durable. That includes Readies that directly follow
+    /// the ticket and write nothing.
     pub(super) fn pop_done(&mut self, ticket: u64) -> Option<Completion> {
         if self.outstanding.front()?.ticket.is_some_and(|own| own > ticket) {
             return None;
@@ -241,9 +240,9 @@ impl Persistence {
 
     /// Tells raft-rs that a Ready is done. Returns the messages that have waited for the Ready.
     pub(super) fn complete(&mut self, replica: &mut RaftReplica, work: Completion) -> Vec<OutboundMessage> {
-        // A later request may cut these entries off again, and bring others whose last one has the same index
-        // and term. raft-rs compares only that one, and would take those for durable. So the acknowledgement
-        // waits, and their own covers both.
+        // A later write may replace these entries with others that end at the same index and term. raft-rs compares
+        // only the last entry, and would consider the new ones durable. So this write is not reported, and the later
+        // one's report covers both.
         let cut_off = self.cuts_off(work.last);
         replica.call("persisted", |raw| {
             if !cut_off {
@@ -286,19 +285,18 @@ impl Persistence {
         self.outstanding.iter().any(|work| work.ticket == Some(ticket))
     }
 
-    /// The term that is stored, if it is the last that was to be stored.
+    /// The stored term, or `None` if it is unknown or a write of the term and vote is outstanding.
     pub(super) fn durable_term(&self) -> Option<Term> {
         if self.stores_metadata() { None } else { self.metadata.map(|(term, _)| term) }
     }
 
-    /// Whether a leader's messages have to wait: its term is not durable, or others wait that came before
-    /// them.
+    /// Whether a leader's messages must wait, because its term is not durable or earlier messages are still held.
     fn holds_back(&self) -> bool {
         self.stores_metadata() || self.outstanding.iter().any(|work| !work.completion.messages.is_empty())
     }
 
-    /// Whether unfinished work begins at or before the entry `last`, or at or before the last one that was
-    /// written and withheld. raft-rs takes all work before an acknowledged one for done as well.
+    /// Whether an outstanding write overwrites the entry `last` or, without one, the withheld entry. The latter matters
+    /// because raft-rs treats a reported write as completing all earlier ones.
     fn cuts_off(&mut self, last: Option<Index>) -> bool {
         let last = last.or(self.withheld);
         let firsts = self.outstanding.iter().filter_map(|work| work.first);
@@ -311,7 +309,8 @@ impl Persistence {
         self.outstanding.iter().any(|work| work.stores_metadata)
     }
 
-    /// Forgets all work: it failed. Returns the lowest index that it would have written or cut off.
+    /// Forgets all outstanding writes after a failure. Returns the lowest index that they would have written or
+    /// truncated.
     pub(super) fn abandon(&mut self) -> Option<Index> {
         let first = self.outstanding.iter().filter_map(|work| work.first).min();
         if self.stores_metadata() {

@@ -1,8 +1,8 @@
 //! Terms and elections after a recovery.
 //!
-//! A recovery appends a configuration whose term is always 1, as in the C library. That defeats Raft's comparison of logs, and
-//! the members that it left out may have seen later elections than the survivors. So a recovered log goes on in a term far
-//! above all earlier ones, and votes by its own rule until it has a leader.
+//! A recovery appends a configuration whose term is always 1, as in the C library. That breaks Raft's comparison of
+//! logs, and the excluded members may have seen later elections than the survivors. So a recovered node jumps to a term
+//! far above all earlier ones, and uses special voting rules until it has a leader.
 
 use std::collections::BTreeSet;
 
@@ -12,24 +12,24 @@ use super::replica::RaftReplica;
 use crate::base::{Index, NodeId, Term};
 use crate::codec::peer::RequestVote;
 
-/// More elections than a member can have missed.
+/// A recovery raises the term to the next multiple of this, which is more elections than a member can have missed.
 const TERM_STEP: u64 = 1_000_000;
 
 /// The term of every recovery's entry.
 const RECOVERY_TERM: Term = Term(1);
 
-/// The term in which a recovered log with this highest term starts. It is rounded, so that members with unequal logs agree,
-/// and one that starts late deposes nobody.
+/// The starting term of a recovered log whose highest term is `highest`. It is rounded so that members with different
+/// logs agree on it, and one that starts late does not depose the leader.
 pub(super) fn first_term(highest: Term) -> Term {
     Term((steps(highest) + 1).saturating_mul(TERM_STEP))
 }
 
-/// How many recoveries have raised the terms up to this one.
+/// The number of recoveries that this term reflects.
 pub(super) fn steps(term: Term) -> u64 {
     term.0 / TERM_STEP
 }
 
-/// Whether a leader of this term goes on from a recovery, of which this log has no later entry.
+/// Whether `term` follows a recovery that is newer than all terms in this log.
 pub(super) fn is_after_log(replica: &RaftReplica, term: Term) -> bool {
     replica.log().is_some_and(|log| term >= first_term(log.highest_term()))
 }
@@ -45,12 +45,12 @@ pub(super) fn write_at_or_before(replica: &RaftReplica, end: Index) -> (Term, In
     (replica.term_at(index).unwrap_or_default(), index)
 }
 
-/// The index of the recovery with which the log ended when the node started, if it did.
+/// The index of the recovery entry, if the log ended with one when the node started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OwnRecovery(pub(super) Option<Index>);
 
 impl OwnRecovery {
-    /// Whether the log still ends with it. No leader has continued this log then.
+    /// Whether the log still ends with the recovery entry, which means that no leader has extended it.
     pub(super) fn ends_log(self, replica: &RaftReplica) -> bool {
         self.0 == Some(replica.last_index()) && self.is_in_log(replica)
     }
@@ -66,7 +66,7 @@ impl OwnRecovery {
     }
 }
 
-/// The votes of a log that ends with a recovery.
+/// The voting rules of a node whose log ends with a recovery entry.
 #[derive(Debug, Default)]
 pub(super) struct RecoveredVotes {
     recovery: OwnRecovery,
@@ -81,8 +81,8 @@ impl RecoveredVotes {
 
     /// Whether this candidate is denied the vote. Raft would grant it to almost any log.
     ///
-    /// A candidate whose terms have taken the step goes on from a recovery. Any other must be one of the recovery's voters,
-    /// and be recovered too or have this log's last write.
+    /// A candidate whose last term follows a recovery is acceptable. Any other must be a voter in the recovery's
+    /// configuration, and must either be recovered too or have this log's last write.
     pub(super) fn denies(&mut self, replica: &RaftReplica, request: &RequestVote) -> bool {
         self.behind.remove(&request.candidate);
         if !self.recovery.ends_log(replica) || is_after_log(replica, request.last_term) {
@@ -99,7 +99,8 @@ impl RecoveredVotes {
         is_behind
     }
 
-    /// Shows the last write to a voter that lacks it. It would refuse the recovery's term, and nobody could be elected.
+    /// For a voter that lacks this log's last write, puts that write into the request as the log's end. The voter would
+    /// reject the recovery entry's term of 1, and then nobody could be elected.
     pub(super) fn adjust_request(&self, replica: &RaftReplica, to: NodeId, request: &mut RequestVote) {
         if self.behind.contains(&to) && self.recovery.ends_log(replica) {
             (request.last_term, request.last_index) = last_write(replica);

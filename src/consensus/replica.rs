@@ -43,7 +43,7 @@ pub(super) struct RaftReplica {
     logger: Logger,
     election_timeout: SeededTimeout,
     configurations: ConfigurationTracker,
-    /// raft-rs was called since the last time when there was nothing to do.
+    /// raft-rs has been called since polling last found nothing to do.
     touched: bool,
     /// Followers get each new commit index at once, even without a change of members.
     commit_is_urgent: bool,
@@ -157,12 +157,12 @@ impl RaftReplica {
         let mut message = raft_message(MessageType::MsgAppendResponse, self.config.id, to, term);
         message.index = rejected;
         message.reject = true;
-        // For the present leader a refusal of index 0 looks like a success, one without content.
+        // To the current leader, a rejection of index 0 looks like a success, so it must acknowledge nothing.
         message.reject_hint = if rejected == 0 { 0 } else { self.last_index().0 };
         self.answer(message);
     }
 
-    /// Gives these features to the answer that `handle` puts into raft-rs's queue, and to no other.
+    /// Runs `handle`, and attaches `features` to the append responses that it queues in raft-rs.
     pub(super) fn answering_with<R>(&mut self, features: u64, handle: impl FnOnce(&mut Self) -> R) -> R {
         let all = self.has_bug(SeededBug::EchoInOtherAnswers);
         let queued = if all { 0 } else { self.raw().map_or(0, |raw| raw.raft.msgs.len()) };
@@ -179,7 +179,7 @@ impl RaftReplica {
         value
     }
 
-    /// Takes `from` for the leader of `term`, as after an append.
+    /// Accepts `from` as the leader of `term`, as an append would.
     pub(super) fn follow(&mut self, from: NodeId, term: Term) {
         self.call("follow", |raw| {
             let raft = &mut raw.raft;
@@ -205,7 +205,8 @@ impl RaftReplica {
         let Some(raw) = self.raw_mut() else { return };
         let elects = raw.raft.state != StateRole::Leader && raw.raft.election_elapsed + 1 >= timeout;
         if elects && !may_campaign {
-            // The silent leader's lease ends all the same, also with the shortest timeout: others need this vote.
+            // Still let raft-rs's leader lease expire, even with the shortest timeout, because other candidates need
+            // this vote.
             raw.raft.election_elapsed = timeout;
             return;
         }
@@ -269,7 +270,7 @@ impl RaftReplica {
         appended.ok_or(ConsensusError::Unavailable)?.ok_or(ConsensusError::NotLeader)
     }
 
-    /// Tells raft-rs that the entries up to `applied` are applied, as far as they are durable: it accepts no more.
+    /// Reports the applied index to raft-rs, capped at the durable commit index, since raft-rs accepts nothing higher.
     pub(super) fn advance_applied(&mut self, applied: Index) {
         let Index(index) = applied.min(self.durable_commit_index());
         self.call("applied", |raw| {
@@ -346,10 +347,10 @@ impl RaftReplica {
     /// Replaces log and configurations by a snapshot. Returns whether raft-rs accepted the snapshot.
     pub(super) fn replace_log(&mut self, meta: SnapshotMeta) -> bool {
         let index = meta.index;
-        // raft-rs ignores a snapshot without this node, as it is for one that is being promoted.
+        // raft-rs ignores a snapshot whose configuration lacks this node, which is the case while it is being promoted.
         let members = RaftMembers::of(&meta.configuration, Some(self.config.id), None);
-        // Before raft 0.17 a snapshot carried the newest configuration, even one of an entry behind it: that
-        // entry comes again.
+        // Before C raft 0.17, a snapshot carried the newest configuration, even from an entry after the snapshot. That
+        // entry will be received again.
         let placed_at = meta.configuration_index.min(index);
         let placed = Placed { configuration: meta.configuration.clone(), index: placed_at };
         let members = conf_state(&members);

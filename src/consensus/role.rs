@@ -1,6 +1,7 @@
-//! The role that the caller sees: raft-rs's, except that the only voter goes on leading for readers on a full disk.
+//! The role that the caller sees. It is raft-rs's role, except that a sole voter with a full disk still serves reads as
+//! the leader.
 //!
-//! The rules for a full disk stand in the description of [`super`].
+//! The documentation of [`super`] has the rules for a full disk.
 
 use raft::StateRole;
 
@@ -23,15 +24,15 @@ impl ElectionState {
 
 #[derive(Clone, Copy, Debug)]
 struct DiskFull {
-    /// Set while this node goes on as leader for readers. It serves them once it has applied its log up to
-    /// here, which is the end of the log.
+    /// The last index of the log, set while this node still acts as the leader for reads. It serves them once that
+    /// entry is applied.
     leads: Option<Index>,
     retry_at: Time,
     /// The ticket whose success ends the disk-full state.
     trial: Option<u64>,
 }
 
-/// See the module's description.
+/// The role last announced to the caller, and the disk-full state.
 #[derive(Debug)]
 pub(super) struct VisibleRole {
     announced: ElectionState,
@@ -107,7 +108,7 @@ impl VisibleRole {
         Some(Effect::OutOfSpace { lost_from })
     }
 
-    /// There may be disk space again. Returns whether to campaign, which tries the disk with `next_ticket`.
+    /// There may be disk space again. Returns whether to campaign, whose write, `next_ticket`, then tests the disk.
     pub(super) fn handle_space_available(&mut self, next_ticket: u64) -> bool {
         let Some(disk_full) = &mut self.disk_full else { return false };
         if disk_full.leads.is_none() {
@@ -159,7 +160,7 @@ impl VisibleRole {
         self.disk_full.is_some()
     }
 
-    /// Whether the disk is full, and this node goes on as leader for readers.
+    /// Whether the disk is full, but this node still acts as the leader for reads.
     pub(super) fn leads_for_readers(&self) -> bool {
         self.disk_full.is_some_and(|disk_full| disk_full.leads.is_some())
     }

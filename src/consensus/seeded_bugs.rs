@@ -18,13 +18,13 @@ pub enum SeededBug {
     UncappedMatch,
     /// A configuration is in force once it is committed.
     LateConfiguration,
-    /// Votes leave before they are durable.
+    /// Votes are sent before they are durable.
     EarlyVotes,
     /// Snapshots carry the configuration in force.
     UncommittedSnapshot,
     /// The log is compacted while a peer that installs a snapshot needs it.
     ForgottenTail,
-    /// Pauses between snapshots that leadership's end cuts short never end.
+    /// A pause between snapshots never expires if the leadership ends during it.
     #[cfg(test)]
     LastingPause,
     /// A follower that receives a leader's message counts as up to date, whatever it has applied.
@@ -43,11 +43,11 @@ pub enum SeededBug {
     LeaseByTicks,
     /// A tag of another leader or term counts.
     UncheckedTag,
-    /// A follower promises for the time that its own settings give.
+    /// A follower takes the length of its promise from its own settings, not from the tag.
     OwnPromiseLength,
     /// A release counts although the log has grown since.
     LateRelease,
-    /// The leader goes on using promises that it has released.
+    /// The leader keeps relying on promises that it has released.
     LeaseDuringTransfer,
     /// After a failed transfer the lease resumes without a new entry.
     NoBarrierAfterTransfer,
@@ -65,7 +65,7 @@ pub enum SeededBug {
     ProvisionalEnd,
     /// A confirmation counts for later transactions of the connection, too.
     LastingConfirmation,
-    /// An overtaken transaction goes on without a check of its reads.
+    /// A transaction continues without revalidating its reads after another one has committed.
     UncheckedReads,
     /// A leader counts itself towards a majority before its own sync.
     UnsyncedLeaderCounts,
@@ -77,7 +77,7 @@ pub enum SeededBug {
     UncomparedHistories,
     /// A node takes messages that are meant for another one.
     UncheckedReceiver,
-    /// A node takes any difference from a leader's log for a write that the leader lacks.
+    /// A node treats any difference from a leader's log as a write that the leader lacks.
     BarriersCountAsWrites,
     /// A node drops writes for another history's leader without a copy, as up to release 7.
     DroppedWithoutCopy,

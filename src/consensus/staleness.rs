@@ -3,14 +3,13 @@
 //!
 //! Each message of the leader carries its commit index. Once that is applied here, the applied state is as
 //! new as the message. Two cases would make it look newer than it is, and are handled:
-//! - a new leader may not know yet what earlier leaders have committed. So an entry of its own term has to be
-//!   applied; all that was committed before stands in front of it. A leader without other voters knows
-//!   everything once its log is committed;
-//! - after a pause of this process or of the network, messages arrive at once that lay in a buffer. So the
-//!   first ones after a silence do not count.
+//! - a new leader may not yet know what earlier leaders have committed. So an entry of its own term must be applied,
+//!   since all earlier commits precede it. A sole voter knows everything once its whole log is committed;
+//! - after a pause of this process or the network, old buffered messages arrive in a burst. So the first messages after
+//!   a silence do not count.
 //!
-//! Not detected: a message that took less than an election timeout, and a leader that was replaced and
-//! notices it after an election timeout.
+//! Two cases are not detected: a message delayed by less than an election timeout, and a deposed leader during the
+//! election timeout that it takes to notice.
 
 use std::time::Duration;
 
@@ -39,8 +38,8 @@ pub(super) struct Staleness {
     counts_from: Time,
     /// The term of the last message's leader, and its commit index.
     commit: (Term, Index),
-    /// The sample under way, one at a time: while entries are being applied later messages would only delay
-    /// it.
+    /// The sample that waits for its commit index to be applied. Replacing it with each later message would only
+    /// postpone that.
     sample: Option<Sample>,
     fresh_at: Option<Time>,
 }
@@ -89,7 +88,7 @@ impl Staleness {
             self.counts_from = sample.at.after(rest);
         }
         self.heard = Some(sample.at);
-        // A message of an older connection is late.
+        // A delayed message from an older connection must not lower the commit index.
         self.commit = match self.commit {
             (term, commit) if term == sample.term => (term, commit.max(sample.commit)),
             _ => (sample.term, sample.commit),

@@ -12,7 +12,7 @@ use super::{Config, Restored};
 use crate::base::{EntryKind, Index, NodeId, Role, Term, limits};
 use crate::codec::membership::Configuration;
 
-/// What the rest of the node takes over from the data directory.
+/// The state from the data directory that the other parts of `Consensus` start with.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Start {
     /// The term and vote on disk.
@@ -22,7 +22,7 @@ pub(super) struct Start {
     pub(super) raised: bool,
     /// The databases hold the entries up to here.
     pub(super) applied: Index,
-    /// On a bootstrap start: the entry that the log has already, in place of raft-rs's first.
+    /// After a bootstrap: the entry already on disk, which stands in for the first entry that raft-rs appends.
     pub(super) bootstrap_entry: Option<(Index, Term)>,
     pub(super) recovery: OwnRecovery,
 }
@@ -118,7 +118,8 @@ fn hard_state(log: &LogView, restored: &Restored, id: NodeId) -> (HardState, boo
     let commit = if covered > Index(0) { covered } else { Index(1).min(Index(log.last())) };
     let highest =
         restored.snapshot.as_ref().map_or(Term(0), |snapshot| snapshot.term).max(log.highest_term());
-    // A spare gets no entries, so its recovery may be years old. With the step, its promotion would depose the leader.
+    // A spare gets no entries, so its recovery may be years old. If it raised its term, promoting it would depose the
+    // leader.
     let is_spare = restored.configuration.get(id).is_none_or(|own| own.role == Role::Spare);
     let highest =
         if restored.ends_with_recovery && !is_spare { recovery::first_term(highest) } else { highest };

@@ -7,7 +7,7 @@ use raft::{RawNode, StateRole};
 use super::log_view::LogView;
 use crate::base::{Prng, Time};
 
-/// The latest time that the caller has named, and the ticks up to that time.
+/// The latest time that the caller has reported, and the schedule of ticks.
 #[derive(Debug)]
 pub(super) struct Clock {
     now: Time,
@@ -27,7 +27,7 @@ impl Clock {
         self.now
     }
 
-    /// The next tick is being worked off.
+    /// Consumes one tick.
     pub(super) fn take_tick(&mut self) {
         self.next_tick = self.next_tick.after(self.tick);
     }
@@ -55,8 +55,8 @@ pub(super) fn tick_length(heartbeat: Duration) -> Duration {
     (heartbeat / 5).max(Duration::from_millis(1))
 }
 
-/// The election timeout in ticks, drawn from our own generator. raft-rs draws one from the system's at each
-/// role change; ours replaces it after every call.
+/// The randomised election timeout in ticks, drawn from the node's seeded generator. raft-rs draws its own from system
+/// randomness at each role change, so this one overwrites it after every call.
 #[derive(Debug)]
 pub(super) struct SeededTimeout {
     prng: Prng,

@@ -1,17 +1,16 @@
 //! Requests for votes, and their answers.
 //!
-//! Pre-votes are answered here alone, by the C library's rules: the answer echoes the term of the request and
-//! changes nothing. raft-rs refuses one that the C library grants, and must: the node voted in term T, and
-//! the request is about T. If it voted for itself and has the shorter log, neither node could ever be
-//! elected.
+//! Pre-votes are answered here, not by raft-rs, following the C library's rules: the response echoes the request's term
+//! and changes no state. raft-rs would refuse a pre-vote for term T if the node has already voted in T, but it must be
+//! granted. Otherwise, if the node voted for itself and has the shorter log, neither node could ever be elected.
 //!
-//! A node grants votes whatever its own role is. The C library's stand-bys and spares refuse. So its cluster
-//! has no leader for ever if its only voter fails between appending the entry that makes a second voter and
-//! sending it: the first needs the vote of the second, which does not know that it has one. Granting is safe:
-//! a vote counts only if the candidate's configuration says so, and is given once per term.
+//! A node grants votes whatever its own role is, whereas the C library's stand-bys and spares refuse. A C cluster is
+//! therefore leaderless for ever if its sole voter fails between appending and sending the entry that promotes a second
+//! voter: the first needs the vote of the second, which does not know that it is a voter. Granting is safe, because a
+//! vote counts only if the candidate's configuration says so, and is cast once per term.
 //!
-//! A node with an empty log grants none. It catches up before it becomes a voter, so a candidate that counts on it
-//! knows it from before its directory was emptied, and may itself have been replaced long ago.
+//! A node with an empty log grants no votes. Nodes catch up before they become voters, so a candidate that counts on
+//! this one knew it before its directory was emptied, and may itself have been replaced long ago.
 //!
 //! A node whose disk has lost entries votes as if it had them. It votes for no candidate that lacks them, and
 //! asks for no votes until a leader has sent them again.
@@ -35,13 +34,13 @@ use crate::codec::peer::{AppendEntries, RequestVote, TimeoutNow, VoteResult};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeaderLoss {
     Handover,
-    /// Its connections have ended, or it was this node's own.
+    /// The leader's connections closed, or this node was the leader.
     #[default]
     Closed,
     Silence,
 }
 
-/// This node's part in elections: a promise delays them, and doubts about the leader bring them forward.
+/// This node's part in elections. A promise delays them, and quick failover starts them early.
 ///
 /// In all methods, `installing` says that a snapshot is being installed, and `settled` that the rest of the node
 /// allows an election.
@@ -195,12 +194,14 @@ impl Elections {
         let lacking = self.recovered.denies(replica, &request) || may_lack_entries(replica, &request);
         let disrupts = request.disrupt_leader && replica.has_bug(SeededBug::DisruptWhilePromised);
         let promised = self.promise.holds(now) && !disrupts;
-        // An only voter has nobody to hand over to. If it is an old copy, it must still lead when the real leader's append comes.
+        // A sole voter has nobody to hand over to. If it is an old copy, it must still be leading when the real
+        // leader's append arrives.
         let is_handover = request.disrupt_leader && !(replica.leads() && replica.is_only_voter());
         let refused = foreign || lacking || stale || promised || installing || (has_leader && !is_handover);
         if request.pre_vote {
             let granted = !refused && raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
-            // Without a leader nobody else tells a stale candidate the term, and it may be the only one to win.
+            // Without a leader, nothing else would inform a stale candidate of the term, and it may be the only one
+            // that can win.
             let told = if has_leader { request.term } else { request.term.max(term) };
             let mut answer = raft_message(MessageType::MsgRequestPreVoteResponse, me, from, told);
             answer.reject = !granted;
@@ -258,7 +259,7 @@ impl Elections {
                 return;
             }
             if !result.granted && result.term <= asked {
-                // The echo of the requested term: no node has reached it.
+                // The response only echoes the requested term, which no node has reached, so raft-rs must not adopt it.
                 message.term = term.0;
             }
         } else if result.term < term {

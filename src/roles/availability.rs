@@ -7,15 +7,15 @@ use std::time::Duration;
 use super::{NodeMetadata, NodeView, RoleChange};
 use crate::base::{NodeId, Role, Time};
 
-/// For so many rounds, each a second or more, a failed promotion counts against its server.
+/// The number of rounds, each a second or more, for which a failed promotion counts against its server.
 const FAILURE_ROUNDS: u64 = 600;
 
-/// Keeps servers that answer requests, but cannot replicate, from being chosen for a vote again and again.
+/// Keeps servers that answer requests, but cannot replicate, from being chosen for promotion again and again.
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     /// The round of each server's last failed promotion.
     failed: BTreeMap<NodeId, u64>,
-    /// Those that do not answer the leader's appends. Spares get none.
+    /// Servers that do not answer the leader's appends. That includes spares, which are sent none.
     unheard: BTreeSet<NodeId>,
 }
 
@@ -32,10 +32,11 @@ impl Candidates {
         &self.unheard
     }
 
-    /// The servers for the plan of this round, in which those that are passed over refuse a vote.
+    /// Returns the servers for this round's plan. Those to be passed over are marked as never voting.
     ///
-    /// An unheard stand-by always is: in an idle cluster it would vote at once, and raise the majority without adding to
-    /// it. After a failed promotion a server is passed over until all other candidates have failed since.
+    /// A stand-by that does not answer appends is always passed over. In an idle cluster it would be promoted at once,
+    /// and raise the quorum without contributing to it. After a failed promotion, a server is passed over until all
+    /// other candidates have failed more recently.
     pub fn screen(&mut self, servers: &[NodeView], round: u64) -> Vec<NodeView> {
         self.failed.retain(|_, failed| round.saturating_sub(*failed) < FAILURE_ROUNDS);
         let is_fit = |it: &NodeView| {
@@ -60,9 +61,10 @@ impl Candidates {
 /// a load balancer would otherwise drop all of them for the loss of one voter.
 #[derive(Debug, Default)]
 pub(super) struct Replacements {
-    /// Added since the last check that all voters answered. One may join before the leader misses the voter.
+    /// Members added since the last check that all voters answered. One may join before the leader notices that a voter
+    /// is down.
     newcomers: BTreeSet<NodeId>,
-    /// They get a vote when the grace period ends.
+    /// Members that will become voters when the grace period ends.
     successors: BTreeSet<NodeId>,
     /// All voters answered at the last check. A new leader does not know yet.
     are_voters_up: bool,
@@ -93,7 +95,7 @@ impl Replacements {
     }
 }
 
-/// Removal of members that have been silent for a long time.
+/// Tracks since when each member has been silent, so that the leader can remove it after a long time.
 ///
 /// Invariant: the quorum never changes, since only members without a vote are removed.
 #[derive(Debug, Default)]
@@ -113,8 +115,8 @@ impl Silences {
         self.since = silent.map(|it| (it.id, self.since.get(&it.id).copied().unwrap_or(now))).collect();
     }
 
-    /// The member to remove. None is while a voter is down: the fault may be the network's, and any member that returns
-    /// could replace that voter.
+    /// Returns the member to remove, if any. Nobody is removed while a voter is down, because the network may be at
+    /// fault, and any member that returns could replace that voter.
     pub fn overdue(
         &self,
         servers: &[NodeView],

@@ -1,13 +1,13 @@
 //! Leader preference: what a node says about its wish to lead. `placement` has the leader's side.
 //!
-//! Only a former leader knows why it gave up leadership. So it is the one that keeps its successor from undoing that.
+//! Only a former leader knows why it gave up leadership, so it has to keep its successor from handing leadership back.
 
 use std::time::Duration;
 
 use crate::base::{NodeId, Term, Time};
 
-/// How long a node declines leadership after a fault made it hand over: at first, and at most. The time doubles, since
-/// a slow disk may show only under a leader's load.
+/// The initial and maximum time for which a node declines leadership after a fault made it hand over. The time doubles
+/// with each fault, since a slow disk may show only under a leader's load.
 const FAULT_PAUSES: (Duration, Duration) = (Duration::from_secs(3600), Duration::from_secs(24 * 3600));
 
 /// The operator's choice for one node. A greater value is a better leader.
@@ -34,11 +34,11 @@ impl LeadPreference {
     }
 }
 
-/// What a node tells the leader.
+/// What a node reports to the leader about its willingness to lead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeadWish {
     pub preference: LeadPreference,
-    /// It does not want the leadership back that it gave up.
+    /// The node has given up leadership, and does not want it back.
     pub declines: bool,
     /// The current leader, if this node transferred to it because a client named it.
     pub chosen_leader: Option<NodeId>,
@@ -53,7 +53,7 @@ pub enum TransferCause {
     AnyOther,
     /// A stop, or role management.
     Routine,
-    /// Such as a slow disk or a damaged database.
+    /// A fault, such as a slow disk or a damaged database.
     Fault,
 }
 

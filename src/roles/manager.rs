@@ -1,10 +1,9 @@
 //! Role manager: decides when to check the cluster, and makes one change after another.
 //!
-//! Only the leader does anything. It checks the cluster once a second. [`Effect::Ask`] requests the metadata
-//! of all servers, and [`Manager::handle_answers`] takes it. The resulting changes come out as
-//! [`Effect::Assign`], each after [`Manager::handle_ended`] for the one before. A server that does not respond
-//! is awaited for the grace period, counted by each leader anew. A check that changes no role may remove a silent
-//! member, or else move leadership.
+//! Only the leader acts. Once a second, [`Effect::Ask`] requests the metadata of all servers, which is passed to
+//! [`Manager::handle_answers`]. The resulting changes are emitted as [`Effect::Assign`], each after
+//! [`Manager::handle_ended`] for the previous one. An unresponsive server keeps its role for the grace period, which
+//! restarts with each new leader. A check that changes no role may remove a silent member, or else move leadership.
 //!
 //! Invariant: between an `Assign`, a `Resign` or a `Forget` and its end there is no other effect.
 
@@ -30,13 +29,13 @@ const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
 /// Time between two requests for the voters' reports, which cost more than metadata.
 const REPORTS_PERIOD: Duration = Duration::from_secs(10);
 
-/// The most that the time between two checks counts as observed. A check takes 6 s while a machine is off.
+/// The most by which one check advances the `observed` clock. A check takes 6 s while a machine is off.
 const OBSERVED_GAP_MAX: Duration = Duration::from_secs(7);
 
-/// What the operator has chosen beside the numbers of roles.
+/// The operator's settings for role management, other than the numbers of voters and stand-bys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RolePolicy {
-    /// How long a member may be silent before it is removed; `None` for ever.
+    /// How long a member may be silent before it is removed. With `None`, it is never removed.
     pub forget_after: Option<Duration>,
     pub lead: LeadPreference,
 }
@@ -106,7 +105,7 @@ enum State {
     Waiting(Time),
     /// Waits for metadata, until this time.
     Asking(Time),
-    /// Waits for the end of a change; these come next.
+    /// Waits for the current change to end, and holds the remaining ones.
     Changing(VecDeque<RoleChange>),
 }
 
@@ -171,17 +170,18 @@ impl Manager {
         self.seen.silences.handle_heard(id);
     }
 
-    /// The members that are not ready without a vote, since a voter is down or may be.
+    /// The members that must not report ready until they are voters, because a voter is or may be down.
     pub fn replacements(&self) -> impl Iterator<Item = NodeId> {
         self.seen.replacements.ids()
     }
 
-    /// Whether the replacements that an earlier leader has named must go on waiting.
+    /// Whether the replacements that an earlier leader has named must keep waiting.
     pub fn may_lack_voter(&self) -> bool {
         self.enabled && !self.seen.replacements.are_voters_up()
     }
 
-    /// Whether [`Effect::Ask`] is also to request the voters' reports. No voter is better than a preferred leader.
+    /// Whether [`Effect::Ask`] should also request the voters' reports. A preferred leader needs none, since no voter
+    /// can rank above it.
     pub fn wants_reports(&self, now: Time) -> bool {
         self.policy.lead < LeadPreference::Prefer && now >= self.seen.next_reports
     }
@@ -204,7 +204,7 @@ impl Manager {
         self.effects.clear();
     }
 
-    /// This node could not leave after [`Self::switch_off`], so role management goes on.
+    /// Resumes role management after [`Self::switch_off`], because this node could not leave.
     pub fn switch_on(&mut self, leading: bool, now: Time) {
         if self.enabled && self.state == State::Off {
             self.state = State::Following;
@@ -279,7 +279,7 @@ impl Manager {
         self.handle_ended(now);
     }
 
-    /// A client wants this node to go on leading. No preference counts until the next change of leader.
+    /// A client wants this node to remain the leader. Preferences are ignored until the leader changes.
     pub fn handle_chosen(&mut self) {
         self.seen.placement.handle_chosen();
     }
@@ -324,7 +324,7 @@ impl Manager {
             .map(Effect::Forget)
     }
 
-    /// Returns the servers whose grace period runs.
+    /// Records which servers are absent, and returns those that are still within their grace period.
     fn note_absences(&mut self, servers: &[NodeView], now: Time) -> BTreeSet<NodeId> {
         let before = std::mem::take(&mut self.seen.absent);
         for server in servers.iter().filter(|server| server.role != Role::Spare) {

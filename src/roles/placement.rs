@@ -1,7 +1,7 @@
 //! Leader placement: when a leader transfers leadership to a voter with a better [`LeadPreference`].
 //!
-//! Each such transfer goes to a strictly better voter, so they cannot go round by themselves. [`TransferBackoff`] limits them
-//! where something else keeps taking leadership from that voter.
+//! Each such transfer goes to a strictly better voter, so they cannot form a cycle on their own. [`TransferBackoff`]
+//! limits them if something else keeps taking leadership away from that voter.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(60), Duration::from_se
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterReport {
     pub wish: LeadWish,
-    /// It finds no problem in itself.
+    /// The voter reports no problems.
     pub is_healthy: bool,
     /// Differs after each restart, which may fall between two checks.
     pub instance: u64,
@@ -29,9 +29,9 @@ pub struct VoterReport {
 /// What one leader knows of the other voters.
 #[derive(Debug, Default)]
 pub(super) struct Placement {
-    /// Those that could lead, each with its last report and since when.
+    /// The voters that could lead, each with its last report and the time since which it has been healthy.
     healthy: BTreeMap<NodeId, (VoterReport, Time)>,
-    /// The former leader that says that a client has chosen this one.
+    /// The former leader, if it reports that a client chose the current one.
     chosen_through: Option<NodeId>,
     /// A client has named this leader itself.
     is_chosen: bool,

@@ -1,7 +1,7 @@
 //! Rules of role management: which servers change their role, and in which order.
 //!
-//! The order of promotion is the C library's, and C leaves the result alone, so a mixed cluster does not change
-//! its roles with each new leader. These rules differ:
+//! The order of promotion matches the C library's, and a C leader leaves the result unchanged, so a mixed cluster does
+//! not reassign roles with each new leader. These rules differ:
 //! - a voter loses its vote only while there are too many, so its replacement comes first. A voter that is down
 //!   costs nothing, and with its vote it can restore a majority when it returns;
 //! - an absent server keeps its role as long as it is awaited;
@@ -16,14 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{NodeMetadata, NodeView, RoleChange, Targets};
 use crate::base::{NodeId, Role};
 
-/// The changes that lead to the targets, to be made one after another. `awaited` are the servers that did not
-/// respond, but may be back soon. The others that did not respond are gone.
+/// Returns the changes that reach the targets, to be made in order. `awaited` holds the servers that did not respond
+/// but may be back soon. All other unresponsive servers count as *gone*.
 ///
 /// Missing voters are chosen from failure domains with few voters, with a low weight, stand-bys before spares.
 /// Surplus voters become spares: absent ones first, then in the opposite order, but never `me`, the leader. The
 /// same goes for stand-bys, except that one that is gone needs no replacement. No server appears twice.
 ///
-/// After each change, a majority of the voters is among the servers that responded, if that was so before.
+/// If a majority of the voters has responded, that remains true after each change.
 pub fn plan(
     servers: &[NodeView],
     awaited: &BTreeSet<NodeId>,
@@ -58,8 +58,8 @@ pub enum Resignation {
     Transfer,
 }
 
-/// What the leader `me` does about voters that must never vote, when [`plan`] has no change. The voters that remain have
-/// a majority among those that responded.
+/// Decides what the leader `me` does about voters that must never vote, when [`plan`] has no changes. A voter resigns
+/// only if a majority of the remaining voters has responded.
 pub fn resignation(servers: &[NodeView], me: NodeId) -> Option<Resignation> {
     let can_resign = |server: &&NodeView| {
         let others: Vec<NodeView> = servers.iter().filter(|other| other.id != server.id).copied().collect();
@@ -69,8 +69,8 @@ pub fn resignation(servers: &[NodeView], me: NodeId) -> Option<Resignation> {
     Some(if next.id == me { Resignation::Transfer } else { Resignation::Demote(next.id) })
 }
 
-/// The servers that become voters before `me` gives up its vote: one, and more while the voters that responded lack a
-/// majority. Others may be leaving at the same time, and choose the same successor.
+/// The servers to promote before `me` gives up its vote: one, or more until a majority of the voters is responsive.
+/// More can be needed because other nodes may be leaving at the same time, and choose the same successor.
 pub fn successors(servers: &[NodeView], me: NodeId) -> Vec<NodeId> {
     let mut others: Vec<NodeView> = servers.iter().filter(|server| server.id != me).copied().collect();
     let mut chosen = Vec::new();
@@ -83,7 +83,7 @@ pub fn successors(servers: &[NodeView], me: NodeId) -> Vec<NodeId> {
     chosen
 }
 
-/// The first in the order of promotion that responded and is no voter, when `me` leaves.
+/// The responsive non-voter that is first in the order of promotion when `me` leaves.
 fn successor(servers: &[NodeView], me: NodeId) -> Option<NodeId> {
     let others: Vec<NodeView> = servers.iter().filter(|server| server.id != me).copied().collect();
     let domains = domains(&others, Role::Voter);

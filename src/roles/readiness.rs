@@ -7,14 +7,14 @@ use crate::base::{NodeId, Role};
 /// The members of a cluster and their roles.
 pub type MemberRoles = Vec<(NodeId, Role)>;
 
-/// The largest targets that a leader is assumed to have if it tells none: those of go-dqlite and earlier releases.
+/// The largest targets assumed for a leader that reports none. They are those of go-dqlite and earlier releases.
 const ASSUMED_TARGET_MAX: i32 = 3;
 
 /// A leader's answer to a node that asks for the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub members: MemberRoles,
-    /// `None` if the leader does not tell them.
+    /// The leader's targets, or `None` if it does not report them.
     pub targets: Option<Targets>,
     /// The leader names this node as the replacement of a voter that is down, or may be.
     pub is_replacement: bool,
@@ -36,11 +36,11 @@ pub enum Replication {
 pub struct Readiness {
     pub id: NodeId,
     pub replication: Replication,
-    /// The members by its own log. A spare gets no entries, so this may be empty or old.
+    /// The members according to the node's own log. A spare gets no entries, so this may be empty or outdated.
     pub members: MemberRoles,
     /// `None` if it does not manage roles.
     pub targets: Option<Targets>,
-    /// Whether it accepts a vote.
+    /// Whether the node may become a voter.
     pub may_vote: bool,
 }
 
@@ -56,7 +56,8 @@ impl Readiness {
             Some(listed) if !caught_up => &listed.members,
             _ => &self.members,
         };
-        // Only the leader promotes. With higher targets of its own, this node would wait until it leads.
+        // Use the leader's targets, since only the leader promotes. With higher ones, this node would wait until it
+        // leads.
         let targets = self.targets.map(|own| match listed {
             None => own,
             Some(listed) => listed.targets.unwrap_or(Targets {

@@ -1,4 +1,4 @@
-//! The reader that cuts a stream into messages. It takes bytes in any portions.
+//! Splits a client's byte stream into messages, however the bytes are chunked.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ pub use dqlite_formats::protocol::frame::{Frame, HEADER_BYTES, Header, Schema, b
 /// The reason why a stream of messages ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
-    /// A message without body, which no client sends; C stops reading there for ever.
+    /// A message without a body. No client sends one, and the C library stops reading for ever when it gets one.
     Empty,
     /// A message longer than the limit.
     TooLong { found: u64, max: u64 },
@@ -28,12 +28,12 @@ impl std::error::Error for FrameError {}
 
 /// Cuts a byte stream into messages.
 ///
-/// Memory grows with the bytes that arrive, never by an announced length. How the stream is cut into
-/// calls of [`FrameReader::feed`] makes no difference to what comes out.
+/// Memory grows with the bytes that arrive, never with an announced length. The result does not depend on how the
+/// stream is divided among calls of [`FrameReader::feed`].
 #[derive(Debug)]
 pub struct FrameReader {
     backlog: Backlog,
-    /// A message for which there was no memory; those in `backlog` come after it.
+    /// A message that was dropped for lack of memory. It precedes those in `backlog`.
     lost: Option<Lost>,
     /// Bytes fed since the beginning.
     fed: u64,
@@ -43,7 +43,7 @@ pub struct FrameReader {
 #[derive(Clone, Copy, Debug)]
 struct Lost {
     header: Header,
-    /// Its bytes that have not arrived. They are dropped.
+    /// The number of its bytes that have yet to arrive, and will be discarded.
     due: usize,
 }
 
@@ -73,7 +73,7 @@ impl FrameReader {
                 self.fed = self.fed.saturating_sub(rest.len() as u64);
                 self.feed(rest);
             }
-            // The caller took no messages: the stream cannot go on without these bytes.
+            // The bytes cannot be dropped as part of a single message, so make the stream fail.
             _ => self.body_bytes_max = 0,
         }
     }
@@ -97,7 +97,7 @@ impl FrameReader {
     /// The next message, once all of it has arrived.
     ///
     /// # Errors
-    /// [`FrameError`] as soon as the header is there; the same again at each later call.
+    /// Fails as soon as an invalid header has arrived. Every later call returns the same error.
     pub fn next_frame(&mut self) -> Result<Option<Frame<'_>>, FrameError> {
         if let Some(lost) = self.lost {
             if lost.due > 0 {
@@ -122,8 +122,7 @@ impl FrameReader {
         self.backlog.capacity()
     }
 
-    /// The header of the next message if all of it has arrived, and how many bytes had been fed with its last
-    /// byte. Consumes nothing.
+    /// If the next message is complete, returns its header and the stream offset of its end. Consumes nothing.
     pub fn peek(&self) -> Option<(Header, u64)> {
         if self.lost.is_some() {
             return None;

@@ -38,7 +38,7 @@ const CONTENT_BYTES_MAX: u64 = 8 << 20;
 /// The limit with pages of zeros, which cost neither time nor memory.
 pub(super) const ENTRIES_BYTES_MAX: u64 = 32 << 20;
 
-/// Limit for the encoded body. A run or an entry adds less than it holds.
+/// The limit for the encoded body. The overhead of a run or an entry is always smaller than its content.
 pub(super) const BODY_BYTES_MAX: u64 = 2 * CONTENT_BYTES_MAX;
 
 const WORD_BYTES: usize = 8;
@@ -59,8 +59,7 @@ enum Run {
     Literal = 2,
 }
 
-/// A page of a database: a checksum of the database's name, and the page number. Two pages with the same key only make
-/// each other's deltas longer.
+/// Identifies a page by a checksum of its database's name, and its number. A collision only makes deltas larger.
 type PageKey = (u32, PageNo);
 
 /// The sending end of one connection.
@@ -81,7 +80,7 @@ struct Slot {
 }
 
 impl DeltaEncoder {
-    /// Whether an append can be sent with deltas, and may have a page.
+    /// Whether an append is small enough for deltas, and large enough to contain a page.
     pub fn suits(append: &AppendEntries) -> bool {
         let bytes: u64 = append.entries.iter().map(|entry| entry.payload.len() as u64).sum();
         (PAGE_BYTES as u64..=ENTRIES_BYTES_MAX).contains(&bytes)
@@ -92,7 +91,7 @@ impl DeltaEncoder {
     /// connection.
     ///
     /// # Errors
-    /// [`EncodeError`]; the slots are unchanged.
+    /// If the append cannot be encoded, the slots are left unchanged.
     pub fn encode(&mut self, append: &AppendEntries) -> Result<Vec<u8>, EncodeError> {
         let (mut out, length_at) = encode_delta_head(append)?;
         let head_bytes = out.len();
@@ -103,7 +102,7 @@ impl DeltaEncoder {
 
     fn encode_entry(&mut self, payload: &Payload, out: &mut Writer) {
         let mut parts = payload.parts();
-        // The head has checked that an entry's length fits.
+        // `encode_delta_head` has already checked that each entry's length fits.
         let narrow = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         if let Some(frames) = encodable_frames(payload) {
             let head = parts.next().unwrap_or_default();

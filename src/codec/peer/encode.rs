@@ -1,7 +1,7 @@
-//! Encoder of peer messages. It writes the form of releases from 1.17 on, and never one that makes an older
-//! one crash.
+//! Encodes peer messages. Nodes send the form that C releases use from 1.17 on, and never one that crashes an older
+//! release.
 //!
-//! All existing widths can be written, for tests and tools: the message contains its width.
+//! Tests and tools can also write the short forms, by leaving a message's optional fields empty.
 
 use std::fmt;
 
@@ -15,7 +15,8 @@ use super::message::{
 use crate::base::{Index, NodeId, Writer, limits};
 use crate::codec::client::{PROTOCOL_VERSION, Request};
 
-/// The word that C counts into the header of entries and never writes. Ours is the lease tag, or 0.
+/// A trailing word that the C library includes in an append's header but never initialises. This library puts the lease
+/// tag there, or 0.
 const TRAILING_BYTES: u64 = 8;
 
 /// The reason why a message must not be sent: the other node could not read it, or would read something else.
@@ -28,12 +29,12 @@ pub enum EncodeError {
     PayloadBytes {
         found: u64,
     },
-    /// The other node cuts entries at multiples of 8 bytes; this one does not end there, or is too long.
+    /// The entry is too long, or its length is not a multiple of 8 bytes, as the receiver requires.
     EntryBytes {
         index: Index,
         found: usize,
     },
-    /// The entries do not follow each other, or the entry before them.
+    /// The entries' indexes are not consecutive from `prev_index + 1`.
     EntryIndex {
         expected: u64,
         found: Index,
@@ -81,7 +82,7 @@ impl std::error::Error for EncodeError {}
 /// writes the two one after the other, and no node answers either.
 pub fn encode_connect(id: NodeId, address: &str) -> ([u8; 8], Vec<u8>) {
     let request = Request::Connect { id, address: address.as_bytes() };
-    // Only an address of 32 GiB has no encoding.
+    // Encoding fails only for an address of 32 GiB.
     (PROTOCOL_VERSION.to_le_bytes(), request.encode().unwrap_or_default())
 }
 
@@ -89,7 +90,7 @@ pub fn encode_connect(id: NodeId, address: &str) -> ([u8; 8], Vec<u8>) {
 /// which [`encode_head`] avoids.
 ///
 /// # Errors
-/// [`EncodeError`]; nothing was appended.
+/// If the message cannot be encoded, `out` is left unchanged.
 pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     match message {
         Message::AppendEntries(message) => {
@@ -106,16 +107,12 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     Ok(())
 }
 
-/// Everything of a message with entries but the payloads, which must follow in the order of the entries, with
-/// nothing between them.
-///
-/// # Errors
-/// [`EncodeError`].
+/// Encodes an append without its payloads. The caller must send those next, in order and without padding.
 pub fn encode_head(message: &AppendEntries) -> Result<Vec<u8>, EncodeError> {
     append_head(message, Kind::AppendEntries).map(|(out, _)| out.into_bytes())
 }
 
-/// The same for an append with deltas, and the offset of the word for the length of its body.
+/// Like [`encode_head`], for an append with deltas. Also returns the offset at which to store the body's length.
 pub(super) fn encode_delta_head(message: &AppendEntries) -> Result<(Writer, usize), EncodeError> {
     append_head(message, Kind::DeltaEntries)
 }
@@ -190,8 +187,8 @@ fn vote_result(message: &VoteResult) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// Received bytes are passed on unchanged: C leaves arbitrary bytes behind a configuration, and checksums
-/// cover them.
+/// Encodes the head of a snapshot. A received configuration is passed on byte for byte, because the C library pads it
+/// with arbitrary bytes that checksums cover.
 fn install_snapshot(message: &InstallSnapshot) -> Result<Vec<u8>, EncodeError> {
     let meta = &message.meta;
     let made;
@@ -220,7 +217,7 @@ fn timeout_now(message: &TimeoutNow) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// A writer that stands behind the frame of a message with a header of `length` bytes.
+/// Starts a message by writing its frame, for a header of `length` bytes.
 fn begin(kind: Kind, length: u64) -> Writer {
     let capacity = usize::try_from(length).unwrap_or(0).saturating_add(FRAME_BYTES);
     let mut out = Writer::with_capacity(capacity);

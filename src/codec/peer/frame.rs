@@ -8,7 +8,7 @@ use crate::codec::membership::MembershipError;
 /// The frame before a header: type of the message and length of the header.
 pub(super) const FRAME_BYTES: usize = 16;
 
-/// The header of entries up to their number.
+/// The fixed part of an append's header, up to and including the entry count.
 pub(super) const APPEND_BYTES: u64 = 40;
 /// One entry of that header.
 pub(super) const ENTRY_BYTES: u64 = 16;
@@ -17,7 +17,7 @@ pub(super) const SNAPSHOT_BYTES: u64 = 48;
 
 pub(super) const DISRUPT_LEADER: u64 = 1;
 pub(super) const PRE_VOTE: u64 = 2;
-/// The same in the answer.
+/// The pre-vote flag in a vote result.
 pub(super) const ANSWERS_PRE_VOTE: u64 = 1;
 
 /// The type of a message.
@@ -53,7 +53,8 @@ impl Kind {
         self as u64
     }
 
-    /// Whether C reads a header of this length; the error has the lengths that it reads.
+    /// Checks that the C library accepts a header of this length. The error has the header's name and its valid
+    /// lengths.
     fn takes(self, length: u64) -> Result<(), (&'static str, &'static str)> {
         let (fits, field, expected) = match self {
             Self::AppendEntries | Self::DeltaEntries => {
@@ -92,10 +93,10 @@ pub(super) fn check_frame(word: u64, length: u64, has_deltas: bool) -> Result<(K
     }
 }
 
-/// The reason why a connection between nodes ends: its bytes are no message, or too many.
+/// Why a peer connection must be closed: a message is malformed or too large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerError {
-    /// A field is cut or out of range.
+    /// A field is truncated or out of range.
     Field(DecodeError),
     /// The configuration of a snapshot cannot be read.
     Configuration(MembershipError),

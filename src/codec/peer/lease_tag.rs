@@ -10,8 +10,8 @@
 //! | 16-31 | check of the leader's id and term | the same |
 //! | 32-63 | the leader's clock in milliseconds, wrapping; in a withdrawal the follower's random number | the same |
 //!
-//! A C leader fills the word with recycled memory, which often holds a tag that it once received. The check tells
-//! such a word from a tag of the sender.
+//! A C leader leaves the word uninitialised, so it often holds a tag that this leader once received. The check field
+//! distinguishes such a leftover from the sender's own tag.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::base::{NodeId, Term};
 const LENGTH: u64 = 0xff;
 const PROMISE: u64 = 1 << 8;
 const RELEASE: u64 = 1 << 9;
-/// The version and the unused bits, and their value.
+/// The mask of the version and the unused bits, and the value that they must have.
 const FORM: (u64, u64) = (0xfc00, 0x1000);
 const CHECK: u64 = 0xffff_0000;
 
@@ -29,11 +29,11 @@ const CHECK: u64 = 0xffff_0000;
 pub enum LeaseRequest {
     /// An earlier promise stays as it is.
     Keep,
-    /// Help elect no other leader for the tag's length.
+    /// Do not help to elect another leader for the duration in the tag.
     Promise,
     /// The leader relies on no earlier promise any more.
     Release,
-    /// A follower that stops asks, in an answer of its own accord, to be freed. The leader confirms with the same tag.
+    /// A stopping follower asks to be released, in an unsolicited response. The leader confirms with the same tag.
     Withdraw,
 }
 

@@ -36,7 +36,7 @@ impl Message {
     }
 }
 
-/// Entries from a leader; none make it a heartbeat.
+/// Entries from a leader. An append without entries is a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendEntries {
     pub term: Term,
@@ -75,12 +75,12 @@ pub struct AppendResult {
 }
 
 impl AppendResult {
-    /// The features of this library: a success names the end of the append that it answers, not that of the whole
-    /// log. The lower half stays 0, for flags that C may define.
+    /// The `features` value of this library. It means that a success reports the end of the acknowledged append, not
+    /// the end of the whole log. The lower half stays 0, for flags that the C library may define.
     pub const EXACT: u64 = u64::from_le_bytes(*b"\0\0\0\0XACT");
 
-    /// The refused index of a receipt: a follower reports that bytes of a long append are arriving. It is neither an
-    /// index nor a read-index probe.
+    /// The value of `rejected` in a *receipt*, by which a follower reports that a long append is still arriving. It
+    /// cannot be mistaken for a log index or a read-index probe.
     pub const RECEIPT: u64 = 3 << 62;
 
     /// Whether the answer has the features [`Self::EXACT`], or an echo, which implies them.
@@ -104,7 +104,7 @@ pub struct RequestVote {
     pub last_index: Index,
     /// The term of the entry there.
     pub last_term: Term,
-    /// A leader asked for this election, so votes are granted in spite of it.
+    /// The leader requested this election, so voters may grant it although they have a leader.
     pub disrupt_leader: bool,
     /// Asks only whether a vote would be granted.
     pub pre_vote: bool,

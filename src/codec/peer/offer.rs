@@ -14,7 +14,8 @@ const OFFER: &[u8; 8] = b"peer-v3\0";
 /// The answer to an offer.
 pub const OFFER_ACCEPTED: &[u8] = &[2];
 
-/// Adds the offer to an encoded CONNECT request. That must have a cluster identity, whose place the offer would take.
+/// Adds the offer to an encoded CONNECT request. The request must already have a cluster identity, or the offer would
+/// be read as one.
 pub fn with_offer(connect: Vec<u8>) -> Vec<u8> {
     extended(connect, OFFER)
 }

@@ -1,7 +1,7 @@
 //! Read leases on the wire. The rules are in `consensus::read_leases`.
 //!
-//! A follower's request has the form of a refused append, with a refused index that no append has. It goes only to a
-//! leader whose [log summary](super::LogSummary) offers leases, and the grant comes at the end of such a summary.
+//! A follower's request is encoded as the rejection of an append, with a reserved index. It is sent only to a leader
+//! whose [log summary](super::LogSummary) offers leases, and the grant arrives at the end of such a summary.
 
 use super::message::AppendResult;
 use crate::base::{Index, Reader, Term, Writer};
@@ -9,7 +9,7 @@ use crate::base::{Index, Reader, Term, Writer};
 const ASK: u64 = AppendResult::RECEIPT + 1;
 const RETURN: u64 = AppendResult::RECEIPT + 2;
 
-/// `id` is a random number, which the follower keeps until it returns the lease.
+/// A follower's request. `id` is a random number that identifies the lease until the follower returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadLeaseRequest {
     /// `stamp`: the follower's clock in milliseconds, wrapping.

@@ -26,9 +26,9 @@ pub enum Incoming {
 
 /// Cuts a byte stream into messages.
 ///
-/// Memory grows with the bytes that arrive, never by an announced length. Of a snapshot it holds only the
-/// bytes since the last [`PeerReader::next_incoming`]. How the stream is cut into calls of
-/// [`PeerReader::push`] makes no difference but to how a snapshot is cut.
+/// Memory grows with the bytes that arrive, never with an announced length. For a snapshot, only the bytes since the
+/// last [`PeerReader::next_incoming`] are buffered. How the stream is divided among calls of [`PeerReader::push`]
+/// affects only the chunks in which a snapshot is returned.
 #[derive(Debug, Default)]
 pub struct PeerReader {
     backlog: Backlog,
@@ -41,15 +41,15 @@ pub struct PeerReader {
 enum State {
     #[default]
     Frame,
-    /// Its header is due.
+    /// Waiting for a header of this kind and length.
     Header(Kind, usize),
-    /// The payloads of these entries are due, of which the front ones are in the message already.
+    /// Waiting for the payloads of the remaining entries. Completed entries are already in the message.
     Entries(AppendEntries, std::vec::IntoIter<Announced>),
-    /// The body of an append with deltas is due: these entries in that many bytes.
+    /// Waiting for the body of an append with deltas, which has these entries and this length.
     Deltas(AppendEntries, Vec<Announced>, usize),
-    /// That many bytes of a snapshot are due.
+    /// Waiting for this many more bytes of a snapshot.
     Snapshot(u64),
-    /// The bytes were no message; nothing is read any more.
+    /// Decoding has failed, so further input is ignored.
     Failed(PeerError),
 }
 
@@ -82,7 +82,7 @@ impl PeerReader {
         }
     }
 
-    /// Takes the next bytes of the stream. Take out complete messages before pushing more.
+    /// Buffers the next bytes of the stream. Drain all complete messages before pushing more.
     pub fn push(&mut self, bytes: &[u8]) {
         let due = match &self.state {
             State::Failed(_) => return,
@@ -103,7 +103,7 @@ impl PeerReader {
     /// The next message or part of a snapshot. `None`: more bytes are needed.
     ///
     /// # Errors
-    /// [`PeerError`] as soon as it is certain; the same again at each later call.
+    /// Fails as soon as the input is known to be invalid. Every later call returns the same error.
     pub fn next_incoming(&mut self) -> Result<Option<Incoming>, PeerError> {
         let result = self.advance();
         if let Err(error) = &result {
@@ -217,7 +217,7 @@ impl PeerReader {
     }
 }
 
-/// Decodes a message without payload from its header; else returns what follows it.
+/// Decodes a header. Returns the message, unless its entries have yet to be read, and the reader's next state.
 fn decode_header(kind: Kind, header: &[u8]) -> Result<(Option<Message>, State), PeerError> {
     let mut reader = Reader::new(header);
     let message = match kind {

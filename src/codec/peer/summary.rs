@@ -1,5 +1,5 @@
-//! Log summaries: what a leader of this library says of its log at the end of each append's header, so that a
-//! follower can tell another history from its own. C nodes and releases before 6 ignore these bytes.
+//! Log summaries. A leader of this library describes its log at the end of each append's header, so that a follower can
+//! detect that their histories differ. C nodes and releases before 6 ignore these bytes.
 //!
 //! | Bytes | Content |
 //! |---|---|
@@ -27,7 +27,7 @@ const HAS_HISTORY: u8 = 32;
 
 type Digests = [Option<NonZeroU32>; 4];
 
-/// See the module's description.
+/// A leader's description of its log. The module documentation has the encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogSummary {
     /// A majority of the voters has answered the leader a moment ago.
@@ -37,7 +37,7 @@ pub struct LogSummary {
     pub configuration_index: Index,
     /// One for each of [`Self::SPANS`].
     pub digests: Digests,
-    /// The same, with barriers and configurations all counting as equal.
+    /// Like `digests`, but all barriers and configurations count as equal.
     pub write_digests: Option<Digests>,
     /// The receiver may ask for a read lease. Otherwise it has to return the one that it holds.
     pub offers_lease: bool,
@@ -56,7 +56,7 @@ impl LogSummary {
         fixed + self.grant.map_or(0, |_| ReadLeaseGrant::BYTES) + self.sent_history().map_or(0, |_| 40)
     }
 
-    /// The history, if it takes bytes on the wire.
+    /// The history, unless it is the default, which is encoded by a flag alone.
     fn sent_history(&self) -> Option<History> {
         self.history.filter(|history| *history != History::default())
     }

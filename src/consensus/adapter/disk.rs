@@ -1,4 +1,4 @@
-//! Work for the caller, and the events with which disk and databases answer.
+//! Polling for effects, and the events by which the disk and the databases report results.
 
 use super::Consensus;
 use crate::base::{Entry, Index, NodeId, Time, Unread};
@@ -23,7 +23,7 @@ impl Consensus {
                 return Some(effect);
             }
             if !self.replica.is_touched() {
-                // A node polls after each request of a client. Most requests change nothing here but the waiting reads.
+                // Fast path: the node polls after each client request, and most requests at most queue a read.
                 self.begin_round();
                 if self.effects.is_empty() {
                     return None;
@@ -50,7 +50,7 @@ impl Consensus {
         }
     }
 
-    /// Adds to a message what holds only at the moment when it leaves.
+    /// Fills in the fields that must be current when a message is sent, such as the lease tag and the log summary.
     fn finalize_message(&mut self, to: NodeId, message: &mut Message) {
         let replica = &self.replica;
         let now = self.clock.now();
@@ -114,7 +114,7 @@ impl Consensus {
         self.effects.extend(ahead);
     }
 
-    /// Sets whether a leader applies committed entries before they are durable here. At first it does.
+    /// Sets whether a leader applies committed entries before they are durable locally. This is allowed by default.
     pub fn allow_running_ahead(&mut self, allows: bool) {
         self.application.allow_running_ahead(allows);
     }
@@ -167,13 +167,13 @@ impl Consensus {
             self.sync_members();
         }
         let messages = self.persistence.complete(&mut self.replica, work);
-        // With the commit index of now: a stand-by takes that of a sole voter for all there is.
+        // `send` fills in the current commit index, because a stand-by assumes that a sole voter's is complete.
         self.send(messages);
     }
 
-    /// The work of `ticket`, and all after it, failed. With `no_space` the disk is full, and nothing of the
-    /// work is durable but perhaps its term and vote, or its truncation. Otherwise it is unknown what is
-    /// durable, and this node stops.
+    /// The write for `ticket` and all later ones have failed. If `no_space`, the disk is full, and at most the term,
+    /// vote or truncation became durable. Otherwise the state of the disk is unknown, and this node becomes
+    /// unavailable.
     pub fn handle_persist_failed(&mut self, ticket: u64, no_space: bool) {
         if !self.persistence.awaits(ticket) {
             return;
@@ -184,7 +184,7 @@ impl Consensus {
         }
         let role = self.role.current(&self.replica);
         let first = self.persistence.abandon().unwrap_or(self.last_index().next());
-        // Read before the configuration may roll back: a voter of a lost configuration could be elected.
+        // Check this before the configuration rolls back, since a voter of a lost configuration could be elected.
         let alone = role.leads() && self.replica.nobody_else_votes(first);
         let Some(lost_from) = self.restart_on_log_before(first, alone) else { return };
         let out_of_space = self.role.handle_disk_full(lost_from, alone.then_some(role), self.clock.now());
@@ -194,12 +194,12 @@ impl Consensus {
         self.emit(out_of_space);
     }
 
-    /// The copy that [`Effect::KeepCopy`] asked for is durable, or why it is not.
+    /// Reports the result of an [`Effect::KeepCopy`]. On success, the copy is durable.
     pub fn handle_copied(&mut self, result: Result<(), String>, now: Time) {
         self.follower.lineage_mut().handle_copied(result, self.clock.advance(now));
     }
 
-    /// Why this node cannot follow its leader, if that is for lack of a copy of its log.
+    /// The error of a recently failed [`Effect::KeepCopy`], which keeps this node from following its leader.
     pub fn copy_failure(&self, now: Time) -> Option<&str> {
         self.follower.lineage().failure(now)
     }
@@ -211,7 +211,7 @@ impl Consensus {
         }
     }
 
-    /// While a snapshot could not be installed, entries from `next` on were removed from the log on disk.
+    /// A failed snapshot installation has removed the entries from `next` on from the log on disk.
     pub fn handle_tail_lost(&mut self, next: Index) {
         if next <= self.last_index() {
             self.persistence.abandon();
@@ -224,8 +224,8 @@ impl Consensus {
         self.application.allow_rewinding(allows);
     }
 
-    /// Steps down, and drops the entries after this one, which have no data, unless the node is busy with its log. Returns
-    /// whether it did.
+    /// Steps down and drops the entries after `index`, which must not have changed a database. Returns `false`, and
+    /// does nothing, while the log is being written or applied.
     pub(super) fn rewind(&mut self, index: Index) -> bool {
         let (Some(raw), Some(term)) = (self.replica.raw(), self.term_at(index)) else { return false };
         let is_idle = raw.raft.raft_log.unstable_entries().is_empty()
@@ -244,8 +244,8 @@ impl Consensus {
         rewinds
     }
 
-    /// Drops all entries from `first` on and restarts raft-rs on the rest. Returns the first index that is
-    /// lost. With `alone` the rest is committed.
+    /// Drops all entries from `first` on, and restarts raft-rs on the rest. Returns the first lost index. If `alone`,
+    /// no other node votes, so the remaining entries count as committed.
     fn restart_on_log_before(&mut self, first: Index, alone: bool) -> Option<Index> {
         self.effects.retain(|effect| !matches!(effect, Effect::Persist { .. }));
         let restart = Restart {
@@ -281,10 +281,10 @@ impl Consensus {
         self.follower.handle_applied(&self.replica, index);
     }
 
-    /// If the configuration in which this node does not vote is committed, another node has to lead.
+    /// Steps down once a configuration in which this node does not vote is committed.
     fn step_down_if_removed(&mut self) {
         let committed = &self.replica.configurations().committed().configuration;
-        // A node that still replays its log may have got its vote by a later configuration.
+        // A node that is still replaying its log may be a voter in a later configuration.
         if self.replica.leads() && !is_voter(committed, self.replica.id()) && !self.replica.votes() {
             self.step_down();
         }
@@ -297,7 +297,8 @@ impl Consensus {
         self.replica.compact(snapshot, keep_from);
     }
 
-    /// The databases of the newest snapshot have so many bytes. Peers get it in place of entries that are far larger.
+    /// Reports the size of the databases in the newest snapshot. A lagging peer gets the snapshot if the entries that
+    /// it needs are much larger.
     pub fn weigh_snapshot(&mut self, bytes: u64) {
         let awaited = self.first_awaited();
         if let Some(log) = self.replica.log_mut() {
@@ -305,14 +306,14 @@ impl Consensus {
         }
     }
 
-    /// Drops the cached entries, which share their pages with the databases. Those on the disk have checksums.
+    /// Drops the cached entries. They share pages with the databases, whereas the copies on disk have checksums.
     pub fn evict_entries(&mut self) {
         if let Some(log) = self.replica.log_mut() {
             log.evict_all();
         }
     }
 
-    /// Sends peers no snapshot, and no entry up to `last`; with `None`, all again. Ends the transfers under way.
+    /// Stops sending peers snapshots and entries up to `last`, and aborts snapshots in flight. `None` lifts the ban.
     pub fn withhold(&mut self, last: Option<Index>) {
         if let Some(log) = self.replica.log_mut() {
             log.withhold(last);

@@ -180,8 +180,8 @@ impl Consensus {
         self.emit(effect);
     }
 
-    /// More bytes have arrived of an append of `term`, from the peer that connected as `from`, at `from_address`. They
-    /// count as contact, and the leader gets a receipt.
+    /// Part of a long append of `term` has arrived from the peer that connected as `from`, at `from_address`. This
+    /// counts as contact with the leader, which is sent a receipt.
     pub fn handle_append_arriving(&mut self, from: NodeId, from_address: &str, term: Term, now: Time) {
         self.note_time(now);
         if !(self.term().0.max(1)..INVALID_TERMS_FROM).contains(&term.0)
@@ -201,8 +201,8 @@ impl Consensus {
         self.role.check_other_leader(&self.replica);
     }
 
-    /// Whether a leader may be followed before its append was compared with this log. A working leader gives way only after
-    /// the comparison.
+    /// Whether to follow a leader before its append has been compared with this log. A working leader is replaced only
+    /// after the comparison.
     fn may_follow_before_comparison(&self, from: NodeId, term: Term) -> bool {
         self.term_of_other_history(from) != Some(term)
             && (self.last_index() <= Index(1)
@@ -213,7 +213,8 @@ impl Consensus {
     pub(super) fn send(&mut self, outgoing: impl IntoIterator<Item = OutboundMessage>) {
         self.observe_replica();
         for OutboundMessage { to, mut message } in outgoing {
-            // An append may have waited. It carries the present commit index, if this node still leads.
+            // The append may have been queued. Drop it if its leadership has ended, and otherwise update its commit
+            // index.
             if let Message::AppendEntries(append) = &mut message
                 && self.replica.is_running()
             {
@@ -242,7 +243,7 @@ impl Consensus {
         }
     }
 
-    /// A message to this peer was lost, as far as is known: raft-rs probes what the peer has.
+    /// A message to this peer was probably lost, so raft-rs has to probe the peer's log.
     pub fn handle_send_failed(&mut self, to: NodeId) {
         if let Some(leadership) = self.leader.current_mut() {
             leadership.handle_append_lost(to);
@@ -322,8 +323,8 @@ impl Consensus {
         }
     }
 
-    /// The first index that a peer needs after it has installed its snapshot. The entries that were appended
-    /// meanwhile must still be there, or the next snapshot would help as little.
+    /// The first index that any peer will need after installing its snapshot. Entries from there on must not be
+    /// compacted, or the peer would need one snapshot after another.
     pub fn first_awaited(&self) -> Option<Index> {
         self.leader.current()?.first_awaited(&self.replica)
     }
@@ -369,8 +370,8 @@ impl Consensus {
         offer
     }
 
-    /// All data of the snapshot are stored, beside the databases in use. Returns whether to install the snapshot now.
-    /// Then only term and vote may be made durable before [`Consensus::handle_snapshot_installed`].
+    /// The whole snapshot has been stored next to the live databases. Returns whether to install it now. If so, nothing
+    /// but the term and vote may be persisted before [`Consensus::handle_snapshot_installed`].
     pub fn handle_snapshot_received(&mut self) -> bool {
         self.follower.handle_snapshot_received(&mut self.replica, self.role.is_disk_full())
     }

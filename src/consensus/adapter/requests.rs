@@ -16,7 +16,7 @@ impl Consensus {
     /// this index *and* term.
     ///
     /// # Errors
-    /// [`ConsensusError`]; nothing was appended.
+    /// If the proposal is refused, nothing is appended.
     ///
     /// # Panics
     /// When the payload is empty or not a multiple of 8 bytes long (peers cut entries at such boundaries), or
@@ -26,8 +26,8 @@ impl Consensus {
         self.may_propose()?;
         if !self.is_only_voter() && !self.replica.fits_backlog(payload.len()) {
             if payload.len() as u64 > limits::BACKLOG_BYTES_MAX {
-                // Appended while this node was the only voter, and too large to send: the entry ends with the
-                // leadership.
+                // The transaction was accepted while this node was the only voter, and is too large to replicate.
+                // Stepping down discards it.
                 self.step_down();
                 return Err(ConsensusError::NotLeader);
             }
@@ -36,7 +36,7 @@ impl Consensus {
         self.replica.append(kind, payload)
     }
 
-    /// Bytes of pages that one transaction may change. The only voter also commits what fits no message.
+    /// The bytes of pages that one transaction may change. For the only voter, this can exceed the size of a message.
     pub fn transaction_max(&self) -> u64 {
         if self.is_only_voter() {
             limits::TRANSACTION_BYTES_MAX
@@ -59,8 +59,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// A read had arrived by `now`. `None`: the read may be answered, since no other node votes, or by the lease.
-    /// Otherwise [`Effect::ReadsReady`] follows, unless this leadership ends.
+    /// Confirms leadership for a read that arrived by `now`. Returns `None` if it may be answered at once, because this
+    /// node holds a lease or is the only voter. Otherwise [`Effect::ReadsReady`] follows, unless leadership is lost.
     ///
     /// # Errors
     /// When this node does not lead, or has not applied an entry of its own term yet.
@@ -81,7 +81,7 @@ impl Consensus {
         self.leader.queue_read(&self.replica).map(Some).ok_or(ConsensusError::NotLeader)
     }
 
-    /// While `gathers`, no read-index round begins: more reads are about to come, and share the round.
+    /// While `gathers` is set, no read-index round begins, so that the reads that are about to arrive can share one.
     pub fn gather_reads(&mut self, gathers: bool) {
         self.leader.gather_reads(gathers);
     }
@@ -118,8 +118,9 @@ impl Consensus {
             && self.other_leader(now).is_none()
     }
 
-    /// An entry of this log's history is known to be committed, although no append has said so. A shorter log that
-    /// ends in the same term is a prefix of that leader's, and so committed too.
+    /// Advances the commit index to an entry of this log's history that is known to be committed, although no append
+    /// has said so. If this log is shorter but ends in the same term, it is a prefix of that leader's, and committed
+    /// too.
     pub fn handle_known_commit(&mut self, index: Index, term: Term) {
         let index = index.min(self.last_index());
         if !self.is_leader() && !self.is_installing() && self.term_at(index) == Some(term) {
@@ -168,13 +169,12 @@ impl Consensus {
     /// The error for the client; nothing was changed.
     ///
     /// # Panics
-    /// When more than one node becomes a voter or ceases to be one: majorities before and after might not
-    /// meet.
+    /// If more than one voter is added or removed, since the old and new majorities might not overlap.
     pub fn propose_change(&mut self, next: &Configuration) -> Result<(Index, Term), ChangeError> {
         let changed = voters_changed(self.configuration(), next);
         assert!(changed <= 1, "configuration change: one voter at most expected to change, found {changed}");
         self.may_change()?;
-        // Now, while each holder still has an address.
+        // Notify the holders of read leases first, while the configuration still has their addresses.
         self.notify_holders();
         let payload = Payload::from_bytes(&next.encode());
         let (index, term) = self.replica.append(EntryKind::Change, payload).map_err(ChangeError::from)?;
@@ -208,7 +208,7 @@ impl Consensus {
         Ok(())
     }
 
-    /// Makes a voter of the promoted node once it has caught up, or gives the node up.
+    /// Makes the promoted node a voter once it has caught up, or abandons the promotion if it is too slow.
     pub(super) fn check_promotion(&mut self) {
         let ended = self.changes.poll_promotion(&self.replica, self.leader.current(), self.clock.now());
         let Some((id, caught_up)) = ended else { return };
@@ -256,9 +256,9 @@ impl Consensus {
         }
     }
 
-    /// Hands leadership to voter `wanted`, or for 0 to the voter with the longest log.
-    /// [`Effect::TransferEnded`] follows, after an election timeout at the latest. Until then nothing is
-    /// proposed. Calls during a transfer share its end.
+    /// Transfers leadership to the voter `wanted`, or to the voter with the longest log if that is 0.
+    /// [`Effect::TransferEnded`] follows within an election timeout, and nothing is proposed until then. A call during
+    /// a transfer joins that transfer.
     ///
     /// # Errors
     /// The error for the client; nothing was begun.
@@ -282,7 +282,8 @@ impl Consensus {
         Ok(target)
     }
 
-    /// The voter that [`Self::transfer`] would choose, if those in `tried` were the last choice among the running ones.
+    /// The voter that [`Self::transfer`] would choose, except that those in `tried` rank last among the responsive
+    /// ones.
     pub fn next_successor(&self, tried: &[NodeId]) -> Option<NodeId> {
         choose_successor(&self.replica, self.leader.current(), NodeId(0), tried, self.clock.now()).ok()
     }
@@ -305,7 +306,8 @@ impl Consensus {
         self.effects.push_back(Effect::TransferEnded { target, given_up: !self.is_leader() });
     }
 
-    /// The node is about to stop. A leader frees its followers, and a follower asks to be freed.
+    /// The node is about to stop. A leader releases its followers from their promises, and a follower asks to be
+    /// released.
     pub fn handle_stop(&mut self, now: Time) {
         let now = self.clock.advance(now);
         self.set_readers_until(Time(0), now);
@@ -316,7 +318,8 @@ impl Consensus {
         let tag = self.elections.promise_mut().withdraw(leader.map(|id| (id, term)), random, now);
         let (Some(leader), Some(tag)) = (leader, tag) else { return };
         let durable = self.persistence.durable_term();
-        // As the answer to a read-index probe that the leader never sent, the request says nothing about the log.
+        // The request is sent as the response to a read-index probe that was never issued, so it says nothing about the
+        // log.
         let request = self.replica.answering_with(tag.word(), |replica| {
             self.follower.answer_read_probe(replica, leader, READ_PROBES_FROM, tag.word(), durable)
         });
@@ -333,15 +336,15 @@ impl Consensus {
 
 /// Read leases.
 impl Consensus {
-    /// Until then this node asks for a read lease whenever it follows. Afterwards it returns the lease.
+    /// Until `until`, this node requests a read lease whenever it is a follower. Afterwards it returns the lease.
     pub fn set_readers_until(&mut self, until: Time, now: Time) {
         self.clock.advance(now);
         self.follower.holder_mut().set_readers_until(until);
         self.advance_read_leases();
     }
 
-    /// What a read needs to be linearizable without a message, as leader or as follower. Readers must learn of a change
-    /// before any further message leaves.
+    /// The lease under which this leader or follower can serve linearizable reads locally. The caller must publish any
+    /// change to its readers before it sends another message.
     pub fn read_lease(&self) -> Option<ReadLease> {
         if let Some(end) = self.lease_end() {
             return Some(ReadLease { end, index: self.applied_index() });
@@ -354,7 +357,7 @@ impl Consensus {
         self.leader.current().map_or(0, |leadership| leadership.grants().holders().len())
     }
 
-    /// Whether this leader grants the member no read lease, because that or this node has delayed commits.
+    /// Whether this leader denies the member a read lease, because one of the two has delayed commits.
     pub fn withholds_lease(&self, id: NodeId) -> bool {
         self.leader
             .current()
@@ -367,7 +370,7 @@ impl Consensus {
     }
 
     pub(super) fn handle_lease_request(&mut self, from: NodeId, request: ReadLeaseRequest, now: Time) {
-        // The holder may have applied all that is committed.
+        // Grant nothing until all committed entries are applied here, since the holder may already have applied them.
         let own_end = if self.applied_index() >= self.commit_index() { self.lease_end() } else { None };
         let Some(leadership) = self.leader.current_mut() else { return };
         let grant = leadership.handle_lease_request(&mut self.replica, (from, request), own_end, now);
@@ -376,7 +379,7 @@ impl Consensus {
         self.send(grant);
     }
 
-    /// Follows each event that may begin, renew or end a read lease.
+    /// Updates read leases. Call it after each event that may begin, renew or end one.
     pub(super) fn advance_read_leases(&mut self) {
         let now = self.clock.now();
         if let Some(leadership) = self.leader.current_mut().filter(|it| !it.grants().is_idle()) {
@@ -396,7 +399,7 @@ impl Consensus {
         }
     }
 
-    /// The offer of read leases is about to end.
+    /// Sends each holder a message, so that it learns at once that read leases are no longer offered.
     fn notify_holders(&mut self) {
         if let Some(leadership) = self.leader.current() {
             self.send(leadership.notices(&self.replica, leadership.grants().holders()));

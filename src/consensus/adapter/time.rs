@@ -8,7 +8,8 @@ use crate::consensus::disk_stall::Remedy;
 use crate::consensus::log_view::barrier;
 
 impl Consensus {
-    /// Sets the clock, before a request whose deadline counts from now: a node without ticks may have slept.
+    /// Updates the clock. Call it before a request with a deadline, since the clock of a node that needs no ticks may
+    /// be stale.
     pub fn note_time(&mut self, now: Time) {
         self.clock.advance(now);
     }
@@ -29,7 +30,8 @@ impl Consensus {
         }
         let mut ticks = 0;
         while self.clock.next_tick() <= now {
-            // After a pause of this thread messages may wait to be read: no election before they are.
+            // After this thread was paused, messages may be waiting. Skip ticks rather than start an election before
+            // reading them.
             if ticks == self.replica.raft_config().heartbeat_tick {
                 self.clock.skip_ticks(now);
                 break;
@@ -60,12 +62,12 @@ impl Consensus {
         Time::earliest([tick, tick.and(round), self.elections.poll_timeout(), grants, request])
     }
 
-    /// Progress of SQLite while statements wait for it: the mark changes whenever one enters.
+    /// Reports SQLite's progress while statements wait for its lock. `mark` changes whenever a statement acquires it.
     pub fn handle_sql_waits(&mut self, mark: Option<u64>) {
         self.stalls.handle_sql_waits(mark);
     }
 
-    /// The number of the disk operation that has run longest, if any runs.
+    /// Reports the sequence number of the oldest running disk operation, if there is one.
     pub fn handle_disk_waits(&mut self, mark: Option<u64>) {
         self.stalls.handle_disk_waits(mark);
     }
@@ -79,7 +81,7 @@ impl Consensus {
         found
     }
 
-    /// Whether a member of this leader is overdue with an entry.
+    /// Whether a member has taken too long to store one of this leader's entries.
     pub fn lags(&self, id: NodeId) -> bool {
         self.stalls.lags(&self.replica, id)
     }

@@ -1,7 +1,8 @@
 //! A snapshot from a leader. Its data do not pass through this module. There are three steps:
 //!
 //! 1. The head of the message is offered, which changes nothing yet.
-//! 2. All data are on disk beside what is in use. From here on this node neither votes nor campaigns nor takes entries.
+//! 2. The whole snapshot is on disk next to the live data. From now on, this node does not vote, campaign or accept
+//!    entries.
 //! 3. The snapshot has taken the place of log and databases.
 
 use raft::StateRole;
@@ -24,7 +25,7 @@ pub enum Offer {
     Skip,
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being received or installed.
 #[derive(Debug)]
 pub(super) struct PendingInstall {
     from: NodeId,
@@ -38,7 +39,7 @@ pub(super) struct PendingInstall {
 type SkippedSnapshot = (NodeId, Term, (Index, Term));
 
 impl PendingInstall {
-    /// Whether the snapshot is of use in this term. It ends with its leader's term, unless it is being
+    /// Whether the snapshot is still relevant in `term`. It expires with its leader's term, unless it is being
     /// installed.
     fn counts(&self, term: Term) -> bool {
         self.installing || self.term == term
@@ -72,7 +73,8 @@ impl Follower {
         true
     }
 
-    /// Decides whether to receive the data of an admitted snapshot. Returns the effect that precedes them, too.
+    /// Decides whether to receive the data of an admitted snapshot. Also returns any effect that must be performed
+    /// first.
     pub(in crate::consensus) fn handle_snapshot_offer(
         &mut self,
         replica: &mut RaftReplica,
@@ -166,16 +168,16 @@ impl Follower {
         self.intake.is_some()
     }
 
-    /// Whether a heartbeat of `from`, after an entry that is not here, would be refused with the index of the
-    /// snapshot that `from` is sending: a C leader takes that for a refusal of the snapshot.
+    /// Whether rejecting a heartbeat at `prev` would name the index of the snapshot that `from` is sending. A C leader
+    /// would mistake that for a rejection of the snapshot.
     pub(super) fn is_ambiguous(&self, (from, term): (NodeId, Term), prev: Index) -> bool {
         self.intake
             .as_ref()
             .is_some_and(|intake| intake.from == from && intake.meta.index == prev && intake.counts(term))
     }
 
-    /// Whether there is no disk space for the snapshot, or no need. The leader is told: it would wait for as long as a
-    /// snapshot of that size may take.
+    /// Declines the snapshot if the disk is full or the snapshot is not needed, and returns whether it did. The leader
+    /// gets a response, or it would wait for the whole installation timeout.
     fn declines(
         &mut self,
         replica: &mut RaftReplica,
@@ -190,9 +192,8 @@ impl Follower {
         self.covers(replica, from, place)
     }
 
-    /// Whether the log holds all that the snapshot does; then the leader gets an acknowledgement. Where
-    /// another committed entry conflicts with it, the snapshot is of no use either, and the conflict is
-    /// logged.
+    /// Returns whether the log already covers the snapshot, and if so acknowledges it. A snapshot that conflicts with a
+    /// committed entry is useless too, but is logged instead of acknowledged.
     fn covers(&mut self, replica: &mut RaftReplica, from: NodeId, (index, term): (Index, Term)) -> bool {
         let Some(raw) = replica.raw() else { return false };
         let log = &raw.raft.raft_log;

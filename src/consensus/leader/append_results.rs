@@ -12,7 +12,7 @@ use crate::consensus::lease::read_echo;
 use crate::consensus::replica::{RaftReplica, raft_message};
 use crate::consensus::{Effect, SeededBug};
 
-/// After so many answers a log counts as shorter than it was.
+/// The number of consecutive rejections after which a peer is assumed to have lost acknowledged entries.
 const DENIALS_MIN: u32 = 3;
 
 impl Leadership {
@@ -98,7 +98,7 @@ impl Leadership {
             self.update_append_floor(replica, Some(from));
         }
         let Some(progress) = replica.progress(from) else { return };
-        // Nothing that was sent in this term can have been answered yet.
+        // If nothing was sent in this term, the response cannot belong to it.
         let peer = self.peer(from);
         let Some(sent_to) = peer.sent_to else { return };
         peer.heard = Some(now);
@@ -123,7 +123,7 @@ impl Leadership {
             }
             None
         } else if result.rejected > 0 && result.rejected <= matched {
-            // raft-rs would go back behind what is known to be stored.
+            // Do not pass this on: raft-rs would back up beyond what the peer is known to have stored.
             self.handle_denial(replica, from, Index(matched), result.last_index);
             None
         } else if result.rejected > 0 {
@@ -146,15 +146,16 @@ impl Leadership {
             None => note_active(replica, from),
         }
         self.update_append_floor(replica, None);
-        // One answer per heartbeat: raft-rs sends again after each answer, and each message is answered.
+        // Pass on only one response per heartbeat. raft-rs sends a message for each, which would cause an endless
+        // exchange.
         if std::mem::take(&mut self.peer(from).heartbeat_due) {
             replica.step(raft_message(MessageType::MsgHeartbeatResponse, from, replica.id(), result.term));
         }
     }
 
-    /// A peer does not have entries that it had acknowledged. Late answers look the same, but do not repeat.
-    /// If they do, the peer's directory was emptied or replaced by an old one. The peer is sent all that it lacks; what
-    /// it had helped to commit stays committed.
+    /// A peer lacks entries that it had acknowledged. A delayed response looks the same, but does not repeat. If this
+    /// repeats, the peer's directory was emptied or replaced by an old copy, and it is sent everything that it lacks.
+    /// Entries that it helped to commit stay committed.
     fn handle_denial(&mut self, replica: &mut RaftReplica, from: NodeId, confirmed: Index, last: Index) {
         let peer = self.peer(from);
         peer.denials += 1;
@@ -176,14 +177,15 @@ impl Leadership {
         });
     }
 
-    /// Sets where appends may end (`partial_appends`). raft-rs does not tell the log for which peer it asks. So while
-    /// one peer needs whole appends, all get those. `refusing`: raft-rs is about to learn that this peer lags.
+    /// Sets the lowest index at which appends may end (see `partial_appends`). raft-rs does not tell the log which peer
+    /// an append is for, so while one peer cannot take partial appends, none gets them. `refusing` is a peer whose
+    /// rejection raft-rs is about to receive.
     fn update_append_floor(&self, replica: &mut RaftReplica, refusing: Option<NodeId>) {
         let anywhere = replica.has_bug(SeededBug::ShortAppends);
         let Some(raw) = replica.raw() else { return };
         let first = self.first.0;
         let whole = raw.raft.prs().iter().any(|(&id, it)| {
-            // Nothing counts yet of an old node that is up to date.
+            // An old C node has `matched == 0` until its handshake, even if it is up to date.
             let lags = it.matched > 0 || it.next_idx < first || refusing == Some(NodeId(id));
             it.matched < first && lags && self.known.is_c_node(NodeId(id))
         });

@@ -16,7 +16,7 @@ use crate::consensus::{Effect, SeededBug};
 /// Heartbeats after which a handshake without answers is sent again.
 const HANDSHAKE_LOST_AFTER: u32 = 3;
 
-/// An append must not leave, and raft-rs has to know that it was lost.
+/// An append must be dropped, and reported to raft-rs as lost.
 struct Lost;
 
 impl Leadership {
@@ -87,7 +87,8 @@ impl Leadership {
     ) -> Result<Option<Message>, Lost> {
         let to = NodeId(message.to);
         let prev_index = Index(message.index);
-        // raft-rs sends an entry as soon as it is appended, also the entry that ends replication to the receiver.
+        // raft-rs sends each entry as soon as it is appended, even one that removes the receiver, whose progress is
+        // then gone.
         let (Some(log), Some(progress)) = (replica.log(), replica.progress(to)) else { return Ok(None) };
         let mut entries: Vec<Entry> = Vec::with_capacity(message.entries.len());
         for wanted in &message.entries {
@@ -101,7 +102,7 @@ impl Leadership {
             // The peer has answered as a C node since raft-rs made the message.
             return Err(Lost);
         }
-        // The present commit index: a heartbeat before this append in the same row carries that index too.
+        // Use the current commit index, since an earlier heartbeat in the same batch already carries it.
         let commit = replica.commit_index();
         let peer = self.peer(to);
         peer.note_sent(end, commit);
@@ -121,11 +122,11 @@ impl Leadership {
         })))
     }
 
-    /// Builds a heartbeat: an append without entries. It follows the first of these entries that is still in the log,
-    /// and is of this term unless the peer takes partial appends:
+    /// Builds a heartbeat, which is an append without entries. Its previous index is the first of these candidates that
+    /// is still in the log and, unless the peer takes partial appends, belongs to this term:
     ///
-    /// 1. The last entry that the peer is known to have. For a peer that gets no more entries for now, the last entry
-    ///    that was sent instead: if the append with that entry was lost, only the refusal of a heartbeat shows the loss.
+    /// 1. The last entry that the peer is known to have. If the peer is throttled, the last entry sent is used instead,
+    ///    because only a rejected heartbeat would reveal that this append was lost.
     /// 2. For a peer that has to pass a handshake, the first entry of the term. A long append ends there, and may take
     ///    more time than a handshake has.
     /// 3. The last entry of the log.
@@ -173,7 +174,7 @@ impl Leadership {
         Some(append)
     }
 
-    /// The order to take over. The receiver compares the end of this log with its own.
+    /// Builds the request to take over leadership. The receiver compares the end of this log with its own.
     fn timeout_now(&self, log: &LogView) -> Message {
         let last_index = Index(log.last());
         let last_term = log.term_at(last_index).unwrap_or_default();
@@ -196,7 +197,7 @@ impl Leadership {
             if needing.peek().is_some() && needing.all(|progress| is_busy(progress, raw.store())) {
                 continue;
             }
-            // A peer that answers older messages needs entries from further on, which are being read already.
+            // Responses to older messages can ask for entries inside a range that is already being read.
             let reading = self.reading.range_mut(..=first).next_back();
             if let Some((_, (_, contexts))) = reading.filter(|(_, (last, _))| *last >= first) {
                 contexts.push(context);
@@ -226,7 +227,7 @@ impl Leadership {
                         return;
                     }
                 }
-                // A snapshot has cut the log meanwhile: the peer gets that.
+                // The entries were compacted meanwhile, so the peer gets the snapshot.
                 Err(_) if first.0 < raw.store().first() => {}
                 Err(unread) => {
                     log::error!("log entries from {first} to {last} for a peer: {unread}");
@@ -242,8 +243,8 @@ impl Leadership {
     }
 }
 
-/// Whether so many bytes are on their way to a peer that no more are read from disk for the peer. A peer that raft-rs
-/// probes is not known to have any bytes on their way.
+/// Whether a peer has so many bytes in flight that no more should be read from disk for it. In raft-rs's probe state,
+/// nothing is known to be in flight.
 fn is_busy(progress: &Progress, log: &LogView) -> bool {
     let window = log.bytes_in_flight_max();
     progress.state == ProgressState::Replicate

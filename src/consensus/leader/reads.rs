@@ -25,8 +25,8 @@ impl Leadership {
         self.known.is_free(id)
     }
 
-    /// Tags an append that leaves now. Every append of a leader that uses leases needs a tag: one without frees
-    /// the follower.
+    /// Tags an append that is about to be sent. A leader that uses leases must tag every append, because an untagged
+    /// one releases the follower from its promise.
     pub(in crate::consensus) fn add_tag(
         &self,
         replica: &RaftReplica,
@@ -47,7 +47,7 @@ impl Leadership {
         if !self.lease.as_mut().is_some_and(|lease| lease.handle_read(replica, &self.known, now)) {
             return Vec::new();
         }
-        // Read-index probes, since their answers do not wait for the disk.
+        // Use read-index probes, since their responses do not wait for the disk.
         let voters = replica.configuration().voters().filter(|voter| self.known.echoes(voter.id));
         voters.map(|voter| self.rounds.ask(replica, voter)).collect()
     }
@@ -61,7 +61,7 @@ impl Leadership {
         self.send_releases(replica);
     }
 
-    /// Promises stay in force for as long as a read lease relies on them.
+    /// Whether followers may be released from their promises. They may not while a read lease relies on those.
     pub(in crate::consensus) fn may_release(&self, replica: &RaftReplica) -> bool {
         self.grants.end().is_none() || replica.has_bug(SeededBug::ReleaseWithReadLeases)
     }
@@ -72,8 +72,8 @@ impl Leadership {
         replica.call("release", |raw| promised.into_iter().for_each(|id| raw.raft.send_append(id.0)));
     }
 
-    /// A transfer has failed. Its releases and its order to take over may still be on their way. A new entry makes
-    /// them void for each node that stores the entry. Returns whether to append one.
+    /// Resumes the lease after a failed transfer, and returns whether to append a barrier. The transfer's releases and
+    /// its `TimeoutNow` may still be in flight, and a new entry invalidates them on each node that stores it.
     pub(in crate::consensus) fn resume_lease(&mut self, replica: &RaftReplica) -> bool {
         let Some(lease) = &mut self.lease else { return false };
         let barrier = !replica.has_bug(SeededBug::NoBarrierAfterTransfer);
@@ -81,8 +81,8 @@ impl Leadership {
         barrier
     }
 
-    /// Frees a node that stops. The node may be no member any more, so all promises so far are void, not only its own:
-    /// the next round trip renews the lease. Returns the confirmation.
+    /// Releases a stopping node from its promise, and returns the confirmation. The node may no longer be a member, so
+    /// all promises so far are discarded, not only its own. The next round trip renews the lease.
     pub(super) fn handle_withdrawal(&mut self, replica: &RaftReplica, tag: LeaseTag, now: Time) -> Message {
         if let Some(lease) = &mut self.lease {
             lease.void_promises(now);
@@ -97,7 +97,8 @@ impl Leadership {
         &self.grants
     }
 
-    /// `own_end`: the end of this leader's lease, if it may grant others now. Returns the message that carries the grant.
+    /// Handles a follower's request, and returns the message that carries the grant, if any. `own_end` is the end of
+    /// this leader's own lease, or `None` if it may not grant leases now.
     pub(in crate::consensus) fn handle_lease_request(
         &mut self,
         replica: &mut RaftReplica,
@@ -120,7 +121,7 @@ impl Leadership {
         Vec::new()
     }
 
-    /// See [`Grants::advance`]. After the last lease, a release that has waited goes out.
+    /// See [`Grants::advance`]. When the last read lease ends, any deferred release of promises is sent.
     pub(in crate::consensus) fn advance_grants(
         &mut self,
         replica: &mut RaftReplica,
@@ -134,7 +135,7 @@ impl Leadership {
         self.notices(replica, revoked)
     }
 
-    /// Messages whose only use is the offer, or its absence, and the grant that they get when they leave.
+    /// Builds probes that serve only to carry the lease offer, its absence, or a grant. Those are filled in on sending.
     pub(in crate::consensus) fn notices(
         &self,
         replica: &RaftReplica,
@@ -145,7 +146,7 @@ impl Leadership {
         to.into_iter().map(probe).collect()
     }
 
-    /// Completes the summary of an append that leaves now.
+    /// Adds the lease offer and any pending grant to the summary of an append that is about to be sent.
     pub(in crate::consensus) fn with_offer(
         &mut self,
         replica: &RaftReplica,

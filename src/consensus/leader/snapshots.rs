@@ -1,7 +1,8 @@
 //! Snapshots to peers that lag. Their data do not pass through this module.
 //!
-//! raft-rs writes nothing more to a peer that was sent a snapshot, until the peer acknowledges the snapshot's index. A
-//! failure comes from the peer, from the sender of the data or after a timeout. Written data alone are no success.
+//! After a snapshot, raft-rs sends the peer no more entries until it acknowledges the snapshot's index. A failure is
+//! reported by the peer or by the thread that sends the data, or results from a timeout. Having written all data does
+//! not count as success.
 
 use std::time::Duration;
 
@@ -17,27 +18,27 @@ use crate::consensus::log_view::SnapshotPause;
 use crate::consensus::replica::RaftReplica;
 use crate::consensus::{Effect, SeededBug};
 
-/// Snapshots in a row for which a promotion waits: meanwhile the members cannot be changed. After as many failures
-/// the log is sent instead, if it reaches back.
+/// The number of consecutive snapshot attempts that a promotion waits for, while it blocks other membership changes.
+/// After this many failures, entries are sent instead if the log still has them.
 const SNAPSHOT_ATTEMPTS_MAX: u32 = 3;
 
-/// The snapshots for one peer.
+/// The state of snapshot delivery to one peer.
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
-    /// All data were written: the time until which the peer may take to acknowledge the snapshot.
+    /// The deadline for the peer's acknowledgement, set once all data has been written.
     installs_until: Option<Time>,
-    /// The end of the peer's log by its last answer; 0 while it installs a snapshot, perhaps that of another leader.
+    /// The last index that the peer has reported. It is 0 while the peer installs a snapshot, perhaps another leader's.
     log_end: Option<Index>,
     /// Failed snapshots in a row.
     failures: u32,
     tail: Option<Tail>,
 }
 
-/// The entries that a peer gets after it has installed a snapshot. They stay in the log for the peer.
+/// The entries that a peer needs after installing a snapshot. They are kept from compaction.
 #[derive(Clone, Copy, Debug)]
 struct Tail {
     last: Index,
-    /// How many they were at first.
+    /// The initial number of entries.
     count: u64,
     /// The last entry that the peer has.
     stored: Index,
@@ -69,7 +70,7 @@ impl Delivery {
         self.failures = 0;
         let tail = if installed { Some(rest) } else { self.tail };
         self.tail = match tail {
-            // More entries have come meanwhile. They stay in the log too, as long as the peer gains on the writers.
+            // More entries were appended meanwhile. Keep those too, as long as the peer's lag is shrinking.
             Some(tail) if rest.stored >= tail.last => (1..tail.count).contains(&rest.count).then_some(rest),
             tail => tail.map(|tail| Tail { stored: rest.stored, moved_at: rest.moved_at, ..tail }),
         };
@@ -97,7 +98,7 @@ impl Leadership {
         Some(InstallSnapshot { term: self.term, meta, configuration_bytes: Vec::new(), data_bytes: 0 })
     }
 
-    /// Sends the newest snapshot, if `head` is still that snapshot's and of this term.
+    /// Sends the newest snapshot, provided that `head` still describes it and belongs to this term.
     pub(in crate::consensus) fn send_snapshot(
         &mut self,
         replica: &mut RaftReplica,
@@ -122,7 +123,7 @@ impl Leadership {
         }
     }
 
-    /// The peer does not have its snapshot. The next one goes after a pause, which grows with each failure in a row.
+    /// Handles a failed snapshot. The next attempt follows after a pause that grows with each consecutive failure.
     pub(in crate::consensus) fn report_snapshot_failed(
         &mut self,
         replica: &mut RaftReplica,
@@ -146,8 +147,8 @@ impl Leadership {
         });
     }
 
-    /// A peer that had entries up to `before` has accepted an append. If the peer was `awaited` to install a snapshot,
-    /// it may just have done so.
+    /// A peer whose log matched up to `before` has accepted an append. `awaited` means that raft-rs was waiting for it
+    /// to install a snapshot, which it may just have done.
     pub(super) fn note_success(
         &mut self,
         replica: &mut RaftReplica,
@@ -167,7 +168,7 @@ impl Leadership {
         replica.end_snapshot_pauses(|id, _| id == from);
     }
 
-    /// Gives up on peers that do not acknowledge their snapshot in time, or store nothing behind the snapshot.
+    /// Times out peers that do not acknowledge their snapshot, or store no entries after it.
     pub(in crate::consensus) fn check_snapshots_sent(&mut self, replica: &mut RaftReplica, now: Time) {
         let Some(raw) = replica.raw() else { return };
         let mut late = Vec::new();
@@ -200,8 +201,9 @@ impl Leadership {
         awaited.min()
     }
 
-    /// A peer has answered with the end of its log, or with none while it installs a snapshot. If the peer has less
-    /// afterwards than the snapshot that it was sent, it installed another leader's, and a C node ignored this one.
+    /// Infers the outcome of a snapshot from the last index in a peer's responses, which is 0 during an installation.
+    /// If the peer's log then ends before this leader's snapshot, it installed another leader's, and as a C node
+    /// ignored this one.
     pub(super) fn watch_installation(
         &mut self,
         replica: &mut RaftReplica,
@@ -217,7 +219,7 @@ impl Leadership {
             peer.heard = Some(now);
         }
         if answer.rejected == 0 && last.0 == progress.matched && last > Index(0) {
-            // The peer has accepted a heartbeat, as it does during an installation, too.
+            // The peer has accepted a heartbeat. That proves nothing, since it also does so during an installation.
             return;
         }
         let before = peer.snapshot.log_end.replace(last).filter(|before| *before != last);
@@ -227,12 +229,13 @@ impl Leadership {
         if before == Some(Index(0)) && last.0 < progress.pending_snapshot {
             self.report_snapshot_failed(replica, from, false, "it was busy with that of another leader", now);
         } else if before.is_some() && answer.rejected > 0 && last.0 == progress.pending_snapshot {
-            // The peer's acknowledgement was lost, and comes only once.
+            // The peer's acknowledgement was lost, and will not be repeated.
             self.assume_installed(replica, from, now);
         }
     }
 
-    /// Goes on behind the snapshot that this peer was sent. If the peer lacks the snapshot, it refuses the next append.
+    /// Resumes replication after the snapshot that this peer was sent. If the peer lacks it, it rejects the next
+    /// append.
     pub(super) fn assume_installed(&mut self, replica: &mut RaftReplica, id: NodeId, now: Time) {
         let Some(progress) = replica.progress(id) else { return };
         self.peer(id).snapshot.tail =
@@ -240,7 +243,8 @@ impl Leadership {
         replica.call("snapshot sent", |raw| raw.report_snapshot(id.0, SnapshotStatus::Finish));
     }
 
-    /// Whether a snapshot is on its way to this peer, or the peer has the data and still answers; not after many failures.
+    /// Whether a snapshot is being sent to this peer, or the peer has received it and still responds. False after
+    /// repeated failures.
     pub(in crate::consensus) fn takes_snapshot(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
         let Some(peer) = self.peers.get(&id) else { return false };
         replica.awaits_snapshot(id)
@@ -254,7 +258,7 @@ impl Leadership {
     }
 }
 
-/// The pause after so many failures in a row.
+/// The pause before the next snapshot after this many consecutive failures.
 pub fn snapshot_pause(failures: u32) -> Duration {
     let factor = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
     SNAPSHOT_RETRY.saturating_mul(factor).min(SNAPSHOT_RETRY_MAX)

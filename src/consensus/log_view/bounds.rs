@@ -4,7 +4,7 @@ use super::LogView;
 use crate::base::{EntryKind, Index, Payload, limits};
 
 impl LogView {
-    /// Sets other bounds of the cache and of appends.
+    /// Overrides the size limits of the cache and of appends.
     #[cfg(test)]
     pub(in crate::consensus) fn bound(&mut self, cached_bytes_max: usize, append_bytes: u64) {
         self.cache.set_bytes_max(cached_bytes_max);
@@ -21,7 +21,7 @@ impl LogView {
         limits::APPEND_BYTES
     }
 
-    /// Bytes on their way to one peer above which no more are read from disk for it: as many appends with any bounds.
+    /// Bytes in flight to one peer, above which no more are read from disk for it. It scales with the size of appends.
     pub(in crate::consensus) fn bytes_in_flight_max(&self) -> u64 {
         limits::APPEND_BYTES_IN_FLIGHT / limits::APPEND_BYTES * self.append_bytes()
     }

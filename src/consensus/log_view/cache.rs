@@ -1,4 +1,4 @@
-//! The payloads of the log's last entries, with their size. Which of them may leave is the log's decision.
+//! The cache of recent payloads. The log decides which of them may be evicted.
 
 use std::collections::VecDeque;
 
@@ -78,7 +78,7 @@ impl PayloadCache {
         std::mem::take(&mut self.garbage)
     }
 
-    /// Drops a small payload. A large one stays for [`Self::take_garbage`], since its pages are checked one by one.
+    /// Drops a small payload. A large one is left for [`Self::take_garbage`], since freeing it visits every page.
     fn discard(&mut self, payload: Payload) {
         self.bytes -= payload.len();
         if payload.len() > LARGE_PAYLOAD_BYTES {

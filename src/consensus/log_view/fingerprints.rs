@@ -27,7 +27,7 @@ struct Sums {
 }
 
 impl Fingerprints {
-    /// Adds the entry with which the log ends now. The tail begins anew after one whose content is unknown.
+    /// Adds the log's new last entry. If its content is unknown, all fingerprints so far are discarded.
     pub(super) fn push(&mut self, entry: &Entry) {
         let Some(fingerprint) = fingerprint(entry) else { return self.sums.clear() };
         if self.sums.is_empty() {

@@ -11,8 +11,8 @@ impl Storage for LogView {
         Ok(self.initial.clone())
     }
 
-    /// Returns all requested entries, whatever `max_size` says. Only an append may end anywhere from the
-    /// floor on; its missing payloads are requested from disk.
+    /// Returns all requested entries, ignoring `max_size`. The exception is a request for an append, which may end
+    /// anywhere from the append floor on, and whose missing payloads are requested from disk.
     fn entries(
         &self,
         low: u64,

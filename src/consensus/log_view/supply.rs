@@ -1,5 +1,5 @@
-//! The log's state for sending to peers while this node leads. It stands here because raft-rs reads the log
-//! here. It belongs to one leadership: the next begins with an empty one ([`LogView::begin_supply`]).
+//! The log's state for replication to peers. It is part of the log because raft-rs consults it through `Storage`.
+//! [`Supply`] belongs to one leadership, and [`LogView::begin_supply`] resets it for the next.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,7 +23,8 @@ pub(super) struct Supply {
     replayed_to: u64,
     /// Entries up to here could not be read from disk.
     unreadable_to: u64,
-    /// Entries up to here found no memory, descriptor or thread, and are read again from this time on.
+    /// Reading the entries up to this index failed for lack of memory, descriptors or threads, and is retried at this
+    /// time.
     retry_to: Option<(u64, Time)>,
     /// Peers that get no snapshot for now.
     pauses: BTreeMap<NodeId, SnapshotPause>,
@@ -45,12 +46,12 @@ pub(in crate::consensus) struct Wanted {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::consensus) struct SnapshotPause {
     pub(in crate::consensus) until: Time,
-    /// The snapshot or entries could not be read here: another snapshot may go at once.
+    /// The failure was a local read error, so a newer snapshot may be sent at once.
     pub(in crate::consensus) unreadable: bool,
 }
 
 impl LogView {
-    /// Starts a new leadership, or ends one.
+    /// Resets the replication state when a leadership begins or ends.
     pub(in crate::consensus) fn begin_supply(&mut self) {
         self.supply = Supply::default();
     }
@@ -77,7 +78,7 @@ impl LogView {
         }
     }
 
-    /// There may be memory, descriptors and threads again.
+    /// Allows reads that failed for lack of resources again, once their retry time has come.
     pub(in crate::consensus) fn end_shortage(&mut self, now: Time) {
         self.supply.retry_to.take_if(|(_, until)| *until <= now);
     }
@@ -117,29 +118,31 @@ impl LogView {
     }
 }
 
-/// So many bytes of entries are sent, however small the snapshot is that covers them.
+/// Up to this many bytes of entries are always sent, however small the snapshot that covers them.
 const REPLAYED_BYTES_MIN: u64 = 16 << 20;
 
-/// A snapshot replaces entries that are more than so many times as large.
+/// A snapshot is preferred if the entries are more than this many times its size.
 const SNAPSHOT_GAIN_MIN: u64 = 2;
 
-/// Catch-up: whether a peer that lags gets entries or the snapshot.
+/// Decides whether a lagging peer gets entries or the snapshot. It outlives leaderships.
 ///
-/// The log that stays for feeds can be thousands of times as large as the databases. Commits may wait for the peer, and a
-/// C node holds its whole backlog in memory. But a snapshot ends the peer's own log, so it has to be far smaller.
+/// The log retained for change feeds can be thousands of times larger than the databases. Sending it is costly: commits
+/// may wait for the peer, and a C node holds its whole backlog in memory. But a snapshot discards the peer's own log,
+/// so it is chosen only if it is much smaller.
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
     /// A peer that lacks this entry gets the snapshot.
     snapshot_to: u64,
     /// The snapshot, and the entries up to this one, may be wrong in spite of their checksums.
     withheld_to: Option<Index>,
-    /// Another limit for the bytes of an append.
+    /// Overrides the size limit of an append.
     #[cfg(test)]
     pub(super) append_bytes: Option<u64>,
 }
 
 impl LogView {
-    /// The newest snapshot has so many bytes. A peer that has just had a snapshot gets the entries from `awaited` on.
+    /// Computes how far a peer may lag before it gets the newest snapshot, whose size is `bytes`. Entries from
+    /// `awaited` on are always sent, because a peer that has just received a snapshot needs them.
     pub(in crate::consensus) fn weigh_snapshot(&mut self, bytes: u64, awaited: Option<Index>) {
         let mut left = bytes.saturating_mul(SNAPSHOT_GAIN_MIN).max(REPLAYED_BYTES_MIN);
         let mut index = self.snapshot_meta().map_or(Index(0), |meta| meta.index);
@@ -150,12 +153,12 @@ impl LogView {
         self.catch_up.snapshot_to = awaited.map_or(index, |first| index.min(first.prev())).0;
     }
 
-    /// Snapshots do not arrive: in this leadership, peers get the entries that the log has now.
+    /// After repeated snapshot failures: for the rest of this leadership, send the existing entries instead.
     pub(in crate::consensus) fn prefer_entries(&mut self) {
         self.supply.replayed_to = self.last();
     }
 
-    /// Sends no snapshot, and no entry up to `last`; with `None`, all again.
+    /// Stops sending snapshots and entries up to `last`. `None` lifts the ban.
     pub(in crate::consensus) fn withhold(&mut self, last: Option<Index>) {
         self.catch_up.withheld_to = last;
     }

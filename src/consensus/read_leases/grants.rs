@@ -17,10 +17,11 @@ const LEASES_MAX: usize = 4;
 /// The read leases of one leadership.
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct Grants {
-    /// By holder and ID, so that a return which arrives late ends no newer lease.
+    /// The expiry of each lease. The key includes the lease ID, so that a delayed return cannot end a newer lease.
     ends: BTreeMap<(NodeId, u32), Time>,
     unsent: BTreeMap<NodeId, ReadLeaseGrant>,
-    /// Of the holders, of the leader while there are any, and of nodes that have delayed commits lately.
+    /// The measured pace of each holder, of the leader while there are holders, and of nodes that recently delayed
+    /// commits.
     paces: BTreeMap<NodeId, Pace>,
     /// The commit index that the holders were sent.
     announced: Index,
@@ -46,7 +47,7 @@ impl Grants {
         self.paces.get(&id).is_some_and(Pace::is_slow)
     }
 
-    /// The same for longer than one stall explains.
+    /// Whether the node has been slow for longer than a single stall would explain.
     pub(in crate::consensus) fn stays_slow(&self, id: NodeId) -> bool {
         self.paces.get(&id).is_some_and(Pace::stays_slow)
     }
@@ -91,7 +92,7 @@ impl Grants {
         self.unsent.remove(&holder)
     }
 
-    /// The next [`Self::advance`] drops the lease.
+    /// Marks a returned lease as expired, so that the next [`Self::advance`] drops it.
     pub(in crate::consensus) fn handle_return(&mut self, holder: NodeId, id: u32) {
         self.ends.entry((holder, id)).and_modify(|end| *end = Time(0));
     }
@@ -102,7 +103,7 @@ impl Grants {
         }
     }
 
-    /// The member may have restarted, with another disk or without readers. It is judged anew.
+    /// Resets the member's measurements, since it may have restarted with another disk or without readers.
     pub(in crate::consensus) fn handle_connected(&mut self, id: NodeId) {
         self.paces.remove(&id);
     }
@@ -129,7 +130,7 @@ impl Grants {
         self.ends.values().copied().chain(self.paces.values().filter_map(Pace::poll_timeout)).min()
     }
 
-    /// Returns the holders that have just become slow, or all if the leader has.
+    /// Updates all measurements. Returns the holders that have just become slow, or all holders if the leader has.
     fn judge(&mut self, replica: &RaftReplica, now: Time) -> BTreeSet<NodeId> {
         let holders = self.holders();
         let leader = replica.id();

@@ -18,7 +18,7 @@ pub(in crate::consensus) struct Holder {
     readers_until: Time,
     /// The sender of the last append, if that had an offer.
     offered_by: Option<(NodeId, Term)>,
-    /// The last entry that this process has acknowledged, after the term in which it did.
+    /// The term and index of this process's latest acknowledgement.
     acknowledged: (Term, Index),
     lease: Option<Requested>,
 }
@@ -29,7 +29,7 @@ struct Requested {
     leader: (NodeId, Term),
     id: u32,
     ask_at: Time,
-    /// The last two grants: this log may lack the entry of the newer one. `None` once the lease is revoked.
+    /// The last two grants, since this log may not yet have the entry that the newer one requires. `None` once revoked.
     grants: Option<[Option<ReadLease>; 2]>,
 }
 
@@ -62,7 +62,7 @@ impl Holder {
         }
     }
 
-    /// This answer leaves now.
+    /// Records a response that is about to be sent.
     pub(in crate::consensus) fn handle_answer(&mut self, answer: &AppendResult) {
         if answer.rejected == 0 {
             self.acknowledged = self.acknowledged.max((answer.term, answer.last_index));

@@ -1,18 +1,19 @@
-//! Judges one node by the share of time that commits wait for it, or would if it held a read lease.
+//! Decides whether a node is too slow for a read lease, from the share of time that commits wait, or would wait, for
+//! it.
 //!
-//! The leader follows one entry at a time. Once a majority has stored it, the node has its own round trip and [`GRACE`]
-//! to store it too, and is *late* after that. Time in which it is late adds to its debt, and all other time takes as much
-//! off. So the debt grows only while the node is late more than half of the time: a slow node among few writes keeps its
-//! lease.
+//! The leader tracks one entry at a time. Once a majority has stored it, the node is allowed its round-trip time plus
+//! [`GRACE`] to store it too, and is *late* after that. Time spent late is added to the node's *debt*, and all other
+//! time is subtracted. So the debt grows only if the node is late more than half of the time, and a slow node keeps its
+//! lease if writes are rare.
 //!
-//! A node is *slow* from a debt of [`DEBT_MAX`], or one wait of [`WAIT_MAX`], until it has no debt. It is still measured
-//! meanwhile, so no commit has to wait to find out whether it has recovered.
+//! A node becomes *slow* when its debt reaches [`DEBT_MAX`] or one wait reaches [`WAIT_MAX`], and stays slow until its
+//! debt is zero. It is still measured meanwhile, so its recovery is detected without delaying any commit.
 
 use std::time::Duration;
 
 use crate::base::{Index, Time};
 
-/// Under full load, commits nearly always wait for some holder. So much of each wait is normal.
+/// The part of each wait that is considered normal. Under full load, commits nearly always wait for some holder.
 const GRACE: Duration = Duration::from_millis(10);
 
 /// The longest wait of one commit, as for a holder whose disk hangs.
@@ -21,10 +22,10 @@ const WAIT_MAX: Duration = Duration::from_millis(200);
 /// The debt from which a node is slow. A burst of writes stays below it.
 const DEBT_MAX: Duration = Duration::from_millis(500);
 
-/// The debt with which a slow node begins, and its limit: the time for which it has to keep up.
+/// The initial and maximum debt of a slow node, and so the time for which it must keep up to recover.
 const SLOW_DEBT: Duration = Duration::from_secs(5);
 
-/// A node that is slow for so long has not just stalled once.
+/// Slowness that lasts this long is more than a single stall.
 const LASTING: Duration = Duration::from_secs(10);
 
 /// Time between two updates while commits wait. At most twice as much is charged at once: after a longer gap the leader
@@ -42,11 +43,11 @@ pub(super) struct Positions {
 #[derive(Debug)]
 pub(super) struct Pace {
     updated: Time,
-    /// The entry that is followed.
+    /// The entry that is being tracked.
     awaited: Option<Index>,
     /// For how long a majority has had it; `None` until then.
     waited: Option<Duration>,
-    /// The shortest so far. Distance is a documented cost of read leases, so it does not count.
+    /// The shortest round trip seen. Network distance is a documented cost of read leases, so it is not charged.
     round_trip: Option<Duration>,
     debt: Duration,
     slow_since: Option<Time>,
@@ -64,7 +65,8 @@ impl Pace {
         }
     }
 
-    /// The node has answered a message after so long. Some answers do not wait for its disk.
+    /// Records a response time. The minimum approximates the network delay, since some responses do not wait for the
+    /// disk.
     pub(super) fn handle_round_trip(&mut self, time: Duration) {
         self.round_trip = Some(self.round_trip.map_or(time, |shortest| shortest.min(time)));
     }

@@ -1,7 +1,7 @@
 //! Commits wait for the holders of read leases, and then also for the leader's own disk.
 //!
-//! raft-rs commits what a majority has stored. The gate takes that back at the end of the same call, before a Ready or a
-//! message can show it: appends get their commit index when they leave.
+//! raft-rs commits whatever a majority has stored. The gate lowers the commit index again at the end of the same call,
+//! before a Ready can expose it. Messages cannot expose it either, since appends get their commit index on sending.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,8 @@ pub(super) struct CommitGate {
 }
 
 impl CommitGate {
-    /// `before`: the commit index before the call.
+    /// Limits the commit index to what all awaited nodes have stored. `before` is its value before the call into
+    /// raft-rs.
     pub(super) fn hold_back(&mut self, raw: &mut RawNode<LogView>, before: u64) {
         let raft = &mut raw.raft;
         if raft.raft_log.committed > before

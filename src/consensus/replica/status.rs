@@ -49,7 +49,8 @@ impl RaftReplica {
         }
     }
 
-    /// Whether raft-rs leads. On a full disk the node may lead for readers without that.
+    /// Whether raft-rs is in the leader state. On a full disk, the node may serve reads as the leader even if it is
+    /// not.
     pub(in crate::consensus) fn leads(&self) -> bool {
         self.raw().is_some_and(|raw| raw.raft.state == StateRole::Leader)
     }
@@ -140,21 +141,21 @@ impl RaftReplica {
         is_voter(self.configuration(), self.config.id)
     }
 
-    /// Whether this node is the only voter, in both configurations.
+    /// Whether this node is the only voter, in both the committed configuration and the one in force.
     pub(in crate::consensus) fn is_only_voter(&self) -> bool {
         is_only_voter(self.configuration(), self.config.id)
             && is_only_voter(&self.configurations.committed().configuration, self.config.id)
     }
 
-    /// Whether this node is the only voter, when the log before `lost_from` is durable. A configuration in
-    /// the log that says so needed only this node's vote. So it counts, committed or not.
+    /// Whether this node is the only voter, given that the log before `lost_from` is durable. A durable configuration
+    /// that says so counts even if it is not yet committed, since committing it needs only this node.
     pub(in crate::consensus) fn nobody_else_votes(&self, lost_from: Index) -> bool {
         let in_force = self.configurations.in_force();
         let durable = in_force.index < lost_from && is_only_voter(&in_force.configuration, self.config.id);
         durable || self.is_only_voter()
     }
 
-    /// Whether this node votes, and makes a majority with the other voters that are `such`.
+    /// Whether this node is a voter, and forms a majority with the other voters for which `such` returns true.
     pub(in crate::consensus) fn is_majority(&self, such: impl Fn(NodeId) -> bool) -> bool {
         let voters = || self.configuration().voters();
         let found = voters().filter(|voter| voter.id == self.config.id || such(voter.id)).count();
