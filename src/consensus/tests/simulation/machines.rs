@@ -134,7 +134,10 @@ impl Simulation {
         self.scenario.changes = 0;
         self.scenario.client_every = 300 * MS;
         self.net.cuts.clear();
-        self.places.iter_mut().for_each(|place| (place.stalled, place.slow_disk) = (0, false));
+        for place in &mut self.places {
+            place.stalled = 0;
+            place.slow_disk = false;
+        }
         self.wait(20_000)?;
         self.scenario.quiet = true;
         self.wait(10_000)?;
