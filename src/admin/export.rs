@@ -218,7 +218,9 @@ impl Export<'_> {
         if unreadable.len() > 0 {
             let pages = listed(unreadable.map(|no| no.to_string()));
             report(Finding::Damage, format!("these pages are missing, and are zeros in the file: {pages}"));
-        } else if let Some(files) = plan.snapshot.as_ref().filter(|_| trust == Trust::Unchecked) {
+        } else if let Some(files) = plan.snapshot.as_ref()
+            && trust == Trust::Unchecked
+        {
             report(
                 Finding::Damage,
                 format!("nothing replaces {}: its pages were used unchecked, and may be wrong", files.data),

@@ -34,9 +34,6 @@ pub fn restoring<D: Disk>(
 ///
 /// Several members may each be recovered with the same list, whatever their logs, so their identity depends only on
 /// that and on the number of earlier recoveries. An only member has nobody to agree with.
-///
-/// # Errors
-/// When the disk fails.
 pub fn recovered<D: Disk>(disk: &mut D, members: &Configuration) -> io::Result<ClusterIdentity> {
     let ids: Vec<NodeId> = members.servers.iter().map(|server| server.id).collect();
     let id = |generation| if ids.len() == 1 { random() } else { derived(members, generation) };

@@ -166,7 +166,8 @@ fn member(server: &Server) -> Member {
 
 fn only_voter(disk: &RealDisk) -> Option<NodeId> {
     let mut voters = members_on(disk).ok()?.into_iter().filter(|member| member.role == Role::Voter);
-    voters.next().filter(|_| voters.next().is_none()).map(|voter| voter.id)
+    let first = voters.next()?;
+    if voters.next().is_none() { Some(first.id) } else { None }
 }
 
 /// Reads all pages that the databases have in the page file, up to `last_slot`, which a start does not.

@@ -13,9 +13,6 @@ pub fn role_from_api(number: u64) -> Role {
 }
 
 /// Checks that a list can be the members of a cluster.
-///
-/// # Errors
-/// The reason as text.
 pub fn check(members: &[Member]) -> Result<(), String> {
     if members.is_empty() {
         return Err("servers: at least one expected, found none".to_owned());

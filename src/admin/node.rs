@@ -259,7 +259,9 @@ impl Node {
 
     /// As [`RunningNode::set_not_ready`], if the node runs.
     pub fn set_not_ready(&self, reason: Option<String>) {
-        self.running("readiness").into_iter().for_each(|node| node.set_not_ready(reason.clone()));
+        if let Ok(node) = self.running("readiness") {
+            node.set_not_ready(reason);
+        }
     }
 
     /// Checks that the node still serves. Blocks for a moment.

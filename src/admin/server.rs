@@ -119,7 +119,9 @@ impl ManagedServer {
 
     /// Makes the readiness check fail with this reason, now and after later starts, until it is withdrawn with `None`.
     pub fn set_not_ready(&mut self, reason: Option<String>) {
-        self.started.iter().for_each(|started| started.node.set_not_ready(reason.clone()));
+        if let Some(started) = &self.started {
+            started.node.set_not_ready(reason.clone());
+        }
         self.not_ready = reason;
     }
 
@@ -315,8 +317,10 @@ impl ManagedServer {
         node.adjust(|config| config.before_serving = store_info);
         if let Some(targets) = self.role_targets {
             node.adjust(|config| {
-                (config.role_management, config.founds_cluster) = (true, true);
-                (config.target_voters, config.target_standbys) = (targets.voters, targets.standbys);
+                config.role_management = true;
+                config.founds_cluster = true;
+                config.target_voters = targets.voters;
+                config.target_standbys = targets.standbys;
             });
         }
         let started = node

@@ -96,7 +96,10 @@ impl LocalAccess {
     pub fn bind_requested_file(&self) -> Option<OwnedFd> {
         let mut state = lock(&self.socket_file);
         let SocketFileState::OnRequest(data) = &*state else { return None };
-        let path = data.join(folder::SOCKET_REQUEST).exists().then(|| data.join(folder::SOCKET))?;
+        if !data.join(folder::SOCKET_REQUEST).exists() {
+            return None;
+        }
+        let path = data.join(folder::SOCKET);
         *state = SocketFileState::Off;
         let (socket, file) = listen_at(&path).inspect_err(report_no_socket_file).ok()?;
         *state = SocketFileState::Bound { _file: file };

@@ -327,7 +327,9 @@ impl EventLoop {
         }
         while self.sockets.flushed.pop_first().is_some() {}
         self.end_transfers();
-        self.starting.take_if(|_| !self.core.is_about_to_lead());
+        if self.starting.is_some() && !self.core.is_about_to_lead() {
+            self.starting = None;
+        }
     }
 
     fn handle_messages(&mut self, now: Time) {

@@ -181,7 +181,8 @@ fn pass_vote(
             if let Some((_, address)) = told.flatten()
                 && address != leader
             {
-                (leader, client) = (address, None);
+                leader = address;
+                client = None;
             }
         }
     }

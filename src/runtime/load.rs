@@ -44,9 +44,6 @@ pub struct LoadedNode {
 }
 
 /// Loads and repairs the directory. `page_file` is called if the node has a memory budget.
-///
-/// # Errors
-/// The reason why the node cannot start.
 pub fn load<D: SharedDisk>(
     disk: &mut D,
     options: &StartOptions,
@@ -127,10 +124,10 @@ fn load_pages<'a, D: SharedDisk>(
         let pages = SnapshotPages::for_start(page_file);
         let loaded =
             loader::load_with(disk, &options.load, &|image| pages.add(image), &|found| pages.check(found));
-        let (error, file) = match (loaded, page_file.filter(|_| pages.has_overflowed())) {
+        let (error, file) = match (loaded, page_file) {
             (Ok(loaded), _) => return Ok((pages, loaded)),
-            (Err(error), None) => return Err(error.to_string()),
-            (Err(error), Some(file)) => (error, file),
+            (Err(error), Some(file)) if pages.has_overflowed() => (error, file),
+            (Err(error), _) => return Err(error.to_string()),
         };
         drop(pages);
         file.store().request_release();

@@ -271,7 +271,8 @@ fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
 
 /// Adds the same counters under each of these values of the label `use`.
 fn add_disk(page: &mut Exposition, id: &str, uses: &[&str], disk: &DiskCounters) {
-    let (syncs, bytes) = (disk.syncs.read(), disk.bytes.get());
+    let syncs = disk.syncs.read();
+    let bytes = disk.bytes.get();
     for what in uses {
         let labels: &[(&str, &str)] = &[("node", id), ("use", what)];
         page.add_latencies("dqlite_sync_seconds", labels, &syncs);

@@ -298,11 +298,12 @@ impl Connection {
 
     /// Takes a short reply as written; the caller sends it later, through the result. `None`: it has to be written.
     pub fn defer(&mut self, bytes: &[u8]) -> Option<Arc<SharedSocket>> {
-        (bytes.len() <= DEFERRED_BYTES_MAX && self.send_deferred()).then(|| {
-            lock(&self.socket.deferred).extend_from_slice(bytes);
-            self.has_deferred = true;
-            Arc::clone(&self.socket)
-        })
+        if bytes.len() > DEFERRED_BYTES_MAX || !self.send_deferred() {
+            return None;
+        }
+        lock(&self.socket.deferred).extend_from_slice(bytes);
+        self.has_deferred = true;
+        Some(Arc::clone(&self.socket))
     }
 
     /// As [`SharedSocket::send_deferred`].

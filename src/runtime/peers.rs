@@ -170,7 +170,10 @@ impl Peers {
         let Some(to) = self.by_conn.get(&conn) else { return };
         let Some(peer) = self.peers.get_mut(to) else { return };
         self.touched.insert(*to);
-        let Some((_, connection)) = peer.link.as_mut().filter(|_| readable) else { return };
+        if !readable {
+            return;
+        }
+        let Some((_, connection)) = &mut peer.link else { return };
         // The poll reports the end of the connection only once, perhaps together with the acceptance.
         loop {
             match connection.read(buffer) {

@@ -125,17 +125,11 @@ enum Turn {
 
 impl SqlConn {
     /// Opens a connection to `database`, which writes as `who`.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn open(database: &Arc<Database>, who: u64) -> Result<Self, SqlError> {
         Self::open_with(database, who, ConnOptions::default())
     }
 
     /// As [`Self::open`], with settings for SQLite.
-    ///
-    /// # Errors
-    /// [`SqlError`] from SQLite.
     pub fn open_with(database: &Arc<Database>, who: u64, options: ConnOptions) -> Result<Self, SqlError> {
         let first_page =
             database.use_first_page().map_err(|error| SqlError::new(codes::IOERR_READ, error.0))?;
@@ -202,7 +196,9 @@ impl SqlConn {
         let ends_wait =
             matches!(request, SqlRequest::Abandon) && !matches!(self.job, None | Some(Job::Rows(_)));
         self.drop_job();
-        (self.published, self.read, self.changed_from) = (None, None, None);
+        self.published = None;
+        self.read = None;
+        self.changed_from = None;
         self.note_request(&request);
         self.first_view = View::Committed;
         if matches!(request, SqlRequest::Reserved(_)) {

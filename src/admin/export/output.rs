@@ -94,7 +94,9 @@ impl Output {
                     earlier.iter().map(|(no, image)| (*no, image.as_slice())).chain(pages).collect();
                 let counted =
                     pages.iter().rfind(|(no, _)| *no == PageNo(1)).map(|(_, image)| page1::page_count(image));
-                counted.into_iter().for_each(|count| self.note_database(filename, count));
+                if let Some(count) = counted {
+                    self.note_database(filename, count);
+                }
                 if filename == self.database {
                     self.commit(page_size, &pages, counted)?;
                 }

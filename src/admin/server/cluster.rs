@@ -175,7 +175,9 @@ impl Cluster {
         let budget = self.describe.budget(BUDGET);
         let report = self.client.as_mut().and_then(|client| client.node_report(&budget).ok());
         // A late answer would be taken for that of the next request.
-        self.client.take_if(|_| report.is_none());
+        if report.is_none() {
+            self.client = None;
+        }
         let members = self.members.iter().map(|it| (it.id, it.role)).collect();
         let answer = report.map(|report| (members, report));
         let Some(listed) = self.shared.set(own, self.is_replacement, answer) else { return false };
@@ -255,8 +257,10 @@ pub(super) fn wanted_role(
         let there = members.iter().filter(|member| member.role == role).count();
         usize::try_from(wanted).is_ok_and(|wanted| there < wanted).then_some(role)
     };
-    missing(Role::Voter, targets.voters)
-        .or_else(|| missing(Role::StandBy, targets.standbys).filter(|_| !is_managed))
+    match missing(Role::Voter, targets.voters) {
+        None if !is_managed => missing(Role::StandBy, targets.standbys),
+        role => role,
+    }
 }
 
 /// The thread that refreshes the list of servers.

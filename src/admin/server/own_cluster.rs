@@ -53,11 +53,11 @@ impl OwnCluster {
         let is_own = is_new || own.is_led_by(&self.own.address, &theirs);
         let ours = own.identity;
         if is_own {
-            theirs
-                .identity
-                .filter(|it| Some(it) != ours.as_ref())
-                .into_iter()
-                .for_each(|it| self.identity.report(it));
+            if let Some(identity) = theirs.identity
+                && Some(&identity) != ours.as_ref()
+            {
+                self.identity.report(identity);
+            }
             return Ok(true);
         }
         let name = |it: Option<ClusterIdentity>| it.map_or_else(|| "none".to_owned(), |it| it.id.to_string());

@@ -108,8 +108,9 @@ fn lock_holder(directory: &Path) -> Option<u32> {
 
 /// A process that writes the directory's log without its lock, as cowsql and old releases of the C library do.
 pub fn unlocked_writer(directory: &Path) -> Option<u32> {
-    platform::writer_in(directory, |name| matches!(FileName::parse(name), FileName::Open { .. }))
-        .filter(|_| lock_holder(directory).is_none())
+    let writer =
+        platform::writer_in(directory, |name| matches!(FileName::parse(name), FileName::Open { .. }))?;
+    if lock_holder(directory).is_none() { Some(writer) } else { None }
 }
 
 fn is_published(directory: &Path) -> bool {

@@ -66,7 +66,7 @@ impl AccessDialer {
     pub fn start(&self, caller: Stream, address: String, members: KnownMembers) {
         self.note_descriptor(caller.fd());
         // The last descriptors are reserved for the log and other nodes.
-        let begun = self.begin(address).filter(|_| Overflow::of(&caller, 0).is_none());
+        let begun = if Overflow::of(&caller, 0).is_none() { self.begin(address) } else { None };
         let Some((call, address)) = begun else { return AccessAnswer::Busy.send(caller.fd()) };
         let dialer = self.clone();
         let caller = Arc::new(caller);
@@ -108,10 +108,14 @@ impl AccessDialer {
     }
 
     fn begin(&self, address: String) -> Option<(Call, Arc<String>)> {
-        let (mut running, address) = (lock(&self.running), Arc::new(address));
+        let mut running = lock(&self.running);
+        let address = Arc::new(address);
         running.retain(|dial| dial.strong_count() > 0);
         let same = running.iter().filter_map(Weak::upgrade).filter(|other| *other == address).count();
-        let call = self.calls.begin(DIALS_MAX).ok().filter(|_| same < DIALS_PER_ADDRESS_MAX)?;
+        let call = self.calls.begin(DIALS_MAX).ok()?;
+        if same >= DIALS_PER_ADDRESS_MAX {
+            return None;
+        }
         running.push(Arc::downgrade(&address));
         Some((call, address))
     }

@@ -150,9 +150,6 @@ impl Client {
     }
 
     /// The leader; `None` when this node knows of none.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn leader(&mut self, budget: &Budget) -> Result<Option<(NodeId, String)>, AskError> {
         self.ask(Request::Leader, budget, |response| match response {
             Response::Server { address: [], .. } => Ok(None),
@@ -166,9 +163,6 @@ impl Client {
     }
 
     /// The servers of the cluster, with their roles.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn cluster(&mut self, budget: &Budget) -> Result<Vec<Member>, AskError> {
         self.ask(Request::Cluster { format: 1 }, budget, |response| match response {
             Response::Servers { servers, .. } => Ok(servers
@@ -180,20 +174,17 @@ impl Client {
     }
 
     /// The identity of the node's cluster; `None` if it has none, or its library knows of none.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn identity(&mut self, budget: &Budget) -> Result<Option<ClusterIdentity>, AskError> {
         self.report(budget, identity::of_report)
     }
 
     /// The node's report, which is empty for the C library.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn node_report(&mut self, budget: &Budget) -> Result<Report, AskError> {
         let report = self.report(budget, |frame| {
-            let items = extension::decode_report(frame.body).ok().filter(|_| frame.header.kind == REPORT)?;
+            if frame.header.kind != REPORT {
+                return None;
+            }
+            let items = extension::decode_report(frame.body).ok()?;
             let text = String::from_utf8_lossy;
             Some(items.into_iter().map(|(name, value)| (text(name), text(value))).collect())
         });
@@ -201,9 +192,6 @@ impl Client {
     }
 
     /// Tells the leader that the member with this ID runs. The C library and releases before 7 ignore that.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn announce(&mut self, member: NodeId, budget: &Budget) -> Result<(), AskError> {
         [extension::ASK, member.0]
             .into_iter()
@@ -234,15 +222,14 @@ impl Client {
             return Err(broken("a node that can verify expected"));
         }
         self.exchange(Request::Verify { body: &request.encode() }, budget, |frame| {
-            let response = VerifyResponse::decode(frame.body).ok().filter(|_| frame.header.kind == VERIFY);
-            response.map(|it| it.task).ok_or_else(|| broken("the state of a task expected"))
+            match VerifyResponse::decode(frame.body) {
+                Ok(response) if frame.header.kind == VERIFY => Ok(response.task),
+                _ => Err(broken("the state of a task expected")),
+            }
         })
     }
 
     /// The failure domain and weight of node `id`. Another node of this library refuses.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn describe(&mut self, id: NodeId, budget: &Budget) -> Result<NodeMetadata, AskError> {
         let request = Request::Describe { format: 0 }.encode().unwrap_or_default();
         self.write(&crate::codec::peer::with_receiver(request, id), budget)?;
@@ -253,17 +240,11 @@ impl Client {
     }
 
     /// Requests from the leader to add a server, which becomes a spare.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn add(&mut self, id: NodeId, address: &[u8], budget: &Budget) -> Result<(), AskError> {
         self.order(Request::Add { id, address }, budget)
     }
 
     /// Requests from the leader to assign another role to a server.
-    ///
-    /// # Errors
-    /// As [`AskError`] says.
     pub fn assign(&mut self, id: NodeId, role: Role, budget: &Budget) -> Result<(), AskError> {
         self.order(Request::Assign { id, role }, budget)
     }

@@ -168,7 +168,8 @@ impl DescribeClient {
 
     /// Silent servers keep their threads for the whole time. So spares come last, and those that did not answer take turns.
     fn in_order<'a>(&self, servers: &'a [Server]) -> Vec<&'a Server> {
-        let (mut unanswered, mut servers) = (lock(&self.unanswered), Vec::from_iter(servers));
+        let mut unanswered = lock(&self.unanswered);
+        let mut servers = Vec::from_iter(servers);
         unanswered.retain(|id| servers.iter().any(|server| server.id == *id));
         servers
             .sort_by_cached_key(|it| (it.role == Role::Spare, unanswered.iter().position(|id| *id == it.id)));
@@ -178,7 +179,9 @@ impl DescribeClient {
     fn set_unanswered(&self, id: NodeId, is_unanswered: bool) {
         let mut unanswered = lock(&self.unanswered);
         unanswered.retain(|other| *other != id);
-        unanswered.extend(is_unanswered.then_some(id));
+        if is_unanswered {
+            unanswered.push(id);
+        }
     }
 
     /// Begins a request to the address; `None` when too many are unanswered.

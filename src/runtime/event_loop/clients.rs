@@ -227,7 +227,7 @@ impl EventLoop {
     /// own, unless other clients wait for their end. These also take short reads while the loop thread has a backlog.
     pub(super) fn run_sql(&mut self, work: SqlWork, kind: StatementKind, others_wait: bool, now: Time) {
         let may_overflow = kind == StatementKind::Short && !others_wait && pool::runs_in_parallel();
-        let overflow = self.costs.overflow(work.conn(), self.ready.len()).filter(|_| may_overflow);
+        let overflow = if may_overflow { self.costs.overflow(work.conn(), self.ready.len()) } else { None };
         match overflow.map_or(kind, StatementKind::LongRead) {
             StatementKind::Short => self.ready.push_back(work),
             StatementKind::LongRead(read) if !others_wait => self.pool.submit_long_read(work, read, now),

@@ -56,7 +56,11 @@ impl<T> Mailbox<T> {
     /// A function like [`Self::wake`] that does not keep the waker's descriptor open.
     pub fn weak_waker(&self) -> impl Fn() + Send + Sync + use<T> {
         let wake = Arc::downgrade(&self.wake);
-        move || wake.upgrade().into_iter().for_each(|wake| wake.wake())
+        move || {
+            if let Some(wake) = wake.upgrade() {
+                wake.wake();
+            }
+        }
     }
 }
 

@@ -328,7 +328,9 @@ impl TakeoverWatch {
 
     fn look<T, D>(&mut self, inner: &mut Inner<T, D>) {
         if !self.on && !inner.watched && inner.poller.is_some() {
-            (self.on, inner.watched, self.quiet) = (true, true, 0);
+            self.on = true;
+            inner.watched = true;
+            self.quiet = 0;
         }
         if !self.on {
             return;
@@ -337,7 +339,8 @@ impl TakeoverWatch {
         self.quiet = if self.seen.is_none() && inner.ticket == self.last { self.quiet + 1 } else { 0 };
         self.last = inner.ticket;
         if self.quiet > QUIET_LOOKS {
-            (self.on, inner.watched) = (false, false);
+            self.on = false;
+            inner.watched = false;
         }
     }
 }

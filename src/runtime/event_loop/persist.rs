@@ -7,7 +7,9 @@ use crate::runtime::log_writer::DiskDone;
 impl EventLoop {
     pub(super) fn handle_disk(&mut self, done: DiskDone, now: Time) {
         self.log_writer.handle_done(&done);
-        if let Some(file) = self.page_file.as_ref().filter(|_| !matches!(done, DiskDone::Persisted { .. })) {
+        if let Some(file) = &self.page_file
+            && !matches!(done, DiskDone::Persisted { .. })
+        {
             // A snapshot may have been deleted.
             file.0.wake();
         }

@@ -54,7 +54,8 @@ impl SingleWriterDetector {
     /// Whether the loop thread should write the next commit.
     pub fn writes_itself(&mut self) -> bool {
         if self.slow >= SLOW_MAX {
-            (self.slow, self.avoided) = (0, AVOIDED);
+            self.slow = 0;
+            self.avoided = AVOIDED;
         }
         self.avoided = self.avoided.saturating_sub(1);
         self.avoided == 0 && self.streak >= STREAK

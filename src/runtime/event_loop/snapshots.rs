@@ -92,7 +92,9 @@ impl SnapshotTransfers {
     }
 
     fn drop_intake(&mut self) {
-        self.intake.take().into_iter().for_each(SnapshotReceiver::cancel);
+        if let Some(intake) = self.intake.take() {
+            intake.cancel();
+        }
         self.receiving = 0;
     }
 }

@@ -46,7 +46,7 @@ impl SpaceRequests {
 
     /// When clients that wait get their answers in any case.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        self.until.filter(|_| !self.waiting.is_empty())
+        if self.waiting.is_empty() { None } else { self.until }
     }
 
     /// Returns the clients that have waited long enough.

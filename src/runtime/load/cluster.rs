@@ -12,9 +12,6 @@ use crate::storage::identity::{self, LoadedLog};
 use crate::storage::records;
 
 /// Reads them, after the log was loaded.
-///
-/// # Errors
-/// The reason why the node cannot start.
 pub fn load<D: Disk>(disk: &mut D, log: &Restored) -> Result<ClusterFiles, String> {
     let failed = |error: io::Error| format!("io: {error}");
     if log.bootstrapped_now {

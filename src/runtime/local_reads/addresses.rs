@@ -52,7 +52,8 @@ impl Locator {
 
     /// The block with the address of the first page, if that has one.
     pub(super) fn locate(&mut self, version: &Version, pages: &[u32]) -> Option<ReplicaAnswer> {
-        let address = |no: u32| (1..=version.n_pages()).contains(&no).then(|| version.address(PageNo(no)))?;
+        let address =
+            |no: u32| if (1..=version.n_pages()).contains(&no) { version.address(PageNo(no)) } else { None };
         let page = *pages.first()?;
         if address(page).is_none() {
             self.unaddressed += pages.len();

@@ -206,8 +206,12 @@ impl ProcessSession {
         let found = match newness {
             Newness::Local => reader.pin(),
             Newness::Leased => reader.pin_leased(),
-            Newness::Matching { entries: (first, last), digest } => (reader.is_watching() || reader.watch())
-                .then(|| reader.pin_matching(first..=last, digest, APPLY_WAIT))?,
+            Newness::Matching { entries: (first, last), digest } => {
+                if !reader.is_watching() && !reader.watch() {
+                    return None;
+                }
+                reader.pin_matching(first..=last, digest, APPLY_WAIT)
+            }
         };
         reader.end_watch();
         let version = found.and(reader.pinned())?;

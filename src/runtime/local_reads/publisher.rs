@@ -154,7 +154,9 @@ impl ReplicaPublisher {
         let mut status = core.replica_status();
         let applied = Index(self.replica.applied());
         let is_readable = status.is_readable && !status.is_damaged;
-        status.lease.take_if(|_| !is_readable);
+        if !is_readable {
+            status.lease = None;
+        }
         let has_switched = self.replica.is_readable() != is_readable;
         self.publish_changes(core, &status, applied);
         self.set(Field::Applied, status.applied.0);

@@ -44,9 +44,9 @@ pub struct LocalReader {
 
 impl LocalReader {
     pub fn new(replica: &Arc<LocalReplica>, name: &[u8]) -> Self {
-        let (replica, slot) = (Arc::clone(replica), replica.slots.add());
+        let slot = replica.slots.add();
         Self {
-            replica,
+            replica: Arc::clone(replica),
             name: name.to_vec(),
             bucket: Bucket::of(name),
             slot,
@@ -75,14 +75,17 @@ impl LocalReader {
         let now = self.replica.clock.now().0;
         self.replica.report_read(now);
         let needed = self.replica.state.leased_entry(self.bucket, now)?;
-        let found = self.replica.wait_for(needed, APPLY_WAIT).then(|| self.pin())??;
+        if !self.replica.wait_for(needed, APPLY_WAIT) {
+            return None;
+        }
+        let found = self.pin()?;
         // Until the version's entry is published, other processes may still read the version before it.
-        let is_published = self.replica.wait_for(found.entry, APPLY_WAIT);
-        self.replica
-            .state
-            .leased_entry(self.bucket, self.replica.clock.now().0)
-            .filter(|_| is_published)
-            .map(|_| found)
+        if !self.replica.wait_for(found.entry, APPLY_WAIT) {
+            return None;
+        }
+        let still_has_lease =
+            self.replica.state.leased_entry(self.bucket, self.replica.clock.now().0).is_some();
+        still_has_lease.then_some(found)
     }
 
     /// Call this before asking the leader for its version. Returns whether [`Self::pin_matching`] can succeed.
@@ -103,7 +106,10 @@ impl LocalReader {
         if self.replica.skips_wait {
             return self.pin();
         }
-        let database = self.replica.wait_for(*entries.start(), limit).then(|| self.database())??;
+        if !self.replica.wait_for(*entries.start(), limit) {
+            return None;
+        }
+        let database = self.database()?;
         let found = self.keep(&database, &database.pin_up_to(*entries.end(), &replaced)?)?;
         self.includes = self.replica.applied().min(*entries.end());
         (found.digest == digest).then_some(LocalVersion { applied: *entries.end(), ..found })
@@ -112,7 +118,9 @@ impl LocalReader {
     /// Ends the transaction, or the attempt to begin one.
     pub fn release(&mut self) {
         self.watch = None;
-        lock(&self.slot).iter().for_each(|open| open.pin().set_seq(None));
+        if let Some(open) = &*lock(&self.slot) {
+            open.pin().set_seq(None);
+        }
     }
 
     /// Copies a page of the pinned version.
@@ -137,7 +145,9 @@ impl LocalReader {
     }
 
     fn database(&self) -> Option<Arc<Database>> {
-        lock(&self.slot).as_ref().filter(|_| self.is_in_epoch()).map(|open| Arc::clone(&open.database))
+        let slot = lock(&self.slot);
+        let open = slot.as_ref()?;
+        if self.is_in_epoch() { Some(Arc::clone(&open.database)) } else { None }
     }
 
     fn open(&mut self) -> Option<Arc<Database>> {
@@ -147,10 +157,10 @@ impl LocalReader {
             let database = self.replica.find(&self.name, self.epoch)?;
             // Checked under the mutex, so that a stop either finds the database or prevents this.
             let mut slot = lock(&self.slot);
-            *slot = Some(OpenDatabase::new(
-                self.is_in_epoch().then(|| Arc::clone(&database))?,
-                self.process.clone(),
-            ));
+            if !self.is_in_epoch() {
+                return None;
+            }
+            *slot = Some(OpenDatabase::new(Arc::clone(&database), self.process.clone()));
             Some(database)
         })
     }
@@ -158,7 +168,10 @@ impl LocalReader {
     /// Pins the version of the last transaction, if that is still the committed one.
     fn pin_again(&self) -> Option<LocalVersion> {
         let slot = lock(&self.slot);
-        let open = slot.as_ref().filter(|_| self.is_in_epoch())?;
+        let open = slot.as_ref()?;
+        if !self.is_in_epoch() {
+            return None;
+        }
         open.pin().set(&open.pin().kept().filter(|kept| kept.seq() == open.database.committed_seq())?);
         self.kept
     }
@@ -176,7 +189,9 @@ impl LocalReader {
             schema_epoch: self.epoch + database.schema_epoch(),
         });
         let mut slot = lock(&self.slot);
-        slot.take_if(|_| !self.is_in_epoch() || !has_tables(version.n_pages()) || database.is_broken());
+        if !self.is_in_epoch() || !has_tables(version.n_pages()) || database.is_broken() {
+            *slot = None;
+        }
         let pin = slot.as_ref()?.pin();
         pin.set(&version);
         pin.keep(Some(version));
@@ -224,7 +239,11 @@ impl LocalReader {
         let changed =
             self.database()?.changed_between(if is_related { cached.id.1 } else { key.id.1 }, key.id.1)?;
         let others = changed.into_iter().map(|page| page.0).filter(|page| *page != 1);
-        is_related.then(|| (cached != key).then_some(1).into_iter().chain(others).collect())
+        if !is_related {
+            return None;
+        }
+        let first_page = if cached == key { None } else { Some(1) };
+        Some(first_page.into_iter().chain(others).collect())
     }
 }
 

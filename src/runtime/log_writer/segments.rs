@@ -124,7 +124,8 @@ pub fn prepare<D: Disk + Clone>(
             }
             if !pause.is_zero() && prepare_requests.receiver.recv_timeout(pause).is_ok() {
                 // The segment in use is full already.
-                (asked, pause) = (true, Duration::ZERO);
+                asked = true;
+                pause = Duration::ZERO;
             }
             if prepare_requests.have_ended() {
                 break Ok(());

@@ -75,9 +75,6 @@ impl StatsSource {
     }
 
     /// Checks that the node does its part for the cluster.
-    ///
-    /// # Errors
-    /// The reason why it does not.
     pub fn check_ready(&self) -> Result<(), String> {
         let report = self.probe_and_ask().ok_or(NO_ANSWER)?;
         report.health.unready(report.stats.leads).map_or(Ok(()), |problem| Err(problem.reason()))

@@ -41,8 +41,10 @@ impl HttpRequest {
 
     /// The part of a response that this client gets: HEAD asks for no body.
     pub fn part_of<'a>(&self, answer: &'a [u8]) -> &'a [u8] {
-        let is_head = self.bytes.trim_ascii_start().starts_with(b"HEAD");
-        let end = answer.windows(4).position(|window| window == b"\r\n\r\n").filter(|_| is_head);
+        if !self.bytes.trim_ascii_start().starts_with(b"HEAD") {
+            return answer;
+        }
+        let end = answer.windows(4).position(|window| window == b"\r\n\r\n");
         end.and_then(|end| answer.get(..end + 4)).unwrap_or(answer)
     }
 }

@@ -54,7 +54,8 @@ impl Probes {
     }
 
     fn add_at(&self, health: &mut Health, now: Time) {
-        let (disk, links) = (lock(&self.disk), lock(&self.links));
+        let disk = lock(&self.disk);
+        let links = lock(&self.links);
         let hangs = disk.running_since.is_some_and(|since| now.since(since) > DISK_TIME_MAX);
         if hangs && !health.has(ProblemKind::DiskStalled) {
             health.own.push(ProblemKind::DiskStalled.into());
@@ -69,7 +70,8 @@ impl Probes {
 }
 
 fn start(shared: &Arc<Mutex<Probe>>, run: impl FnOnce() -> Vec<Problem> + Send + 'static) {
-    let (mut probe, result) = (lock(shared), Arc::clone(shared));
+    let mut probe = lock(shared);
+    let result = Arc::clone(shared);
     if probe.running_since.is_some() || now() < probe.current_until {
         return;
     }

@@ -121,9 +121,9 @@ fn parse_ip(whole: &str) -> Result<SocketAddr, AddressError> {
         return socket_address(host, parse_port(port)?);
     }
     // An address with a dot is not an IPv6 one here: what follows its first colon is the port.
-    match whole.split_once(':').filter(|_| whole.contains('.')) {
-        Some((host, port)) => socket_address(host, parse_port(port)?),
-        None => socket_address(whole, DEFAULT_PORT),
+    match whole.split_once(':') {
+        Some((host, port)) if whole.contains('.') => socket_address(host, parse_port(port)?),
+        _ => socket_address(whole, DEFAULT_PORT),
     }
 }
 
@@ -133,10 +133,10 @@ fn parse_port(text: &str) -> Result<u16, AddressError> {
         return Ok(0);
     }
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse()
-        .ok()
-        .filter(|_| digits)
-        .ok_or_else(|| AddressError::new("a port from 0 to 65535", text.as_bytes()))
+    match text.parse() {
+        Ok(port) if digits => Ok(port),
+        _ => Err(AddressError::new("a port from 0 to 65535", text.as_bytes())),
+    }
 }
 
 fn socket_address(host: &str, port: u16) -> Result<SocketAddr, AddressError> {

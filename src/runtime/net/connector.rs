@@ -74,8 +74,10 @@ impl Connector {
     /// Waits for the first look-up of the names among these addresses, so that it does not use up the time of a
     /// request. Does nothing for a function of the program.
     pub fn look_up(&self, addresses: &[Vec<u8>]) {
-        let places = addresses.iter().filter(|_| self.0.is_default).filter_map(|it| parse_place(it).ok());
-        let places: Vec<_> = places.collect();
+        if !self.0.is_default {
+            return;
+        }
+        let places: Vec<_> = addresses.iter().filter_map(|it| parse_place(it).ok()).collect();
         // All begin before the first is awaited. A failure shows when the address is connected to.
         places.iter().for_each(|place| drop(place.resolve_within(Duration::ZERO)));
         places.iter().for_each(|place| drop(place.resolve_within(FIRST_TIMEOUT)));

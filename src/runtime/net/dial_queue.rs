@@ -44,7 +44,10 @@ impl DialQueue {
     ) -> Option<Result<T, E>> {
         let id = lock(&self.order).add(address, purpose, self.clock.now());
         let mut queued = Queued { queue: self, id, connected: None };
-        let result = self.wait(id, is_wanted).then(connect)?;
+        if !self.wait(id, is_wanted) {
+            return None;
+        }
+        let result = connect();
         queued.connected = result.is_ok().then_some(address);
         drop(queued);
         Some(result)

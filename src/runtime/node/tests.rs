@@ -76,7 +76,9 @@ fn configuration() -> Configuration {
 
 /// A committed entry of term 2.
 fn append(index: u64, kind: EntryKind, payload: &[u8]) -> peer::Message {
-    let (term, index, prev_index) = (Term(2), Index(index), Index(index - 1));
+    let term = Term(2);
+    let prev_index = Index(index - 1);
+    let index = Index(index);
     let prev_term = if prev_index == Index(0) { Term(0) } else { term };
     let entries = vec![Entry { index, term, kind, payload: Payload::from_bytes(payload) }];
     peer::Message::AppendEntries(AppendEntries {

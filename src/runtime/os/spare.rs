@@ -42,7 +42,9 @@ impl SpareThreads {
         let body = Arc::new(Mutex::new(Some(body)));
         let job = move || {
             let body = lock(&body).take();
-            body.into_iter().for_each(|body| body());
+            if let Some(body) = body {
+                body();
+            }
         };
         let Err(error) = threads::start(name, job.clone()) else { return Ok(()) };
         log::debug!("no new thread for {name}: {error}");

@@ -333,7 +333,8 @@ impl Channel {
     fn encode_deltas(&mut self) {
         if let State::Open { deltas: Some(encoder), .. } = &mut self.state
             && let Some(message) = self.queue.front_mut()
-            && let Some(append) = message.for_deltas.take().filter(|_| !self.begun)
+            && let Some(append) = message.for_deltas.take()
+            && !self.begun
             && let Ok(bytes) = encoder.encode(&append)
         {
             self.waiting = self.waiting.saturating_sub(message.bytes).saturating_add(bytes.len());
@@ -428,7 +429,9 @@ impl Channel {
             self.actions.push_back(Action::HangUp);
         }
         self.drop_waiting();
-        (self.state, self.pause, self.was_short_lived) = (State::Idle, PEER_DIAL_RETRY, false);
+        self.state = State::Idle;
+        self.pause = PEER_DIAL_RETRY;
+        self.was_short_lived = false;
     }
 
     fn dial(&mut self) {

@@ -54,13 +54,14 @@ impl<'a> SnapshotPages<'a> {
     /// It cannot be written.
     pub fn add(&self, image: Arc<[u8]>) -> Result<StoredPage, String> {
         // Page 1 stays in memory.
-        let Some(import) =
-            self.import.as_ref().filter(|_| !image.starts_with(dqlite_formats::btree::header::MAGIC))
-        else {
+        if image.starts_with(dqlite_formats::btree::header::MAGIC) {
             return Ok(image.into());
-        };
+        }
+        let Some(import) = &self.import else { return Ok(image.into()) };
         self.count.set(self.count.get() + 1);
-        if let Some(file) = self.synced.filter(|_| self.count.get().is_multiple_of(UNSYNCED_PAGES)) {
+        if let Some(file) = self.synced
+            && self.count.get().is_multiple_of(UNSYNCED_PAGES)
+        {
             file.flush()?;
         }
         import.add(Arc::clone(&image).into()).or_else(|error| {
@@ -104,9 +105,6 @@ impl<'a> SnapshotPages<'a> {
     }
 
     /// The databases with these pages.
-    ///
-    /// # Errors
-    /// The reason why they are none.
     pub fn databases(&self, found: &[SnapshotDatabase<StoredPage>]) -> Result<Vec<Arc<Database>>, String> {
         found.iter().map(database).collect::<Result<Vec<_>, _>>().inspect(|databases| self.attach(databases))
     }

@@ -131,9 +131,9 @@ fn receive<D: Disk>(
     let len = job.data_bytes;
     // A node that applies nothing does not measure: the disk may have been short of space long ago.
     let is_short = disk.free_bytes().is_ok_and(|free| free / 2 < len);
-    let needs_table = |file: &&PageFile| is_short || file.store().budget().wants_table(len);
-    let (files, databases) = if let Some(file) =
-        file.filter(|_| job.form == SnapshotForm::Table).filter(needs_table)
+    let (files, databases) = if let Some(file) = file
+        && job.form == SnapshotForm::Table
+        && (is_short || file.store().budget().wants_table(len))
     {
         let pages = SnapshotPages::for_table(file);
         let mut source = Exactly::new(source, len);
@@ -176,7 +176,8 @@ impl<W: Fn()> Read for Arriving<W> {
         while self.given == self.chunk.len() {
             let Ok(chunk) = self.chunks.recv() else { return Ok(0) };
             self.make_room(chunk.len());
-            (self.chunk, self.given) = (chunk, 0);
+            self.chunk = chunk;
+            self.given = 0;
         }
         let rest = self.chunk.try_part(self.given..)?;
         let len = rest.len().min(buf.len());

@@ -31,7 +31,9 @@ pub fn replay<D: Disk>(
     let no_clients = Timeouts { wait: Duration::ZERO, is_wait_set: false, idle: None };
     let page_size = u32::try_from(SLOT_BYTES).unwrap_or_default();
     let mut databases = Databases::new(no_clients, page_size, threads::library_version());
-    store.into_iter().for_each(|store| databases.set_page_store(Arc::clone(store)));
+    if let Some(store) = store {
+        databases.set_page_store(Arc::clone(store));
+    }
     for database in snapshot {
         databases.insert(database);
     }
@@ -77,7 +79,8 @@ pub(super) fn rebuild<D: Disk>(
         if snapshot.is_table {
             return Ok(None);
         }
-        (databases, first) = (pages.databases(&snapshot.databases)?, files.name.index.next());
+        databases = pages.databases(&snapshot.databases)?;
+        first = files.name.index.next();
     }
     replay(disk, databases, (first, last), Some(file.store()), cancelled).map(Some)
 }

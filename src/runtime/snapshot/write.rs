@@ -60,9 +60,6 @@ impl PageSource for Pinned<'_> {
 
 /// Writes the snapshot; `cancelled` ends it early with an error. A panic becomes an error too: the log stays,
 /// and the next snapshot tries again.
-///
-/// # Errors
-/// The reason as text.
 pub fn write<D: Disk>(
     mut disk: D,
     page_file: Option<&PageFile>,

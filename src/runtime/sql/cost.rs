@@ -134,7 +134,8 @@ impl StatementCosts {
         let text = *text;
         let is_large = *sent > limits::ROWS_MESSAGE_BYTES;
         let known = self.entry(text);
-        (known.is_large, known.trials) = (is_large, None);
+        known.is_large = is_large;
+        known.trials = None;
         if let Some(cpu) = spent.cpu {
             known.average = if known.average.is_zero() { cpu } else { (known.average * 7 + cpu) / 8 };
             if spent.taken_over && cpu > SHORT {

@@ -145,7 +145,8 @@ fn begun(
     let known = known.filter(|(instance, _)| *instance == database.instance());
     // The first query starts the record of changes.
     let from = known.map_or(version.seq(), |(_, seq)| seq);
-    let changed = database.changed_between(from, version.seq()).filter(|_| known.is_some());
+    let changed = database.changed_between(from, version.seq());
+    let changed = if known.is_some() { changed } else { None };
     if takes_deltas
         && let Some(pages) = &changed
         && let Some((images, deltas)) = as_deltas(database, from, &version, pages, images_max)

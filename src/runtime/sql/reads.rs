@@ -127,9 +127,8 @@ impl Reads {
 
     /// The running statement has ended, and has read these pages; `None`: the transaction has no version yet.
     pub(super) fn end_statement(&mut self, conn: &Conn, pages: Option<ReadSet>) -> bool {
-        let (Some(Running { id, query, progress }), Some(mut pages)) = (self.running.take(), pages) else {
-            return true;
-        };
+        let Some(Running { id, query, progress }) = self.running.take() else { return true };
+        let Some(mut pages) = pages else { return true };
         if conn.reads_header(id) {
             pages.mark_incomplete();
         }

@@ -70,7 +70,9 @@ impl SqlConn {
         self.record_compiled(id);
         let is_read =
             self.refresh.reads.is_some() && !self.writes(id) && !self.is_boundary(id) && !self.is_ddl(id);
-        self.refresh.reads.take_if(|_| is_read && self.control.database().read_check() == ReadCheck::Off);
+        if is_read && self.control.database().read_check() == ReadCheck::Off {
+            self.refresh.reads = None;
+        }
         match &mut self.refresh.reads {
             Some(reads) if is_read => {
                 reads.begin_statement(&self.conn, id, params);
@@ -83,12 +85,16 @@ impl SqlConn {
 
     /// A client's statement was compiled. Some PRAGMAs take effect then.
     pub(super) fn record_compiled(&mut self, id: StmtId) {
-        self.refresh.reads.take_if(|_| !Reads::allows(self.conn.text(id)));
+        if self.refresh.reads.is_some() && !Reads::allows(self.conn.text(id)) {
+            self.refresh.reads = None;
+        }
     }
 
     /// A client's statement did not compile. The error may tell what the pinned schema lacks.
     pub(super) fn record_not_compiled(&mut self) {
-        if let Some(reads) = self.refresh.reads.as_mut().filter(|_| self.control.pinned_seq().is_some()) {
+        if let Some(reads) = &mut self.refresh.reads
+            && self.control.pinned_seq().is_some()
+        {
             reads.note_schema_read();
         }
     }
@@ -96,7 +102,8 @@ impl SqlConn {
     /// A statement has made a step. `began`: it has begun the transaction.
     pub(super) fn record_step(&mut self, id: StmtId, began: bool, step: &Result<Step, SqlError>) {
         if began {
-            (self.refresh.reads, self.refresh.observes) = (Some(Reads::default()), false);
+            self.refresh.reads = Some(Reads::default());
+            self.refresh.observes = false;
         }
         let Some(mut reads) = self.refresh.reads.take() else { return };
         let goes_on = if reads.is_running(id) {
@@ -125,7 +132,8 @@ impl SqlConn {
         if self.refresh.observes {
             self.refresh.observed = reads.observation();
         }
-        if !reads.end_statement(&self.conn, pages.filter(|_| self.control.pinned_seq().is_some())) {
+        let pages = if self.control.pinned_seq().is_some() { pages } else { None };
+        if !reads.end_statement(&self.conn, pages) {
             self.refresh.reads = None;
         }
     }
@@ -145,15 +153,17 @@ impl SqlConn {
     /// [`SqlError`] if the transaction could not begin again; it is rolled back then.
     pub(super) fn refresh(&mut self) -> Result<bool, SqlError> {
         let database = Arc::clone(self.control.database());
-        let Some(old) = self.refresh.reads.as_ref().and_then(|_| self.control.pinned_version()) else {
+        if self.refresh.reads.is_none() {
+            return Ok(false);
+        }
+        let Some(old) = self.control.pinned_version() else {
             return Ok(false);
         };
         if database.check_reserve(self.control.who(), &old) != Err(WriteLockError::Stale) {
             return Ok(false);
         }
-        let (Some(mut reads), new) = (self.refresh.reads.take(), database.pin(View::Head)) else {
-            return Ok(false);
-        };
+        let Some(mut reads) = self.refresh.reads.take() else { return Ok(false) };
+        let new = database.pin(View::Head);
         // Compiling alone pins a version if it connects a virtual table, but shows the client nothing.
         let schema_holds = reads.is_empty() || old.has_schema_of(&new);
         if database.schema_epoch() != self.schema_epoch || !schema_holds {
@@ -180,7 +190,8 @@ impl SqlConn {
         if !holds {
             return self.move_to(old, &reads, defers).map(|()| false);
         }
-        (self.refresh.reads, self.refresh.has_moved) = (Some(reads), true);
+        self.refresh.reads = Some(reads);
+        self.refresh.has_moved = true;
         Ok(true)
     }
 
@@ -188,8 +199,8 @@ impl SqlConn {
     fn doubtful_reads(&self, reads: &[Read], old: &Version, new: &Version) -> Vec<usize> {
         let pages_decide = !self.conn.has_foreign_statements();
         let holds = |read: &Read| {
-            let pages = read.pages.complete().filter(|_| pages_decide);
-            pages.is_some_and(|pages| pages.iter().all(|no| old.has_page_of(new, *no)))
+            pages_decide
+                && read.pages.complete().is_some_and(|pages| pages.iter().all(|no| old.has_page_of(new, *no)))
         };
         reads.iter().enumerate().filter(|(_, read)| !holds(read)).map(|(at, _)| at).collect()
     }

@@ -207,7 +207,8 @@ impl SqlConn {
             let keeps_no_rows = self.conn.is_running(id) || !self.writes(id) || !self.conn.in_transaction();
             self.end_run(id);
             let had_no_effect = keeps_no_rows && before == (self.published, self.conn.total_changes());
-            match (refusal.filter(|_| had_no_effect), error.code) {
+            let retryable_refusal = if had_no_effect { refusal } else { None };
+            match (retryable_refusal, error.code) {
                 (Some(WriteLockError::Busy), codes::BUSY) => {
                     self.conn.restore_deferral(defers)?;
                     return Err(Halt::NeedsLock);
@@ -277,7 +278,9 @@ impl SqlConn {
         let lost = self.published.is_some_and(|seq| self.control.database().was_discarded(seq));
         let pages = self.pages.as_ref().map(ClientFile::control);
         for control in std::iter::once(&*self.control).chain(pages) {
-            if let Some(seq) = control.last_published().filter(|_| !lost) {
+            if let Some(seq) = control.last_published()
+                && !lost
+            {
                 self.published = Some(seq);
             }
             self.read = self.read.max(control.read_seq());

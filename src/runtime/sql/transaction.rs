@@ -50,11 +50,14 @@ impl SqlConn {
 
     /// How far the transaction has come, between two statements.
     pub(super) fn stage(&self) -> Stage {
-        match () {
-            () if !self.conn.in_transaction() => Stage::None,
-            () if self.control.holds_lock() => Stage::Writing,
-            () if self.control.pinned_seq().is_some() => Stage::Reading,
-            () => Stage::Begun,
+        if !self.conn.in_transaction() {
+            Stage::None
+        } else if self.control.holds_lock() {
+            Stage::Writing
+        } else if self.control.pinned_seq().is_some() {
+            Stage::Reading
+        } else {
+            Stage::Begun
         }
     }
 
@@ -111,7 +114,10 @@ impl SqlConn {
     /// Rolls back the client's transaction, if there is one: in SQLite, or `in_pages` of a client that runs
     /// SQLite itself.
     pub(super) fn roll_back(&mut self, lost: LostTransaction, in_pages: bool) {
-        let opener = self.opener.take().filter(|_| self.began == Began::No);
+        if self.began != Began::No {
+            self.opener = None;
+        }
+        let opener = self.opener.take();
         self.end_transaction();
         if opener.is_some() || in_pages {
             self.opener = opener;

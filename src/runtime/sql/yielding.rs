@@ -113,7 +113,8 @@ mod tests {
             now = now.after(Duration::from_micros(50));
             if budget.allows(now) {
                 budget.handle_yielded(now, now.after(lost));
-                (now, count) = (now.after(lost), count + 1);
+                now = now.after(lost);
+                count += 1;
             }
         }
         (count, lost * count)

@@ -132,9 +132,10 @@ impl Scrub<'_> {
         let listing = self.disk.list()?;
         let file = names::snapshot_name(name);
         let size = listing.iter().find(|(other, _)| *other == file).map(|(_, size)| *size);
-        let Some(size) = size.filter(|_| complete_snapshots(&listing).contains(&name)) else {
+        let Some(size) = size else { return Ok(None) };
+        if !complete_snapshots(&listing).contains(&name) {
             return Ok(None);
-        };
+        }
         let loaded = self.job.loaded.filter(|(index, _)| *index == name.index).map(|(_, checksum)| checksum);
         let page_file = self.job.page_file.as_deref();
         let pace = &|| self.pace.advance(0);
@@ -144,8 +145,9 @@ impl Scrub<'_> {
             loaded,
         ) {
             Ok(has_checksum) => {
-                self.unchecked
-                    .extend((!has_checksum).then(|| format!("{file} was written without a checksum")));
+                if !has_checksum {
+                    self.unchecked.push(format!("{file} was written without a checksum"));
+                }
                 Ok(None)
             }
             Err(error) => self.disk.check_conclusive().map(|()| Some(format!("{file} is damaged: {error}"))),

@@ -25,7 +25,9 @@ impl DescribeClient {
         };
         // Without a thread the channel closes. Its receiver may have given up.
         let _ = self.ask_node(request, self.budget(ANSWER_TIMEOUT), question, move |outcome| {
-            outcome.into_iter().flatten().for_each(|state| _ = sender.send(state));
+            if let Some(Ok(state)) = outcome {
+                let _ = sender.send(state);
+            }
         });
         result
     }

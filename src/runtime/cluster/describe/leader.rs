@@ -68,11 +68,16 @@ impl DescribeClient {
                 }
             }
             queue.append(&mut hanging);
-            let left = budget.left().filter(|_| running > 0 || !queue.is_empty());
-            let Some(left) = left else { break };
+            if running == 0 && queue.is_empty() {
+                break;
+            }
+            let Some(left) = budget.left() else { break };
             match reports.recv_timeout(left.min(CANCEL_DELAY)) {
                 Ok(Answer::Leads(client)) => return Ok(client),
-                Ok(Answer::Foreign(address)) => (running, foreign) = (running - 1, Some(address)),
+                Ok(Answer::Foreign(address)) => {
+                    running -= 1;
+                    foreign = Some(address);
+                }
                 Ok(Answer::Names(address)) => {
                     answered = true;
                     if asked.insert(address.clone()) {
@@ -82,7 +87,8 @@ impl DescribeClient {
                 Ok(Answer::KnowsNone) => answered = true,
                 Ok(Answer::Ended { address, text }) => {
                     asked.remove(&address);
-                    (running, last) = (running - 1, text);
+                    running -= 1;
+                    last = text;
                 }
                 // This function holds a sender too, so the channel cannot be closed.
                 Err(_) => {}
