@@ -7,7 +7,6 @@ pub mod digest;
 pub mod directory;
 pub mod export;
 pub mod failure;
-mod fork;
 mod identity;
 pub mod inspect;
 pub mod member;
@@ -18,8 +17,12 @@ pub mod restore;
 pub mod server;
 pub mod server_files;
 
+use std::any::Any;
+
+use crate::base::fork_safe;
+use crate::sqlite::threads;
+
 pub use failure::{AdminError, Code};
-pub use fork::try_hold_process_locks;
 pub use node::Node;
 pub use server::ManagedServer;
 
@@ -37,3 +40,9 @@ pub use crate::runtime::settings::SettingValues;
 pub use crate::session::is_name_allowed;
 pub use crate::sqlite::extensions::{Extensions, install as install_extensions};
 pub use crate::sqlite::threads::disable_memory_statistics;
+
+/// Takes the locks of the library and of its SQLite, or none if one is in use. Parent and child both drop the result.
+pub fn try_hold_process_locks() -> Option<impl Any> {
+    // In this order: with the first, no node is initialising SQLite.
+    Some((fork_safe::try_hold_all()?, threads::try_hold_for_fork()?))
+}

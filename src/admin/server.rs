@@ -2,6 +2,7 @@
 //! can be started again with only its directory. `cluster` finds the other servers and refreshes the list.
 
 use std::ffi::OsStr;
+use std::fmt;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -25,13 +26,12 @@ use crate::runtime::os::with_signals_blocked;
 use crate::runtime::settings::{SettingValues, Settings};
 
 mod cluster;
-mod error;
 mod loading;
 mod own_cluster;
 
 pub use cluster::RoleTargets;
 use cluster::{Cluster, Refresh, join};
-pub use error::{ServerError, ServerErrorKind};
+
 use loading::LoadingNotices;
 use own_cluster::OwnCluster;
 
@@ -459,6 +459,37 @@ impl Drop for ManagedServer {
         }
     }
 }
+
+/// The kind of a failure. The numbers are those of `dqlite_server_errcode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerErrorKind {
+    Failed = 1,
+    /// The leader was found, but did not add the server.
+    NotAdded = 2,
+    /// The server was removed from its cluster.
+    Removed = 3,
+}
+
+/// A failure of a managed server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerError {
+    pub kind: ServerErrorKind,
+    pub text: String,
+}
+
+impl From<String> for ServerError {
+    fn from(text: String) -> Self {
+        Self { kind: ServerErrorKind::Failed, text }
+    }
+}
+
+impl fmt::Display for ServerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for ServerError {}
 
 #[cfg(test)]
 mod tests;

@@ -1,13 +1,12 @@
 //! Event loop: one thread at a time steps the core and carries out its effects.
 //!
 //! `impl EventLoop` is spread over these files:
-//! - here: `handle_messages`, `handle_message`, `execute` for effects, `run_until_idle`
+//! - here: `handle_messages`, `handle_message`, `handle_disk`, `execute` for effects, `run_until_idle`
 //! - `parts`: `new`
 //! - `run`: `handle_events` of the poll; one iteration (`turn`)
 //! - `handle`: `step_parked`, for other threads
 //! - `clients`: client sockets: `accept`, `read`, `flush`
 //! - `access`: `serve_access`, for local commands; `publish_replica`, for local readers
-//! - `persist`: `handle_disk`, the results of the log writer
 //! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`, `probe_leader`
 //! - `snapshots`: `handle_arrived`, `handle_restored`, `handle_snapshot_written`, `handle_transferred`, old
 //!   entries
@@ -72,7 +71,6 @@ pub mod mailbox;
 pub mod parked;
 mod parts;
 mod peers;
-pub(in crate::runtime::event_loop) mod persist;
 mod roles;
 mod run;
 pub mod single_writer;
@@ -487,6 +485,48 @@ impl EventLoop {
             Effect::Handover(step) => self.report_handover(&step),
             Effect::MeasureSpace { conn, checks } => self.measure_space(conn, checks, now),
             Effect::Drop(garbage) => threads::drop_aside(garbage),
+        }
+    }
+
+    /// Handles a result of the log writer.
+    fn handle_disk(&mut self, done: DiskDone, now: Time) {
+        self.log_writer.handle_done(&done);
+        if let Some(file) = &self.page_file
+            && !matches!(done, DiskDone::Persisted { .. })
+        {
+            // A snapshot may have been deleted.
+            file.0.wake();
+        }
+        match done {
+            DiskDone::Discarded | DiskDone::LineageTaken => {}
+            DiskDone::Copied { reason, result } => {
+                let result = result.map(|name| self.meters.dropped.handle_kept(name, &reason));
+                self.core.handle_copied(result, now);
+            }
+            DiskDone::Measured(usage) => self.core.handle_file_usage(usage, now),
+            DiskDone::Persisted { ticket } => {
+                // Clients that waited for this write may write again.
+                self.pool.handle_write(now);
+                self.core.handle_persisted(ticket, now);
+            }
+            DiskDone::Failed { ticket, lacks, text } => {
+                self.core.handle_persist_failed(ticket, lacks, &text, now);
+            }
+            DiskDone::Installed => {
+                self.meters.snapshot_latency.record(now.since(self.snapshot_began));
+                self.core.handle_snapshot(Ok(()), now);
+            }
+            DiskDone::NotInstalled { text } => self.core.handle_snapshot(Err(text), now),
+            DiskDone::Restored => self.handle_restored(now),
+            DiskDone::NotRestored { next, no_space, text } => {
+                self.handle_not_restored(next, no_space, &text, now);
+            }
+            DiskDone::Closed { error } => {
+                if let Some(error) = error {
+                    log::warn!("the log could not be closed cleanly; the next start does it: {error}");
+                }
+                self.finish_stop();
+            }
         }
     }
 }

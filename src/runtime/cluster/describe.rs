@@ -8,23 +8,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::client::{AskError, Budget, Client};
+use crate::base::health::ProblemKind;
 use crate::base::limits::{INQUIRIES_PER_SERVER_MAX, INQUIRY_THREADS_MAX};
 use crate::base::{NodeId, Role, lock};
+use crate::codec::client::report::{Report, item};
+use crate::codec::client::verify::{TaskState, VerifyRequest};
 use crate::codec::membership::Server;
-use crate::roles::NodeMetadata;
+use crate::roles::{LeadPreference, LeadWish, NodeMetadata, VoterReport};
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::threads::{self, Call, Calls};
 
-mod confirm;
-mod fetch;
 mod kept;
 mod leader;
 mod probe;
-mod reports;
 
 pub use kept::KeptConnections;
 pub use leader::Known;
@@ -34,6 +34,9 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval at which a waiting thread checks whether the node stops.
 const CANCEL_DELAY: Duration = Duration::from_millis(20);
+
+/// Interval at which [`DescribeClient::fetch`] polls the state of its task.
+const FETCH_POLL: Duration = Duration::from_millis(5);
 
 /// Sends requests to other servers for one node.
 #[derive(Clone)]
@@ -272,6 +275,72 @@ impl DescribeClient {
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Release);
     }
+
+    /// Calls `report` on a new thread if the node at `address` lists both ids as members. With only the unknown one, a
+    /// node of another cluster at that address would confirm its own peers.
+    ///
+    /// # Errors
+    /// There is no thread, too many requests to the address are unanswered, or the node stops.
+    pub fn confirm_members(
+        &self,
+        address: String,
+        ids: [NodeId; 2],
+        report: impl FnOnce() + Send + 'static,
+    ) -> io::Result<()> {
+        let request = self.begin(&address).ok_or(io::ErrorKind::ResourceBusy)?;
+        self.ask_node(
+            request,
+            self.budget(ANSWER_TIMEOUT),
+            |mut client, budget, _| client.cluster(budget),
+            move |outcome| {
+                let members = outcome.and_then(Result::ok).unwrap_or_default();
+                if ids.iter().all(|id| members.iter().any(|member| member.id == *id)) {
+                    report();
+                }
+            },
+        )
+    }
+
+    /// Runs a short task at the node at `address`. The channel closes without a result if the node does not answer.
+    pub fn fetch(&self, address: &str, task: VerifyRequest) -> Receiver<TaskState> {
+        let (sender, result) = bounded(1);
+        let Some(request) = self.begin(address) else { return result };
+        let question = move |mut client: Client, budget: &Budget, _request| {
+            let mut state = client.verify(&task, budget)?;
+            while matches!(state, TaskState::Running { .. }) {
+                std::thread::park_timeout(FETCH_POLL);
+                state = client.verify(&VerifyRequest::Poll, budget)?;
+            }
+            Ok(state)
+        };
+        // Without a thread the channel closes. Its receiver may have given up.
+        let _ = self.ask_node(request, self.budget(ANSWER_TIMEOUT), question, move |outcome| {
+            if let Some(Ok(state)) = outcome {
+                let _ = sender.send(state);
+            }
+        });
+        result
+    }
+
+    /// The reports that arrive in time. Those of the C library and of releases before 7 are left out. Blocks meanwhile.
+    pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
+        let budget = self.budget(timeout);
+        let (sender, reports) = unbounded();
+        let start = |voter: &Server| {
+            let request = self.begin(&voter.address)?;
+            let id = voter.id;
+            let sender = sender.clone();
+            let budget = budget.clone();
+            let started = self.spawn(move |describe, _call| {
+                let outcome = describe.ask_member(id, request, &budget, Client::node_report);
+                // The receiver may have timed out.
+                let _ = sender.send((id, outcome.and_then(|it| voter_report(id, &it.ok()?))));
+            });
+            started.ok()
+        };
+        let mut expected = voters.iter().filter_map(start).count();
+        collect(&reports, &mut expected, &budget)
+    }
 }
 
 fn collect<T>(
@@ -293,6 +362,22 @@ fn collect<T>(
         }
     }
     answers
+}
+
+fn voter_report(id: NodeId, report: &Report) -> Option<VoterReport> {
+    // Another node may have got the voter's IP address.
+    report.get(item::ID).filter(|found| *found == id.0)?;
+    let wish = LeadWish {
+        preference: LeadPreference::parse(&report.get(item::LEAD)?)?,
+        declines: report.get(item::DECLINES_LEAD) == Some(true),
+        chosen_leader: report.get(item::CHOSEN_LEADER).map(NodeId),
+    };
+    Some(VoterReport {
+        wish,
+        // A copy of an earlier log does not make it a worse leader.
+        is_healthy: report.health().own.iter().all(|it| it.kind() == ProblemKind::DroppedWrites),
+        instance: report.get(item::INSTANCE)?,
+    })
 }
 
 #[cfg(test)]
