@@ -13,7 +13,6 @@ use super::cluster::client::{AskError, Budget, Client, Member};
 use super::cluster::describe::{ANSWER_TIMEOUT, DescribeClient, Known};
 use super::event_loop::{LoopHandle, Message};
 use crate::base::{NodeId, Role};
-use crate::codec::client::failure;
 use crate::codec::membership::{Configuration, Server};
 use crate::node::effect::HandoverStep;
 use crate::roles::{self, NodeMetadata};
@@ -29,9 +28,6 @@ const STAYING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a follower waits for a leader that is stopping too. That one may be handing over to it.
 const LEADER_CHANGE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Error codes that pass: another change is in progress, or there is no leader for a moment.
-const PASSING: [u64; 3] = [5, 10250, 10506];
 
 /// The node that hands over.
 pub struct Handover {
@@ -157,14 +153,12 @@ fn pass_vote(
     let mut client = None;
     for (id, role) in successors.iter().map(|id| (*id, Role::Voter)).chain([(leaving, Role::Spare)]) {
         while let Err(error) = assign(describe, &mut client, &leader, (id, role), &budget) {
-            let passes = match &error {
-                // The server has that role already: an earlier request took effect although it failed, or the
-                // leader manages roles.
-                AskError::Refused { text, .. } if text.as_bytes() == failure::BAD_ROLE.text.as_ref() => break,
-                AskError::Refused { code, .. } => PASSING.contains(code),
-                AskError::Broken(_) => true,
-            };
-            if !passes || budget.left().is_none_or(|left| left < RETRY) {
+            // The server already has that role: an earlier request took effect although it failed, or the leader
+            // manages roles.
+            if error.is_bad_role() {
+                break;
+            }
+            if !error.is_transient() || budget.left().is_none_or(|left| left < RETRY) {
                 return Err(error.to_string());
             }
             std::thread::park_timeout(RETRY);

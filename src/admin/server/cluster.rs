@@ -38,9 +38,6 @@ const PROMOTION_BUDGET: Duration = Duration::from_secs(60);
 /// list, until it steps down.
 const MISSED_MAX: u32 = 2;
 
-/// Error codes that pass: another change is in progress, or the leader has changed.
-const PASSING: [u64; 3] = [5, 10250, 10506];
-
 /// Connects to the leader, adds `own`, if given, to its cluster if necessary, and gets the list of servers. Errors
 /// that pass are retried as long as the budget lasts. After each start there is no leader for a moment, and
 /// servers that join at the same time delay each other.
@@ -58,10 +55,9 @@ pub fn join(
         let mut client = describe.find_leader(known, budget)?;
         let text = match try_join(describe, &mut client, own, budget) {
             Ok(members) => return Ok((client, members)),
-            Err(AskError::Refused { code, text }) if PASSING.contains(&code) => text,
-            Err(error @ AskError::Refused { .. }) => return Err(not_added(error.to_string())),
-            // The server may have been added all the same: the next leader knows.
-            Err(AskError::Broken(text)) => text,
+            Err(error) if !error.is_transient() => return Err(not_added(error.to_string())),
+            // After a broken connection the server may have been added anyway. The next attempt finds out.
+            Err(AskError::Refused { text, .. } | AskError::Broken(text)) => text,
         };
         wait(budget).ok_or_else(|| not_added(text))?;
     }

@@ -16,7 +16,7 @@ use crate::codec::client::report::Report;
 use crate::codec::client::request::{REPORT, VERIFY};
 use crate::codec::client::verify::{self, TaskState, VerifyRequest, VerifyResponse};
 use crate::codec::client::{
-    Context, Format, Frame, FrameReader, PROTOCOL_VERSION, Request, Response, extension,
+    Context, Format, Frame, FrameReader, PROTOCOL_VERSION, Request, Response, extension, failure,
 };
 use crate::codec::identity::{self, ClusterIdentity};
 use crate::roles::NodeMetadata;
@@ -26,6 +26,9 @@ use crate::runtime::os::clock::Clock;
 
 /// Limit for a response; lists of servers are far smaller.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
+
+/// `SQLITE_BUSY`, `SQLITE_IOERR_NOT_LEADER` and `SQLITE_IOERR_LEADERSHIP_LOST`.
+const TRANSIENT_CODES: [u64; 3] = [5, 10250, 10506];
 
 /// Interval at which a waiting client checks for cancellation.
 const CANCEL_DELAY: Duration = Duration::from_millis(20);
@@ -75,6 +78,23 @@ pub enum AskError {
     Refused { code: u64, text: String },
     /// No valid response arrived, with the reason.
     Broken(String),
+}
+
+impl AskError {
+    /// Whether a retry may succeed: the connection failed, another configuration change is in progress, or the
+    /// leader has changed.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Refused { code, .. } => TRANSIENT_CODES.contains(code),
+            Self::Broken(_) => true,
+        }
+    }
+
+    /// Whether the leader refused to assign a role, as it does if the server already has it. The protocol
+    /// identifies this failure only by its text.
+    pub fn is_bad_role(&self) -> bool {
+        matches!(self, Self::Refused { text, .. } if text.as_bytes() == failure::BAD_ROLE.text.as_ref())
+    }
 }
 
 impl fmt::Display for AskError {

@@ -161,6 +161,10 @@ impl LogWriterHandle {
 
     /// A piece of work is done.
     pub fn handle_done(&mut self, done: &DiskDone) {
+        // Only successes are checked: after a panic, the writer also fails tickets that it has already reported.
+        if let DiskDone::Persisted { ticket } = done {
+            debug_assert!(*ticket > self.answered, "the log writer must report results in submission order");
+        }
         match done {
             DiskDone::Persisted { ticket } | DiskDone::Failed { ticket, .. } => {
                 self.answered = self.answered.max(*ticket);
