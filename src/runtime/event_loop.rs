@@ -144,7 +144,7 @@ pub enum Message {
         result: Result<Vec<Entry>, Unread>,
     },
     /// From the thread that receives a snapshot: it has room again.
-    IntakeRoom,
+    IntakeReady,
     /// From the thread that received a snapshot.
     Arrived {
         attempt: u64,
@@ -295,7 +295,7 @@ impl EventLoop {
     /// to run.
     fn has_more_to_do(&self) -> bool {
         !self.ready.is_empty()
-            || !self.sockets.to_flush_on.is_empty()
+            || !self.sockets.to_flush_next_turn.is_empty()
             || self.unread_and_wanted().next().is_some()
     }
 
@@ -365,7 +365,7 @@ impl EventLoop {
             Message::PageFile(event) => self.core.handle_page_event(event, now),
             Message::LogRead { conn, read, result } => self.core.handle_log_read(conn, &read, result, now),
             Message::EntriesRead { first, result } => self.core.handle_entries_read(first, result, now),
-            Message::IntakeRoom => self.core.pause_intake(false, now),
+            Message::IntakeReady => self.core.pause_intake(false, now),
             Message::Arrived { attempt, result } => self.handle_arrived(attempt, result, now),
             Message::SnapshotWritten { to, attempt, bytes } => {
                 self.handle_snapshot_written(to, attempt, bytes);
@@ -406,7 +406,7 @@ impl EventLoop {
 
     fn submit(&mut self, work: DiskWork) {
         let serving = matches!(self.phase, Phase::Serving);
-        self.log_writer.submit(work, || serving && self.single_writer.writes_itself());
+        self.log_writer.submit(work, || serving && self.single_writer.should_write_inline());
     }
 
     fn begin_request(&mut self, conn: ConnectionId, request: SqlRequest, now: Time) {

@@ -76,7 +76,7 @@ impl Handover {
             }
         };
         let mut answers = asked.map(|(answers, _)| answers).unwrap_or_default();
-        let led = self.as_led(&leader).unwrap_or_else(|| configuration.clone());
+        let led = self.leader_configuration(&leader).unwrap_or_else(|| configuration.clone());
         let mut unknown = led.clone();
         unknown.servers.retain(|server| configuration.get(server.id).is_none());
         answers.extend(self.ask(&unknown));
@@ -88,7 +88,7 @@ impl Handover {
         let successor = successors.first().ok_or("a server to take the vote expected, none answers")?;
         let others = led.servers.iter().filter(|server| server.id != self.id);
         let others: Vec<Vec<u8>> = others.map(|server| server.address.clone().into_bytes()).collect();
-        match pass_vote(&self.describe, leader, &others, (&successors, self.id)) {
+        match transfer_vote(&self.describe, leader, &others, (&successors, self.id)) {
             Ok(()) => log::info!("node {successor} votes in place of node {}", self.id),
             // As in C, this is no failure: leadership has moved, and the cluster can vote.
             Err(text) => log::warn!("the vote was not handed to node {successor}: {text}"),
@@ -131,7 +131,7 @@ impl Handover {
     }
 
     /// The leader's list of servers: a follower may not have the last change yet.
-    fn as_led(&self, leader: &str) -> Option<Configuration> {
+    fn leader_configuration(&self, leader: &str) -> Option<Configuration> {
         let budget = self.describe.budget(self.patience());
         let members = Client::connect(self.describe.connector(), leader, &budget)
             .and_then(|mut client| client.cluster(&budget).map_err(|error| error.to_string()));
@@ -143,7 +143,7 @@ impl Handover {
 
 /// Asks the leader to make `successors` voters and `leaving` a spare. If the leader is lost, `others` say who
 /// leads.
-fn pass_vote(
+fn transfer_vote(
     describe: &DescribeClient,
     mut leader: String,
     others: &[Vec<u8>],
@@ -240,7 +240,7 @@ mod tests {
             peers[at].connect(address).map_err(|_| 16)
         });
         let describe = DescribeClient::new(connector);
-        let result = pass_vote(&describe, "a".to_owned(), &[b"b".to_vec()], (&[NodeId(2)], NodeId(1)));
+        let result = transfer_vote(&describe, "a".to_owned(), &[b"b".to_vec()], (&[NodeId(2)], NodeId(1)));
         (result, asked.map(|asked| asked.lock().unwrap().clone()))
     }
 

@@ -225,7 +225,7 @@ impl<D: Disk> LogWriter<D> {
             log::debug!("no segment preallocated: {error}");
             None
         })?;
-        if !self.batch.rate.pays_for_zeros() {
+        if !self.batch.rate.is_zeroing_worthwhile() {
             preparation.leave_unwritten();
         }
         Some(preparation)
@@ -383,7 +383,7 @@ impl Batch {
     fn append<D: Disk>(&mut self, writer: &mut DirectoryWriter<D>, count: usize) -> Result<(), StorageError> {
         self.sizes.record(count);
         self.rate.handle_write(self.bytes);
-        if self.rate.pays_for_zeros() && self.bytes < LARGE_WRITE_BYTES {
+        if self.rate.is_zeroing_worthwhile() && self.bytes < LARGE_WRITE_BYTES {
             writer.zero_ahead(LARGE_WRITE_BYTES as u64)?;
         }
         writer.append(&self.entries)

@@ -140,7 +140,7 @@ impl SqlConn {
         let cache_budget = cache_share.as_ref().map(CacheShare::cache_bytes);
         let conn = control
             .track_schema(|| Conn::open(&control, &ConnOptions { untrusted, cache_budget, ..options }))?;
-        let _nobodys_answer = (control.read_seq(), control.last_published(), control.refusal());
+        let _discarded = (control.read_seq(), control.last_published(), control.refusal());
         Ok(Self {
             conn,
             control,
@@ -324,10 +324,10 @@ impl SqlConn {
         })
     }
 
-    /// Releases a large cache, unless its transaction `writes_on` and the memory budget allows it.
-    fn limit_cache(&mut self, writes_on: bool) {
+    /// Releases a large cache, unless its transaction `is_writing` and the memory budget allows it.
+    fn limit_cache(&mut self, is_writing: bool) {
         let excess = self.conn.cache_bytes().saturating_sub(IDLE_CACHE_BYTES_MAX);
-        let wanted = if writes_on { excess } else { 0 };
+        let wanted = if is_writing { excess } else { 0 };
         let fits = self.cache_share.as_mut().is_none_or(|share| share.keep(wanted));
         if wanted < excess || !fits {
             self.conn.release_cache();
@@ -404,7 +404,7 @@ impl SqlConn {
         let prepared =
             self.compile(text, true).map_err(|error| Halt::Failed(statement::failure_of(error)))?;
         let Some(id) = prepared.id else { return Ok(false) };
-        let outcome = self.check_may_go_on().and_then(|()| {
+        let outcome = self.check_may_continue().and_then(|()| {
             let bound = self.bind(id, &script.params, TooMany::Ignored);
             bound.map_err(|unbound| Halt::Failed(unbound.failure(failure::BIND_PARAMETERS)))?;
             self.exec(id)
@@ -422,7 +422,7 @@ impl SqlConn {
 
     /// Whether the next statement of a text may begin. Call this only if there is one: else a client could
     /// get a failure for statements that are committed.
-    fn check_may_go_on(&self) -> Result<(), Halt> {
+    fn check_may_continue(&self) -> Result<(), Halt> {
         if self.conn.is_interrupted() {
             return Err(Halt::Failed(failure::INTERRUPTED));
         }

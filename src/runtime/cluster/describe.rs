@@ -45,7 +45,7 @@ pub struct DescribeClient {
     purpose: DialPurpose,
     cancelled: Arc<AtomicBool>,
     calls: Calls,
-    under_way: Arc<Mutex<UnderWay>>,
+    in_flight: Arc<Mutex<InFlight>>,
     is_wanted: Arc<LeaderFilter>,
     /// The servers that have not answered their last request for metadata, the longest ago first.
     unanswered: Arc<Mutex<Vec<NodeId>>>,
@@ -59,9 +59,9 @@ pub type LeaderFilter = dyn Fn(&mut Client, &Budget) -> Result<bool, AskError> +
 /// Running requests per address; some may hang for long. Not per server: a server that hung may have moved,
 /// or another one may have its id.
 #[derive(Default)]
-struct UnderWay(BTreeMap<String, usize>);
+struct InFlight(BTreeMap<String, usize>);
 
-impl UnderWay {
+impl InFlight {
     /// Counts one more request to the address. False when there are too many.
     fn begin(&mut self, address: &str) -> bool {
         let times = self.0.entry(address.to_owned()).or_default();
@@ -74,16 +74,16 @@ impl UnderWay {
 /// A request to an address, counted until this is dropped.
 struct RunningRequest {
     address: String,
-    under_way: Arc<Mutex<UnderWay>>,
+    in_flight: Arc<Mutex<InFlight>>,
 }
 
 impl Drop for RunningRequest {
     fn drop(&mut self) {
-        let under_way = &mut lock(&self.under_way).0;
-        if let Some(times) = under_way.get_mut(&self.address) {
+        let in_flight = &mut lock(&self.in_flight).0;
+        if let Some(times) = in_flight.get_mut(&self.address) {
             *times -= 1;
             if *times == 0 {
-                under_way.remove(&self.address);
+                in_flight.remove(&self.address);
             }
         }
     }
@@ -98,13 +98,13 @@ impl DescribeClient {
     /// A client that connects with this connector.
     pub fn new(connector: Connector) -> Self {
         let cancelled = Arc::default();
-        let under_way = Arc::default();
+        let in_flight = Arc::default();
         Self {
             connector,
             purpose: DialPurpose::Request,
             cancelled,
             calls: Calls::default(),
-            under_way,
+            in_flight,
             is_wanted: Arc::new(|_, _| Ok(true)),
             unanswered: Arc::default(),
             kept: None,
@@ -119,7 +119,7 @@ impl DescribeClient {
 
     /// A client that is cancelled separately. [`Self::stop`] of this one also waits for its dials.
     pub fn for_subtask(&self) -> Self {
-        Self { cancelled: Arc::default(), under_way: Arc::default(), ..self.clone() }
+        Self { cancelled: Arc::default(), in_flight: Arc::default(), ..self.clone() }
     }
 
     /// The same client, whose dials rank with those of commands.
@@ -189,8 +189,8 @@ impl DescribeClient {
 
     /// Begins a request to the address; `None` when too many are unanswered.
     fn begin(&self, address: &str) -> Option<RunningRequest> {
-        let begun = lock(&self.under_way).begin(address);
-        begun.then(|| RunningRequest { address: address.to_owned(), under_way: Arc::clone(&self.under_way) })
+        let begun = lock(&self.in_flight).begin(address);
+        begun.then(|| RunningRequest { address: address.to_owned(), in_flight: Arc::clone(&self.in_flight) })
     }
 
     /// Asks one node on a new thread, which calls `report` once the request is no longer counted.

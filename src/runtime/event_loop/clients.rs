@@ -32,7 +32,7 @@ const READS_PER_TURN: usize = 16;
 const PARTS_PER_WRITE: usize = 64;
 
 /// Fewer bytes than this are not counted until the end of the iteration.
-const MUCH_BYTES: usize = 16 << 10;
+const TRACKED_BYTES_MIN: usize = 16 << 10;
 
 /// Bytes per read of an overflow connection: a peer's first request is shorter.
 const FIRST_REQUEST_BYTES: usize = 8 << 10;
@@ -55,7 +55,7 @@ pub struct Sockets {
     pub(super) sql: BTreeMap<ConnectionId, SqlOwner>,
     pub(super) to_flush: BTreeSet<ConnectionId>,
     /// Sockets that may take more bytes, once the others had their turn.
-    pub(super) to_flush_on: BTreeSet<ConnectionId>,
+    pub(super) to_flush_next_turn: BTreeSet<ConnectionId>,
     /// Bytes that each socket took in this iteration, where these were many.
     pub(super) flushed: BTreeMap<ConnectionId, usize>,
     /// Sockets that may hold bytes which their sessions did not want yet.
@@ -90,7 +90,7 @@ impl EventLoop {
         // long as it keeps up.
         let before = self.sockets.flushed.get(&conn).copied().unwrap_or(0);
         let written = self.write(conn, before, now);
-        if written > before.max(MUCH_BYTES) {
+        if written > before.max(TRACKED_BYTES_MIN) {
             self.sockets.flushed.insert(conn, written);
         }
     }
@@ -104,7 +104,7 @@ impl EventLoop {
             }
             if written >= FLUSH_PER_TURN_BYTES {
                 // The poll reports a socket with free room only once.
-                self.sockets.to_flush_on.insert(conn);
+                self.sockets.to_flush_next_turn.insert(conn);
                 break;
             }
             let outcome = if self.core.has_more_output(conn) {
@@ -133,7 +133,7 @@ impl EventLoop {
 
     pub(super) fn drop_socket(&mut self, conn: ConnectionId, now: Time) {
         self.sockets.unread.remove(&conn);
-        self.sockets.to_flush_on.remove(&conn);
+        self.sockets.to_flush_next_turn.remove(&conn);
         self.sockets.space_requests.forget(conn);
         self.cancel_verify(conn);
         if let Some(mut connection) = self.sockets.connections.remove(&conn) {
@@ -158,7 +158,7 @@ impl EventLoop {
             self.handle_descriptor_shortage(now);
         }
         let overflow = Overflow::of(&stream, self.sockets.connections.len());
-        let place @ (conn, _) = self.sockets.next_place(&self.peers);
+        let place @ (conn, _) = self.sockets.next_id_and_token(&self.peers);
         if let Err(error) = self.sockets.add(stream, place, &self.registry, &mut self.core) {
             return self.sockets.logged.warn(&format!("a client could not be accepted: {error}"), now);
         }
@@ -208,7 +208,7 @@ impl EventLoop {
     }
 
     /// Reads from sockets whose sessions did not want more bytes before.
-    pub(super) fn read_on(&mut self, buffer: &mut [u8], now: Time) {
+    pub(super) fn resume_reads(&mut self, buffer: &mut [u8], now: Time) {
         if self.sockets.unread.is_empty() {
             return;
         }
@@ -274,7 +274,7 @@ impl Sockets {
     }
 
     /// A new connection id and its `mio` token, which no open connection has.
-    pub(super) fn next_place(&mut self, peers: &Peers) -> (ConnectionId, Token) {
+    pub(super) fn next_id_and_token(&mut self, peers: &Peers) -> (ConnectionId, Token) {
         self.next += 1;
         while older_with_token(self.next, TOKENS).any(|old| self.is_open(old, peers)) {
             self.next += 1;
@@ -357,7 +357,7 @@ mod tests {
         let mut sockets = Sockets { next: TOKENS - 3, ..Sockets::default() };
         let peers = Peers::default();
         for _ in 0..5 {
-            let (conn, token) = sockets.next_place(&peers);
+            let (conn, token) = sockets.next_id_and_token(&peers);
             assert_eq!(sockets.conn_at(token.0, &peers), conn);
         }
     }

@@ -20,10 +20,10 @@ use crate::base::{limits, lock};
 const WATCH: Duration = Duration::from_millis(1);
 
 /// After so many looks without a new ticket, the idle thread sleeps until the next `enter_blocking`.
-const QUIET_LOOKS: u32 = 8;
+const QUIET_CHECKS: u32 = 8;
 
 /// Idle threads that are kept; more of them end.
-const STANDBYS_KEPT: usize = 2;
+const IDLE_THREADS_MAX: usize = 2;
 
 /// The place for a loop's state `T` and its poller `D`.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ struct Inner<T, D> {
     /// Counts the calls of `enter_blocking`.
     ticket: u64,
     /// The blocking call is long: an idle thread may take over at once.
-    given_up: bool,
+    released_early: bool,
     /// An idle thread looks for overdue blocking calls.
     watched: bool,
     idle_threads: usize,
@@ -91,7 +91,7 @@ impl<T, D> Default for ParkedLoop<T, D> {
             place: Place::Taken,
             poller: None,
             ticket: 0,
-            given_up: false,
+            released_early: false,
             watched: false,
             idle_threads: 0,
             threads: 0,
@@ -165,7 +165,7 @@ impl<T, D> ParkedLoop<T, D> {
         inner.place = Place::Here(state);
         inner.poller = Some(poller);
         inner.ticket += 1;
-        inner.given_up = false;
+        inner.released_early = false;
         if !inner.watched {
             self.called.notify_one();
         }
@@ -190,7 +190,7 @@ impl<T, D> ParkedLoop<T, D> {
     pub fn release_early(&self, ticket: u64) -> bool {
         let Ok(mut inner) = self.inner.try_lock() else { return false };
         if inner.ticket == ticket && inner.poller.is_some() {
-            inner.given_up = true;
+            inner.released_early = true;
             self.called.notify_all();
         }
         true
@@ -216,7 +216,7 @@ impl<T, D> ParkedLoop<T, D> {
     /// idle threads.
     pub fn wait_for_takeover(&self) -> Option<(Box<T>, Box<D>)> {
         let mut inner = self.lock();
-        if inner.idle_threads >= STANDBYS_KEPT {
+        if inner.idle_threads >= IDLE_THREADS_MAX {
             return None;
         }
         inner.idle_threads += 1;
@@ -226,7 +226,7 @@ impl<T, D> ParkedLoop<T, D> {
                 inner.idle_threads -= 1;
                 return None;
             }
-            if inner.poller.is_some() && (inner.given_up || watch.is_overdue(inner.ticket)) {
+            if inner.poller.is_some() && (inner.released_early || watch.is_overdue(inner.ticket)) {
                 if watch.on {
                     inner.watched = false;
                 }
@@ -305,7 +305,7 @@ impl<T> Place<T> {
 }
 
 fn take_over<T, D>(inner: &mut Inner<T, D>) -> Option<(Box<T>, Box<D>)> {
-    inner.given_up = false;
+    inner.released_early = false;
     inner.blocked += 1;
     inner.poller.take().zip(inner.place.take()).map(|(poller, state)| (state, poller))
 }
@@ -338,7 +338,7 @@ impl TakeoverWatch {
         self.seen = inner.poller.is_some().then_some(inner.ticket);
         self.quiet = if self.seen.is_none() && inner.ticket == self.last { self.quiet + 1 } else { 0 };
         self.last = inner.ticket;
-        if self.quiet > QUIET_LOOKS {
+        if self.quiet > QUIET_CHECKS {
             self.on = false;
             inner.watched = false;
         }

@@ -15,7 +15,7 @@ impl EventLoop {
     /// Queues a message; it is sent after all effects are carried out.
     pub(super) fn send_peer(&mut self, to: NodeId, address: &str, message: &peer::Message, now: Time) {
         if matches!(message, peer::Message::AppendResult(result) if result.rejected > 0) {
-            self.single_writer.handle_question();
+            self.single_writer.handle_probe();
         }
         match EncodedMessage::encode(message) {
             Ok(outgoing) => self.peers.send(to, address, outgoing),
@@ -41,7 +41,7 @@ impl EventLoop {
         result: Result<OwnedFd, String>,
         now: Time,
     ) {
-        let place = self.sockets.next_place(&self.peers);
+        let place = self.sockets.next_id_and_token(&self.peers);
         let refused = result.is_err();
         if let Err(text) = &result {
             self.core.handle_unreachable(to, text, now);
@@ -79,7 +79,7 @@ impl EventLoop {
                     let report = move |result| handle.deliver(Message::Dialed { to, attempt, result });
                     let member = self.core.is_member(to);
                     if let Err(error) = self.dials.start((to, address), member, report) {
-                        let place = self.sockets.next_place(&self.peers);
+                        let place = self.sockets.next_id_and_token(&self.peers);
                         let result = Err(format!("no thread to connect: {error}"));
                         self.peers.handle_dialed((to, attempt), result, place, &self.registry, now);
                     }

@@ -106,8 +106,8 @@ fn start_thread(handle: &LoopHandle, poller: Option<(Box<EventLoop>, Box<Poller>
 /// One loop thread: runs the event loop and waits for a takeover, in turn.
 fn work(handle: &LoopHandle, mut poller: Option<(Box<EventLoop>, Box<Poller>)>) {
     let _member = handle.parked.join();
-    while let Some((event_loop, kit)) = poller.take().or_else(|| handle.parked.wait_for_takeover()) {
-        match serve(handle, event_loop, kit) {
+    while let Some((event_loop, own_poller)) = poller.take().or_else(|| handle.parked.wait_for_takeover()) {
+        match serve(handle, event_loop, own_poller) {
             End::Stopped => return,
             End::TakenOver => {}
         }
@@ -123,7 +123,7 @@ fn serve(handle: &LoopHandle, mut event_loop: Box<EventLoop>, mut poller: Box<Po
     loop {
         takeover_thread.provide(event_loop.turn_began, || start_thread(handle, None));
         event_loop.turn(&mut poller.buffer);
-        match work_here(handle, event_loop, poller) {
+        match run_inline_work(handle, event_loop, poller) {
             Some(back) => (event_loop, poller) = back,
             None => return End::TakenOver,
         }
@@ -159,7 +159,7 @@ fn serve(handle: &LoopHandle, mut event_loop: Box<EventLoop>, mut poller: Box<Po
 }
 
 /// Runs short statements, and writes a single writer's commit. `None` when another thread took over.
-fn work_here(
+fn run_inline_work(
     handle: &LoopHandle,
     mut event_loop: Box<EventLoop>,
     mut poller: Box<Poller>,
@@ -248,8 +248,8 @@ impl EventLoop {
         self.answer_without_space(now);
         self.pool.handle_timeout(now);
         self.peers.handle_time(now);
-        self.read_on(buffer, now);
-        self.sockets.to_flush.append(&mut self.sockets.to_flush_on);
+        self.resume_reads(buffer, now);
+        self.sockets.to_flush.append(&mut self.sockets.to_flush_next_turn);
         self.step_phase(now);
         self.run_until_idle(now);
         if !self.core.is_leading() {

@@ -18,11 +18,11 @@ const QUICK: Duration = Duration::from_millis(1);
 
 /// After so many slow syncs in a row the log writer's thread does the next ones.
 const SLOW_MAX: u32 = 4;
-const AVOIDED: u32 = 64;
+const BACKOFF_WRITES: u32 = 64;
 
 /// Stands for the leader, whose entries a follower stores. No connection has these numbers.
 const LEADER: ConnectionId = ConnectionId(u64::MAX);
-const QUESTIONER: ConnectionId = ConnectionId(u64::MAX - 1);
+const PROBING_LEADER: ConnectionId = ConnectionId(u64::MAX - 1);
 
 /// Detects that only one client is active and that syncs are quick.
 #[derive(Debug, Default)]
@@ -47,15 +47,15 @@ impl SingleWriterDetector {
 
     /// A leader waits for an answer that needs no disk, and may ask again: the loop thread must not be in a
     /// sync then.
-    pub fn handle_question(&mut self) {
-        self.handle_request(QUESTIONER);
+    pub fn handle_probe(&mut self) {
+        self.handle_request(PROBING_LEADER);
     }
 
     /// Whether the loop thread should write the next commit.
-    pub fn writes_itself(&mut self) -> bool {
+    pub fn should_write_inline(&mut self) -> bool {
         if self.slow >= SLOW_MAX {
             self.slow = 0;
-            self.avoided = AVOIDED;
+            self.avoided = BACKOFF_WRITES;
         }
         self.avoided = self.avoided.saturating_sub(1);
         self.avoided == 0 && self.streak >= STREAK
@@ -123,7 +123,7 @@ pub fn run(
 mod tests {
     use std::time::Duration;
 
-    use super::{AVOIDED, STREAK, SingleWriterDetector};
+    use super::{BACKOFF_WRITES, STREAK, SingleWriterDetector};
     use crate::engine::ConnectionId;
 
     fn alone() -> SingleWriterDetector {
@@ -135,14 +135,14 @@ mod tests {
     #[test]
     fn one_request_of_another_client_is_company_for_a_while() {
         let mut single_writer = alone();
-        assert!(single_writer.writes_itself());
+        assert!(single_writer.should_write_inline());
         single_writer.handle_request(ConnectionId(2));
         for _ in 0..STREAK {
             single_writer.handle_request(ConnectionId(1));
-            assert!(!single_writer.writes_itself());
+            assert!(!single_writer.should_write_inline());
         }
         single_writer.handle_request(ConnectionId(1));
-        assert!(single_writer.writes_itself());
+        assert!(single_writer.should_write_inline());
     }
 
     #[test]
@@ -155,11 +155,11 @@ mod tests {
         single_writer.handle_began();
         single_writer.handle_synced(Duration::from_micros(100));
         for _ in 0..4 {
-            assert!(single_writer.writes_itself());
+            assert!(single_writer.should_write_inline());
             // Taken over: the duration of the sync stays unknown.
             single_writer.handle_began();
         }
-        let avoided = (0..1000).take_while(|_| !single_writer.writes_itself()).count();
-        assert_eq!(avoided, AVOIDED as usize - 1);
+        let avoided = (0..1000).take_while(|_| !single_writer.should_write_inline()).count();
+        assert_eq!(avoided, BACKOFF_WRITES as usize - 1);
     }
 }

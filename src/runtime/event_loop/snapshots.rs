@@ -197,7 +197,7 @@ impl EventLoop {
             &self.transfers.spare,
             self.directory.metered(&self.meters.snapshots),
             job,
-            move || woken.mailbox.post(Message::IntakeRoom),
+            move || woken.mailbox.post(Message::IntakeReady),
             move |result| {
                 drop(held);
                 done.deliver(Message::Arrived { attempt, result });

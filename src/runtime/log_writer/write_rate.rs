@@ -20,7 +20,7 @@ pub(super) struct WriteRate {
     began: Time,
     count: usize,
     bytes: usize,
-    pays_for_zeros: bool,
+    is_zeroing_worthwhile: bool,
 }
 
 impl WriteRate {
@@ -40,12 +40,12 @@ impl WriteRate {
         }
     }
 
-    pub(super) fn pays_for_zeros(&self) -> bool {
-        self.pays_for_zeros
+    pub(super) fn is_zeroing_worthwhile(&self) -> bool {
+        self.is_zeroing_worthwhile
     }
 
-    fn end_window(&mut self, pays_for_zeros: bool) {
-        *self = Self { now: self.now, began: self.now, count: 0, bytes: 0, pays_for_zeros };
+    fn end_window(&mut self, is_zeroing_worthwhile: bool) {
+        *self = Self { now: self.now, began: self.now, count: 0, bytes: 0, is_zeroing_worthwhile };
     }
 }
 

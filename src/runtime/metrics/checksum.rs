@@ -11,7 +11,7 @@ use crate::base::{PageNo, crc};
 use crate::pages::{Database, Page, PageError, Version};
 
 /// Number of pages between two checks for cancellation.
-const PAGES_PER_LOOK: u32 = 256;
+const PAGES_PER_CANCEL_CHECK: u32 = 256;
 
 /// Cache of checksums of one node's databases.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ fn checksum(version: &Arc<Version>, cancelled: &AtomicBool) -> Result<Option<u32
     let empty = Page::zeroed(version.page_size());
     let mut sum = crc::checksum(0, &version.n_pages().to_le_bytes());
     for number in 1..=version.n_pages() {
-        if number % PAGES_PER_LOOK == 0 && cancelled.load(Ordering::Relaxed) {
+        if number % PAGES_PER_CANCEL_CHECK == 0 && cancelled.load(Ordering::Relaxed) {
             return Ok(None);
         }
         let page = version.scan(PageNo(number))?;

@@ -134,14 +134,14 @@ fn a_leaders_snapshot_is_installed_behind_the_entries_that_came_before_it() {
         receive(event_loop, A, &append(1, EntryKind::Change, &configuration().encode()));
         connect(event_loop, B);
         receive(event_loop, B, &install(2, 50));
-        event_loop.step(Message::IntakeRoom);
+        event_loop.step(Message::IntakeReady);
         receive(event_loop, A, &append(2, EntryKind::Barrier, &[0; 8]));
         event_loop.step(Message::Arrived { attempt: 1, result: Ok(arrived) });
     });
     wait_until_applied(&node, Index(50));
     step(&node, (), |event_loop, ()| {
         receive(event_loop, A, &append(51, EntryKind::Barrier, &[0; 8]));
-        event_loop.step(Message::IntakeRoom);
+        event_loop.step(Message::IntakeReady);
     });
     wait_until_applied(&node, Index(51));
     assert_eq!(node.stop(), 0);
@@ -154,7 +154,7 @@ fn a_snapshot_is_not_installed_in_place_of_the_one_that_a_later_leader_has_begun
     step(&node, arrived(place.path(), 50), |event_loop, arrived| {
         connect(event_loop, B);
         receive(event_loop, B, &install(2, 50));
-        event_loop.step(Message::IntakeRoom);
+        event_loop.step(Message::IntakeReady);
         connect(event_loop, C);
         receive(event_loop, C, &install(3, 60));
         event_loop.step(Message::Arrived { attempt: 1, result: Ok(arrived) });

@@ -14,7 +14,7 @@ use crate::sqlite::memory;
 
 /// The process with a thread that is returning memory; 0: none. A process that was forked meanwhile has no
 /// such thread.
-static AT_WORK: ProcessMutex<u32> = ProcessMutex::new(0);
+static RECLAIMING_PROCESS: ProcessMutex<u32> = ProcessMutex::new(0);
 
 /// Never notified; only its timeout is used.
 static PAUSE: Condvar = Condvar::new();
@@ -34,7 +34,7 @@ pub fn count_closed_connection(start: impl FnOnce(fn()) -> bool) {
 fn after_many_closes() {
     loop {
         let before = CLOSED.load(Ordering::Relaxed);
-        drop(PAUSE.wait_timeout_while(AT_WORK.lock(), Duration::from_secs(1), |_| true));
+        drop(PAUSE.wait_timeout_while(RECLAIMING_PROCESS.lock(), Duration::from_secs(1), |_| true));
         if CLOSED.load(Ordering::Relaxed).wrapping_sub(before) <= RECLAIM_CLOSES_PER_SECOND {
             break;
         }
@@ -48,9 +48,9 @@ fn after_many_closes() {
 /// thread returns them to the system. Then it pauses and looks again, for all calls that came meanwhile;
 /// those return at once. A last pass returns what the end of such a burst has freed, however little.
 pub fn after_a_drop() {
-    let mut at_work = AT_WORK.lock();
+    let mut reclaiming_process = RECLAIMING_PROCESS.lock();
     let process = std::process::id();
-    if *at_work == process {
+    if *reclaiming_process == process {
         return;
     }
     let mut was_much = false;
@@ -59,15 +59,15 @@ pub fn after_a_drop() {
         if !std::mem::replace(&mut was_much, is_much) && !is_much {
             break;
         }
-        *at_work = process;
-        drop(at_work);
+        *reclaiming_process = process;
+        drop(reclaiming_process);
         page_pool::empty();
         memory::reclaim();
-        at_work = AT_WORK.lock();
-        let waited = PAUSE.wait_timeout_while(at_work, RECLAIM_PAUSE, |_| true);
-        (at_work, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        reclaiming_process = RECLAIMING_PROCESS.lock();
+        let waited = PAUSE.wait_timeout_while(reclaiming_process, RECLAIM_PAUSE, |_| true);
+        (reclaiming_process, _) = waited.unwrap_or_else(PoisonError::into_inner);
     }
-    *at_work = 0;
+    *reclaiming_process = 0;
 }
 
 /// Memory that is kept for the nodes of this process: free pages, and the reserve. It is returned with the
@@ -98,7 +98,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use super::{AT_WORK, after_a_drop};
+    use super::{RECLAIMING_PROCESS, after_a_drop};
     use crate::base::limits::RECLAIM_BYTES;
     use crate::base::page_pool;
     use crate::runtime::os::clock::Clock;
@@ -110,7 +110,7 @@ mod tests {
             page_pool::give_back(&mut Arc::from([1; 4096].as_slice()));
         }
         // As if that thread had run in the parent.
-        *AT_WORK.lock() = std::process::id() + 1;
+        *RECLAIMING_PROCESS.lock() = std::process::id() + 1;
         threads::start("test-drop", after_a_drop).unwrap();
         let clock = Clock::start();
         let deadline = clock.now().after(Duration::from_secs(60));

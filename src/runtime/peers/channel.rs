@@ -61,7 +61,7 @@ pub struct EncodedMessage {
     append: bool,
     /// Valid at this moment only: an order to lead at once. If a peer got it late, that would depose a
     /// leader.
-    fleeting: bool,
+    is_timeout_now: bool,
     /// The append itself, if a peer that takes page deltas would get it in that form.
     for_deltas: Option<AppendEntries>,
 }
@@ -75,7 +75,7 @@ impl EncodedMessage {
             pieces: VecDeque::from([Chunk::Owned(bytes)]),
             term: Term(0),
             append: false,
-            fleeting: false,
+            is_timeout_now: false,
             for_deltas: None,
         }
     }
@@ -96,8 +96,8 @@ impl EncodedMessage {
         }
         let mut bytes = Vec::new();
         encode(message, &mut bytes)?;
-        let fleeting = matches!(message, Message::TimeoutNow(_));
-        Ok(Self { term: message.term(), fleeting, ..Self::new(bytes) })
+        let is_timeout_now = matches!(message, Message::TimeoutNow(_));
+        Ok(Self { term: message.term(), is_timeout_now, ..Self::new(bytes) })
     }
 
     /// An append message: the encoded head, then the payloads of the entries.
@@ -211,7 +211,7 @@ impl Channel {
     /// Queues a message to the peer, whose address is `address` now.
     pub fn send(&mut self, address: &str, message: EncodedMessage) {
         self.set_address(address);
-        if message.fleeting && matches!(self.state, State::Waiting(_)) {
+        if message.is_timeout_now && matches!(self.state, State::Waiting(_)) {
             return;
         }
         self.unreachable_since = None;
@@ -219,7 +219,7 @@ impl Channel {
             self.term = message.term;
             self.drop_appends();
         }
-        let urgent = message.fleeting;
+        let urgent = message.is_timeout_now;
         let full = self.waiting.saturating_add(message.bytes) > PEER_QUEUE_BYTES_MAX;
         if full && message.append && self.waiting.min(message.bytes) > HEARTBEATS_BYTES {
             return self.lose(&message);
@@ -281,7 +281,7 @@ impl Channel {
     /// A dial has failed.
     pub fn handle_refused(&mut self, attempt: u64, now: Time) {
         if attempt == self.attempt && matches!(self.state, State::Dialing) {
-            while let Some(at) = self.queue.iter().position(|message| message.fleeting) {
+            while let Some(at) = self.queue.iter().position(|message| message.is_timeout_now) {
                 self.drop_at(at);
             }
             let since = *self.unreachable_since.get_or_insert(now);

@@ -118,8 +118,8 @@ impl Dials {
         let connect = with_receiver(known.unwrap_or(plain), to);
         let connect = if offers { with_offer(connect) } else { connect };
         // Two writes, as from C.
-        write_quietly(&mut stream, &word)?;
-        write_quietly(&mut stream, &connect)?;
+        write_without_sigpipe(&mut stream, &word)?;
+        write_without_sigpipe(&mut stream, &connect)?;
         stream.set_nonblocking(true)?;
         Ok(stream.into())
     }
@@ -132,7 +132,7 @@ impl Dials {
 }
 
 /// Writes all bytes, without ever raising SIGPIPE.
-fn write_quietly(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {
+fn write_without_sigpipe(stream: &mut TcpStream, bytes: &[u8]) -> io::Result<()> {
     struct Quiet<'a>(&'a TcpStream);
     impl Write for Quiet<'_> {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

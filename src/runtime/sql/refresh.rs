@@ -106,7 +106,7 @@ impl SqlConn {
             self.refresh.observes = false;
         }
         let Some(mut reads) = self.refresh.reads.take() else { return };
-        let goes_on = if reads.is_running(id) {
+        let is_refreshable = if reads.is_running(id) {
             reads.push_step(&self.conn, step);
             true
         } else if self.is_boundary(id) {
@@ -122,7 +122,7 @@ impl SqlConn {
             }
         };
         self.refresh.reads =
-            (goes_on && self.conn.in_transaction() && !self.control.holds_lock()).then_some(reads);
+            (is_refreshable && self.conn.in_transaction() && !self.control.holds_lock()).then_some(reads);
     }
 
     /// A statement has ended, or its client needs no more rows.

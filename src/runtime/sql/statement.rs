@@ -188,7 +188,7 @@ impl SqlConn {
             self.leave_old_schema()?;
         }
         let defers = self.conn.has_pending_deferral()?;
-        let mut compiled_anew = false;
+        let mut recompiled = false;
         for _ in 0..=RESTARTS_MAX {
             let is_locked_ahead = self.lock_ahead(id)?;
             let _of_an_earlier_run = (self.control.refusal(), self.conn.has_executed(id));
@@ -221,9 +221,9 @@ impl SqlConn {
                 }
                 (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT) if self.refresh()? => {}
                 // It has not run: SQLite failed to compile it again, perhaps for an old schema as in `compile`.
-                (_, codes::ERROR | codes::SCHEMA) if !compiled_anew && !self.conn.has_executed(id) => {
+                (_, codes::ERROR | codes::SCHEMA) if !recompiled && !self.conn.has_executed(id) => {
                     let _repeated_by_the_step = self.conn.compare_cookies();
-                    compiled_anew = true;
+                    recompiled = true;
                 }
                 _ => return Err(Halt::Failed(explained(refusal, error))),
             }

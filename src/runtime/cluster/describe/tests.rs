@@ -89,7 +89,7 @@ fn a_connect_function_that_hangs_is_called_for_one_server_only_so_often() {
     drop(release);
     describe.stop(TIMEOUT);
     assert_eq!(describe.calls.running(), 0);
-    assert!(lock(&describe.under_way).0.is_empty());
+    assert!(lock(&describe.in_flight).0.is_empty());
 }
 
 #[test]
