@@ -54,13 +54,11 @@ pub fn prepare(path: &Path) -> Result<(), String> {
 
 /// Cuts the text as C does.
 fn cut(mut text: String) -> String {
-    if text.starts_with(PREFIX) {
-        let mut end = text.len().min(PREFIX.len() + INNER_TEXT_BYTES_MAX);
-        while !text.is_char_boundary(end) {
-            end -= 1;
-        }
-        text.truncate(end);
+    let mut end = text.len().min(PREFIX.len() + INNER_TEXT_BYTES_MAX);
+    while !text.is_char_boundary(end) {
+        end -= 1;
     }
+    text.truncate(end);
     text
 }
 
