@@ -41,8 +41,9 @@ pub use crate::session::is_name_allowed;
 pub use crate::sqlite::extensions::{Extensions, install as install_extensions};
 pub use crate::sqlite::threads::disable_memory_statistics;
 
-/// Takes the locks of the library and of its SQLite, or none if one is in use. Parent and child both drop the result.
+/// Takes the locks of the library and of its SQLite, or none if one is held. This is for a fork handler:
+/// parent and child both drop the result.
 pub fn try_hold_process_locks() -> Option<impl Any> {
-    // In this order: with the first, no node is initialising SQLite.
+    // The order matters: while the first locks are held, no node is initialising SQLite.
     Some((fork_safe::try_hold_all()?, threads::try_hold_for_fork()?))
 }

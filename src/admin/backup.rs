@@ -17,7 +17,7 @@ use crate::storage::loader::Loaded;
 
 pub use dqlite_formats::cluster::names::BEFORE_RECOVER as NAME;
 
-/// Start of the lines that are parsed again.
+/// Prefixes of the lines that a later recovery parses.
 const LAST: &str = "# last entry: index ";
 const ADDED: &str = "# added: ";
 

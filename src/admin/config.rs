@@ -13,7 +13,7 @@ const LATENCY_MS_MAX: u32 = 3_600_000;
 /// The network latency that gives the default election timeout, in milliseconds.
 const LATENCY_MS_DEFAULT: u32 = 200;
 
-/// Minimum of log entries that stay before a snapshot.
+/// Minimum number of log entries that are kept before a snapshot.
 const TRAILING_MIN: u32 = 4;
 
 const BLOCK_BYTES_MIN: usize = 512;
@@ -68,7 +68,7 @@ impl NodeOptions {
     /// Sets when snapshots are taken. `strategy`: 0 static, 1 dynamic.
     ///
     /// # Errors
-    /// `DQLITE_MISUSE` when fewer entries would stay than a snapshot needs, or for an unknown strategy.
+    /// `DQLITE_MISUSE` when fewer entries would be kept than a snapshot needs, or for an unknown strategy.
     pub fn set_snapshot_params(
         &mut self,
         threshold: u32,

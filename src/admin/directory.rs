@@ -15,7 +15,7 @@ const INNER_TEXT_BYTES_MAX: usize = 255;
 
 const PREFIX: &str = "raft_init(): ";
 
-/// Whether a node would take a file of this name in its directory for a part of its state, or delete it.
+/// Whether a node would treat a file of this name in its directory as part of its state, or delete it.
 pub fn is_node_file(name: &str) -> bool {
     !matches!(FileName::parse(name), FileName::Other | FileName::Corrupt)
         || [PAGES, BEFORE_RECOVER, SERVER_INFO, NODE_STORE].contains(&name)
@@ -42,7 +42,7 @@ pub fn prepare(path: &Path) -> Result<(), String> {
         match DirectoryLock::take(path) {
             Ok(lock) => Some(lock),
             Err(LockError::Held { .. }) => return loader::check(&mut disk).map_err(wrong),
-            // Probably no file can be created at all; then the next check has the better text.
+            // Probably no file can be created at all. The probe below reports that with a better message.
             Err(LockError::Io { .. }) => None,
         }
     } else {
@@ -52,7 +52,7 @@ pub fn prepare(path: &Path) -> Result<(), String> {
     if lock.is_some() { loader::prepare(&mut disk) } else { loader::check(&mut disk) }.map_err(wrong)
 }
 
-/// Cuts the text as C does.
+/// Truncates the message to the length that the C library allows.
 fn cut(mut text: String) -> String {
     let mut end = text.len().min(PREFIX.len() + INNER_TEXT_BYTES_MAX);
     while !text.is_char_boundary(end) {

@@ -1,7 +1,8 @@
 //! Export: writes one database of a stopped node's directory as a SQLite file, from a snapshot and the log.
 //!
-//! The directory is only read. Pages go straight to the file, so memory holds one segment and a few words per page. Of
-//! all ways through the directory the one that gets furthest is taken, and of those one with an intact snapshot.
+//! The directory is only read. Pages go straight to the file, so memory holds one segment and a few words per
+//! page. A directory may allow several replay plans. The one that reaches the highest index is used,
+//! preferably one with an intact snapshot.
 
 mod output;
 mod snapshot;
@@ -22,7 +23,7 @@ use crate::storage::records;
 use output::Output;
 use snapshot::Trust;
 
-/// Names or page numbers that a finding lists.
+/// Maximum number of names or page numbers that a finding lists.
 const LISTED_MAX: usize = 20;
 
 /// What to export.
@@ -36,14 +37,14 @@ pub struct Export<'a> {
     pub target: &'a Path,
 }
 
-/// What an export tells.
+/// The kind of a message that an export reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
     /// The last entry that was applied; the text has it in decimal digits.
     Position(Index),
-    /// Something that any stop of a node may leave.
+    /// A harmless leftover that any stop of a node may cause.
     Note,
-    /// A damaged file, and what the export lacks for it.
+    /// A damaged file, and what is missing from the export as a result.
     Damage,
     /// The reason why no file was written.
     Error,
@@ -61,15 +62,15 @@ impl Finding {
     }
 }
 
-/// Why one way through the directory gave no file.
+/// Why a replay plan produced no file.
 enum Failure {
-    /// Another way may do.
+    /// The plan's source files are unusable. Another plan may succeed.
     Source(String),
-    /// No other way would succeed either, so none is tried.
+    /// No other plan would succeed either, so none is tried.
     Final(String),
 }
 
-/// The result of one way through the directory.
+/// The result of running one replay plan.
 struct Replayed {
     last: Index,
     /// Why the replay ended before its plan did.
@@ -77,11 +78,11 @@ struct Replayed {
 }
 
 impl Export<'_> {
-    /// Writes the file, without a sync. Returns whether there is one.
+    /// Writes the file, without a sync. Returns whether it was written.
     pub fn run(&self, mut report: impl FnMut(Finding, String)) -> bool {
         let written = Output::create(self.target, self.database).and_then(|mut output| {
             self.write(&mut output, &mut report).inspect_err(|_| {
-                // The first error says more.
+                // The original error is more useful than a failure to clean up.
                 let _ = fs::remove_file(self.target);
             })
         });
@@ -133,7 +134,7 @@ impl Export<'_> {
         Err(format!("no snapshot of {place} can be read, and its log does not begin with entry 1"))
     }
 
-    /// The ways through the directory, the best first.
+    /// The plans to try, best first, each with the level of verification of its snapshot.
     fn ways<'p>(&self, plans: &'p [ReplayPlan], listing: &Listing) -> Vec<(&'p ReplayPlan, Trust)> {
         let usable = || plans.iter().filter(|plan| plan.start() <= self.end_of(plan));
         let checked = usable().filter(|plan| has_metadata(plan, listing)).map(|plan| (plan, Trust::Checked));
@@ -235,7 +236,7 @@ fn has_metadata(plan: &ReplayPlan, listing: &Listing) -> bool {
     plan.snapshot.as_ref().is_none_or(|files| listing.snapshots.contains(files))
 }
 
-/// Applies the entries of a segment that come after `last`, which follows them.
+/// Applies the entries of a segment that come after `last`, and advances `last` with each.
 fn apply_segment(
     disk: &mut RealDisk,
     name: &str,
@@ -260,7 +261,8 @@ fn apply_segment(
     }
 }
 
-/// Keeps nodes out of the directory, without creating or changing a file. A directory without the file has no node.
+/// Keeps nodes out of the directory, without creating or changing a file. A directory without a lock file has
+/// no running node.
 fn lock(disk: &mut RealDisk, directory: &Path) -> Result<Option<File>, String> {
     let file = disk.open(LOCK).ok();
     match file.as_ref().map(File::try_lock_shared) {

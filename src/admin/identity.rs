@@ -14,7 +14,7 @@ use crate::storage::{identity, records};
 /// Gives an empty directory a new identity, then lets `begin` restore a node there.
 ///
 /// # Errors
-/// That of `begin`, or of the disk. The directory has no identity then.
+/// The error of `begin` or of the disk. The directory is then left without an identity.
 pub fn restoring<D: Disk>(
     disk: &mut D,
     begin: impl FnOnce(&mut D) -> Result<(), String>,
@@ -25,15 +25,17 @@ pub fn restoring<D: Disk>(
         .map_err(|error| format!("write the cluster's identity: {error}"))
         .and_then(|()| begin(disk))
         .inspect_err(|_| {
-            // The first error says more, and an identity without a log binds no node.
+            // The original error is more useful, and a leftover identity without a log has no effect on a
+            // node.
             let _ = records::forget(disk);
         })
 }
 
 /// The identity of this directory's cluster after a recovery to `members`.
 ///
-/// Several members may each be recovered with the same list, whatever their logs, so their identity depends only on
-/// that and on the number of earlier recoveries. An only member has nobody to agree with.
+/// Several members may each be recovered with the same list, whatever their logs, so their identity depends
+/// only on that list and on the number of earlier recoveries. A sole member need not agree with any other, so
+/// its ID is random.
 pub fn recovered<D: Disk>(disk: &mut D, members: &Configuration) -> io::Result<ClusterIdentity> {
     let ids: Vec<NodeId> = members.servers.iter().map(|server| server.id).collect();
     let id = |generation| if ids.len() == 1 { random() } else { derived(members, generation) };

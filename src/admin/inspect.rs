@@ -25,7 +25,7 @@ use crate::storage::loader::{self, LoadOptions, Loaded};
 use crate::storage::{dropped, records};
 use scratch::{Scratch, discarding_store};
 
-/// Damaged pages that are named one by one.
+/// Maximum number of damaged pages that are reported individually.
 const DAMAGED_PAGES_MAX: usize = 20;
 
 /// What a finding is about.
@@ -47,7 +47,7 @@ pub enum Subject {
     Recovery,
     /// Lost entries that this recovery gives up.
     Loss,
-    /// Damage that a start mends, and what is lost with that.
+    /// Damage that a start repairs, and what the repair loses.
     Repair,
     /// A page or a database that stays unreadable after a start.
     Damage,
@@ -74,7 +74,8 @@ impl Subject {
 
 /// Reports what is in the directory at `path`. Returns whether a node could start with it.
 ///
-/// `id` is that of the node. If it is 0 the node counts as the only voter, where there is only one.
+/// `id` is the node's ID. If it is 0 and the cluster has a single voter, the node is assumed to be that
+/// voter.
 pub fn inspect(path: &Path, id: NodeId, mut report: impl FnMut(Subject, String)) -> bool {
     let _temp_fallback = crate::vfs::TempFallback::new(path);
     look(path, id, &mut report).map_err(|text| report(Subject::Error, text)).is_ok()
@@ -110,7 +111,7 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
     let slot = |page: &StoredPage| if let StoredPage::Evicted(address) = page { address.slot() } else { 0 };
     let last_slot = found.iter().flat_map(|database| &database.pages).map(slot).max().unwrap_or(0);
     let store = discarding_store();
-    // So a later slot has a page of the log.
+    // Reserve the snapshot's slots, so that every page from the log gets a slot after `last_slot`.
     let _of_the_snapshot = store.reserve(1..=last_slot);
     let databases = found.into_iter().map(|found| check::database(&found)).collect::<Result<Vec<_>, _>>()?;
     databases.iter().for_each(|database| store.attach(database));
@@ -170,7 +171,8 @@ fn only_voter(disk: &RealDisk) -> Option<NodeId> {
     if voters.next().is_none() { Some(first.id) } else { None }
 }
 
-/// Reads all pages that the databases have in the page file, up to `last_slot`, which a start does not.
+/// Verifies all pages that the databases have in the page file, up to `last_slot`. A start does not read
+/// them.
 fn check_pages<D: Disk>(
     disk: &mut D,
     databases: &[Arc<Database>],

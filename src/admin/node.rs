@@ -138,11 +138,11 @@ impl Node {
         Ok(())
     }
 
-    /// Binds the address, and releases the last one. Returns the address for the C API.
+    /// Binds the address, and releases the previous one. Returns the address for the C API.
     ///
     /// # Errors
-    /// `DQLITE_MISUSE` while the node runs; `DQLITE_ERROR` if the address cannot be bound. Then the last one
-    /// stays.
+    /// `DQLITE_MISUSE` while the node runs; `DQLITE_ERROR` if the address cannot be bound. The previous
+    /// address then stays bound.
     pub fn bind(&mut self, address: &[u8]) -> Result<Vec<u8>, AdminError> {
         self.not_running()?;
         let listener = Listener::bind(address).map_err(|error| {
@@ -197,7 +197,8 @@ impl Node {
         Ok(())
     }
 
-    /// This node has the lock itself; the text is that for a second node.
+    /// The error for starting a running node. It has the message that a second node would get from the
+    /// directory lock.
     fn in_use(&self) -> AdminError {
         match DirectoryLock::take(&self.options.directory) {
             Err(error) => AdminError::error(error.to_string()),
@@ -247,12 +248,12 @@ impl Node {
         self.running("local replica").ok()?.local_replica()
     }
 
-    /// The means to end this node's writes ahead of its stop.
+    /// A handle that ends this node's writes ahead of its stop.
     pub fn write_gate(&self) -> WriteGate {
         self.running("write gate").map(RunningNode::write_gate).unwrap_or_default()
     }
 
-    /// Takes the leader's list of members, for the health checks of a running node.
+    /// The shared cell that receives the leader's list of members, for the health checks of a running node.
     pub fn leader_list(&self) -> LeaderList {
         self.running("leader list").map(RunningNode::leader_list).unwrap_or_default()
     }
@@ -264,10 +265,10 @@ impl Node {
         }
     }
 
-    /// Checks that the node still serves. Blocks for a moment.
+    /// Checks that the node still serves. Blocks briefly.
     ///
     /// # Errors
-    /// `DQLITE_MISUSE` if the node does not run, `DQLITE_ERROR` with the reason if it gave up.
+    /// `DQLITE_MISUSE` if the node does not run, `DQLITE_ERROR` with the reason if it has failed.
     pub fn check(&self) -> Result<(), AdminError> {
         self.running("check")?.failure().map_or(Ok(()), |text| Err(AdminError::error(text)))
     }

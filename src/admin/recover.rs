@@ -31,7 +31,7 @@ pub struct LastEntry {
 enum WriteError {
     /// The log does not have the entry.
     Unchanged(io::Error),
-    /// The log has the entry, but a crash may take it.
+    /// The log has the entry, but a crash may lose it.
     NotDurable(io::Error),
 }
 
@@ -106,8 +106,8 @@ fn in_words(configuration: &Configuration) -> String {
     configuration.servers.iter().map(server).collect::<Vec<_>>().join(", ")
 }
 
-/// Writes the backup file and the new identity, then appends the entry as a closed segment. The next start voids the
-/// directory's other records.
+/// Writes the backup file and the new identity, then appends the entry as a closed segment. The next start
+/// invalidates the directory's other records.
 fn change<D: Disk>(
     disk: &mut D,
     loaded: &Loaded<()>,
@@ -134,10 +134,11 @@ fn change<D: Disk>(
     let identity = after_recover(disk, identity, entry, log)?;
     records::expect_recovery(disk, entry)?;
     place(disk, CLUSTER_ID_AFTER_RECOVER, identity.as_bytes())?;
-    // Before the entry: else a crash can keep the new members and lose the old ones, or the new identity.
+    // Sync before writing the entry. Otherwise a crash could keep the new members but lose the backup of the
+    // old ones, or the new identity.
     disk.sync_dir().map_err(|error| named(CLUSTER_ID_AFTER_RECOVER, &error))?;
     place(disk, &name, &RecoveryEntry::segment(next, configuration, loaded.highest_term()))?;
-    // Before success is reported: the directory is copied to other machines next.
+    // Sync before reporting success: the directory is copied to other machines next.
     disk.sync_dir().map_err(|error| WriteError::NotDurable(named(&name, &error)))
 }
 
@@ -154,8 +155,8 @@ fn write_and_rename<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Resu
     let temporary = temporary_name(name);
     let mut file = disk.create(&temporary)?;
     disk.write_at(&mut file, 0, bytes)?;
-    // Before the rename: else a crash can leave an empty or torn segment at the end of the log, or an empty
-    // backup file or identity.
+    // Sync before the rename: otherwise a crash can leave an empty or torn segment at the end of the log, or
+    // an empty backup file or identity.
     disk.sync(&mut file)?;
     disk.rename(&temporary, name)
 }

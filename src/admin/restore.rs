@@ -120,7 +120,8 @@ fn begin_with_table<D: SharedDisk>(
     loader::begin_with(disk, &snapshot).map_err(|error| error.to_string())
 }
 
-/// An SQLite file, as the databases of a snapshot are read. It is open only during a read: there may be thousands.
+/// An SQLite file as a source of pages for a snapshot. It is open only during a read, since there may be
+/// thousands.
 struct SourceFile {
     name: Vec<u8>,
     shown: String,
@@ -155,7 +156,7 @@ impl SourceFile {
         let mut first = Vec::new();
         file.take(PAGE_BYTES.into()).read_to_end(&mut first).map_err(failed)?;
         let n_pages = check_header(&first, found.len()).map_err(|text| format!("{shown}: {text}"))?;
-        // As if the image had replaced an empty page.
+        // Convert page 1 to its stored form, as if it had replaced a zeroed page.
         let stored = page1::normalise(&first, &vec![0; first.len()], n_pages);
         let first = stored.map_or(first, |page| page.as_slice().to_vec());
         let name = database.name.clone();
@@ -163,7 +164,7 @@ impl SourceFile {
         Ok(Self { name, shown, path: target, first, n_pages, ahead })
     }
 
-    /// Gives all its pages to `pages`.
+    /// Adds all its pages to `pages`.
     fn import(&self, pages: &SnapshotPages<'_>) -> Result<SnapshotDatabase<StoredPage>, String> {
         let mut stored = Vec::with_capacity(self.n_pages as usize);
         let mut image = Vec::new();
@@ -216,7 +217,7 @@ fn check_header(first: &[u8], length: u64) -> Result<u32, String> {
         Some(count) if count > n_pages => {
             Err(format!("{count} pages expected, found {n_pages}: the file is truncated"))
         }
-        // A program may have reserved room behind the last page.
+        // A program may have reserved space after the last page.
         count => Ok(count.unwrap_or(n_pages)),
     }
 }

@@ -49,7 +49,7 @@ pub struct ManagedServer {
     settings: SettingValues,
     /// Wanted numbers of voters and stand-bys, if this server manages roles.
     role_targets: Option<RoleTargets>,
-    /// A node of another program in the directory, and its cluster.
+    /// The ID and the cluster members of a node that another program ran in this directory.
     taken_over: Option<(NodeId, Vec<Member>)>,
     /// The program's reason why the server is not ready.
     not_ready: Option<String>,
@@ -106,7 +106,7 @@ impl ManagedServer {
         self.connector = connector.unwrap_or_default();
     }
 
-    /// Gives settings in place of their environment variables.
+    /// Sets values that override the corresponding environment variables.
     pub fn set_settings(&mut self, settings: SettingValues) {
         self.settings = settings;
     }
@@ -166,7 +166,7 @@ impl ManagedServer {
             return Err(format!("{NODE_STORE}: no servers expected without {SERVER_INFO}, found some").into());
         }
         let (info, store) = match &self.taken_over {
-            // An earlier start may have failed between the two files.
+            // An earlier start may have failed between writing the two files.
             Some((id, members))
                 if (store.is_none() || self.moves(members, info.as_ref()))
                     && info.as_ref().is_none_or(|info| info.id == *id) =>
@@ -184,7 +184,8 @@ impl ManagedServer {
             info.id = self.known_as(&info.address)?.unwrap_or(info.id);
         }
         self.id = info.id;
-        // Before the start: the leader of another cluster may send to this address, and its term is stored.
+        // Check this before the node starts: the leader of another cluster may send to this address, which
+        // stores its term.
         let was_empty = !METADATA.iter().any(|name| self.directory.join(name).exists());
         let describe = DescribeClient::new(self.connector.clone());
         let mut node = self.load(&describe, &info, store.as_deref().unwrap_or_default())?;
@@ -196,7 +197,7 @@ impl ManagedServer {
                 cluster.share_list(node.leader_list());
                 cluster.set_fallback(&self.auto_join, &info);
                 match cluster.save() {
-                    // The old list leads to the cluster, too, and the next refresh tries again.
+                    // The old list is enough to find the cluster, and the next refresh tries again.
                     Err(text) if has_list => log::info!("the list of servers was not written: {text}"),
                     saved => saved?,
                 }
@@ -241,7 +242,7 @@ impl ManagedServer {
             && info.is_some_and(|it| it.address.as_bytes() != only.address)
     }
 
-    /// A client that finds no leader but that of this node's cluster.
+    /// Restricts the client's search to the leader of this node's cluster.
     fn own_cluster(
         &self,
         describe: DescribeClient,
@@ -267,11 +268,12 @@ impl ManagedServer {
 
     /// The id that the cluster has for this address. A power failure right after joining may leave the
     /// server's files empty. Then it could neither join again, since its address is taken, nor be found by
-    /// the others. If it has lost its votes, too, it must not come back as a voter. Nor as the first server, whose
-    /// id makes a new cluster of an empty directory.
+    /// the others. If it has lost its votes, too, it must not come back as a voter. Nor may it come back as
+    /// the first server, whose id would bootstrap a new cluster in an empty directory.
     ///
     /// # Errors
-    /// The cluster cannot be asked. A new id would stay for ever, and never be let in.
+    /// The cluster cannot be reached. A new id is no fallback: it would be stored permanently, and the
+    /// cluster would never admit it.
     fn known_as(&self, address: &str) -> Result<Option<NodeId>, String> {
         let describe = DescribeClient::new(self.connector.clone());
         let budget = describe.budget(BUDGET);
@@ -286,7 +288,8 @@ impl ManagedServer {
         Ok(member.filter(|member| has_votes || may_be_empty(member)).map(|member| member.id))
     }
 
-    /// Starts the node. Meanwhile a server that manages roles tells the leader of these members that it runs.
+    /// Starts the node. Meanwhile a server that manages roles tells the leader of these members that it is
+    /// alive.
     fn load(
         &self,
         describe: &DescribeClient,
@@ -360,10 +363,12 @@ impl ManagedServer {
         }
         let has_moved = store.iter().any(|member| member.id == info.id && member.address != own().address);
         if has_moved || (store.is_empty() && BOOTSTRAP_IDS.contains(&info.id)) {
-            // The start that moved the server, or created the cluster, did not get as far as writing this file.
+            // The start that moved the server, or created the cluster, did not get as far as writing the list
+            // of servers.
             addresses.push(own().address);
         }
-        // If it was removed meanwhile, joining would give it its vote back. Its refresh notices the removal.
+        // A former member does not join again: if it was removed meanwhile, that would restore its vote. The
+        // refresh thread notices the removal.
         let was_member = self.role_targets.is_some() && has_list && !store.is_empty();
         let known = if store.is_empty() { Known::Some(&addresses) } else { Known::All(&addresses) };
         match join(describe, known, (!was_member).then(own).as_ref(), &budget) {
@@ -393,20 +398,20 @@ impl ManagedServer {
         }
     }
 
-    /// The databases of a server that runs, for readers in this process. Blocks for a moment.
+    /// The databases of a server that runs, for readers in this process. Blocks briefly.
     pub fn local_replica(&self) -> Option<Arc<super::LocalReplica>> {
         self.started.as_ref()?.node.local_replica()
     }
 
-    /// The means to end this server's writes ahead of its stop.
+    /// A handle that ends this server's writes ahead of its stop.
     pub fn write_gate(&self) -> WriteGate {
         self.started.as_ref().map(|started| started.node.write_gate()).unwrap_or_default()
     }
 
-    /// Checks that the server still serves its cluster. Blocks for a moment.
+    /// Checks that the server still serves its cluster. Blocks briefly.
     ///
     /// # Errors
-    /// The server does not run, gave up, or was removed from its cluster.
+    /// The server does not run, has failed, or was removed from its cluster.
     pub fn check(&self) -> Result<(), ServerError> {
         let Started { node, refresh } = self.running("check")?;
         node.check().map_err(|failure| format!("the node gave up: {failure}"))?;

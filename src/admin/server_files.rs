@@ -10,7 +10,7 @@ pub use dqlite_formats::cluster::server_files::{ServerInfo, decode_store, encode
 
 use crate::disk::{Disk, RealDisk};
 
-/// Limit for each file: room for 4,000 servers with the longest addresses.
+/// Limit for each file: enough for 4,000 servers with the longest addresses.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Reads a file; creates it empty if there is none.
@@ -30,8 +30,8 @@ pub fn read_or_create(directory: &Path, name: &str) -> io::Result<String> {
     Ok(text)
 }
 
-/// Replaces the content of a file at once, so that neither a crash nor a reader ever finds half of it. It is
-/// durable when this returns: the cluster may know the server from then on.
+/// Replaces the content of a file atomically, so that neither a crash nor a reader ever finds half of it. It
+/// is durable when this returns: the cluster may know the server from then on.
 ///
 /// # Errors
 /// The system's error; then the file is unchanged.
@@ -39,7 +39,8 @@ pub fn replace(directory: &Path, name: &str, text: &str) -> io::Result<()> {
     let path = directory.join(name);
     let permissions = fs::metadata(&path).map(|found| found.permissions());
     store(&mut RealDisk::open(directory)?, name, text.as_bytes())?;
-    // A new file gets the permissions of the old one. One that has stayed may belong to another user, who alone may set them.
+    // A new file gets the permissions of the old one. A file that was not replaced may belong to another
+    // user, who alone may set them.
     match permissions {
         Ok(old) if old != fs::metadata(&path)?.permissions() => fs::set_permissions(&path, old),
         _ => Ok(()),
@@ -48,7 +49,8 @@ pub fn replace(directory: &Path, name: &str, text: &str) -> io::Result<()> {
 
 fn store<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
     if disk.read_all(name).is_ok_and(|found| found == bytes) {
-        // A full disk keeps no server down. The process that wrote the file may have been killed before the syncs.
+        // Skip the write, so that a server can start on a full disk. Still sync: the process that wrote the
+        // file may have been killed before it did.
         let mut file = disk.open(name)?;
         disk.sync(&mut file)?;
         return disk.sync_dir();
@@ -60,10 +62,11 @@ fn store<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
     }
     let mut file = disk.create(&temporary)?;
     disk.write_at(&mut file, 0, bytes)?;
-    // Before the rename: else a crash can leave the file empty, which means a new server.
+    // Sync before the rename: otherwise a crash can leave the file empty, which means a new server.
     disk.sync(&mut file)?;
     disk.rename(&temporary, name)?;
-    // Before the server joins a cluster under this id: else a crash brings the old, empty file back.
+    // Sync before the server joins a cluster under this id: otherwise a crash brings the old, empty file
+    // back.
     disk.sync_dir()
 }
 

@@ -141,7 +141,7 @@ pub unsafe extern "C" fn dqlite_node_set_pool_thread_count(
     n: *mut dqlite_node,
     thread_count: c_uint,
 ) -> c_int {
-    // Blocking work has threads of its own here, whatever their number was in the C library.
+    // The count is ignored: this library starts dedicated threads for blocking work.
     let _ = thread_count;
     // SAFETY: the caller passes null or a live handle.
     unsafe { adjust(n, |_| {}) }

@@ -26,7 +26,7 @@ pub unsafe extern "C" fn dqlite_node_recover(
     n_info: c_int,
 ) -> c_int {
     if !n.is_null() && n_info < 0 {
-        // What the C library says to an array of that size, without a text.
+        // The C library returns this code for a negative count, and sets no message.
         logging::log_refusal(format_args!("recover: a count of servers expected, found {n_info}"));
         return NOMEM;
     }

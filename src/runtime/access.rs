@@ -37,9 +37,9 @@ pub use listener::{AccessListener, AdmittedCaller};
 pub struct LocalAccess {
     /// `None` after the stop.
     disk: Mutex<Option<RealDisk>>,
-    /// Without the lock, the file may be that of another node.
+    /// The access file is touched only while this lock is held. Otherwise it may belong to another node.
     directory_lock: Weak<DirectoryLock>,
-    /// `None` without a socket.
+    /// The content of the access file, and the dialer; `None` if there is no socket.
     offer: Option<(AccessFile, AccessDialer)>,
     socket_file: Mutex<SocketFileState>,
 }
@@ -48,7 +48,7 @@ pub struct LocalAccess {
 enum SocketFileState {
     #[default]
     Off,
-    /// A request may appear in this data directory.
+    /// The socket file is created once a request for it appears in this data directory.
     OnRequest(PathBuf),
     Bound {
         _file: SocketFile,
@@ -56,7 +56,7 @@ enum SocketFileState {
 }
 
 impl LocalAccess {
-    /// Deletes what a killed node has left. Nothing is offered yet.
+    /// Deletes the access file and socket that a killed node left behind. Does not listen yet.
     pub fn new(path: &Path, disk: &RealDisk, directory_lock: &Arc<DirectoryLock>) -> Self {
         let mut disk = disk.clone();
         if let Ok((stale, _)) = AccessFile::read(path) {
@@ -92,7 +92,8 @@ impl LocalAccess {
         listening.inspect_err(|error| warn("socket", error)).ok()
     }
 
-    /// The listening socket at the socket file, once a program in another container has asked for it. There is one attempt.
+    /// Binds the socket file and returns its listening socket, if a program in another container has
+    /// requested it. Binding is attempted only once.
     pub fn bind_requested_file(&self) -> Option<OwnedFd> {
         let mut state = lock(&self.socket_file);
         let SocketFileState::OnRequest(data) = &*state else { return None };
@@ -106,7 +107,8 @@ impl LocalAccess {
         Some(socket)
     }
 
-    /// Writes the file. This comes last in a start, so that on a full disk it takes nothing that the log needs.
+    /// Writes the access file. This comes last in a start, so that on a full disk it takes no space that the
+    /// log needs.
     #[must_use]
     pub fn published(self) -> Self {
         if let (Some((file, _)), Some(_held)) = (&self.offer, self.directory_lock.upgrade())

@@ -110,7 +110,7 @@ pub enum Message {
     Dialed {
         to: NodeId,
         attempt: u64,
-        /// What came of it.
+        /// The connected socket, or the reason for the failure.
         result: Result<OwnedFd, String>,
     },
     /// From a thread that asked the leader whether it leads.
@@ -125,7 +125,7 @@ pub enum Message {
     AnnounceStop(Sender<HandoverStep>),
     /// The program requests a handover, if possible to one of these voters.
     Handover(Sender<HandoverStep>, Vec<NodeId>),
-    /// The handover has failed, and the program may let the node go on.
+    /// The handover has failed, and the program may let the node keep running.
     HandoverFailed,
     /// The program changed the targets of role management.
     RoleTargets(Targets),
@@ -143,7 +143,7 @@ pub enum Message {
         read: LogRead,
         result: Result<Vec<Entry>, Unread>,
     },
-    /// From the thread that receives a snapshot: it has room again.
+    /// From the thread that receives a snapshot: its queue can take more bytes.
     IntakeReady,
     /// From the thread that received a snapshot.
     Arrived {
@@ -161,10 +161,10 @@ pub enum Message {
     Transferred {
         to: NodeId,
         attempt: u64,
-        /// The reason why the peer does not have it.
+        /// On failure, the reason why the peer did not get the snapshot.
         result: Result<(), super::snapshot::send::TransferError>,
     },
-    /// Room that the data directory takes, and that is left, for the clients that asked.
+    /// Used and free disk space of the data directory, for the clients that asked.
     Space(DirectorySpace),
     /// From a thread that reads the node's storage back.
     Scrub(super::verify::ScrubQuery),
@@ -174,7 +174,7 @@ pub enum Message {
     EndWrites(Sender<crate::node::LastWrites>),
     /// The node is about to stop. The reply says whether programs still have transactions.
     Drain(Sender<bool>),
-    /// Listens at the socket file of local access.
+    /// A listening socket that is bound to the socket file of local access.
     AccessSocket(std::os::fd::OwnedFd),
     Replica(ReplicaRequest),
     Stop,
@@ -188,7 +188,7 @@ pub struct EventLoop {
     /// Accepts clients; `None` once the node stops.
     acceptor: Option<Acceptor>,
     access: Option<AccessListener>,
-    /// From the program's first request for local reads until the stop.
+    /// Publishes state for local reads. Set from the program's first request for them until the stop.
     publisher: Option<ReplicaPublisher>,
     core: Core,
     pool: SqlPool,
@@ -205,7 +205,7 @@ pub struct EventLoop {
     /// Whether snapshots are compressed.
     compress: bool,
     settings: Settings,
-    /// Takes the pages for which the memory budget leaves no room, if there is one.
+    /// Stores the pages that exceed the memory budget; `None` without a budget.
     page_file: Option<PageFileHandle>,
     /// The greatest time in the name of a snapshot so far.
     snapshot_time: u64,
@@ -215,7 +215,7 @@ pub struct EventLoop {
     dials: Dials,
     /// Requests metadata from other servers.
     describe: DescribeClient,
-    /// Those of role management, while this node leads.
+    /// The connections that role management reuses while this node leads.
     kept_connections: Option<KeptConnections>,
     /// Handovers in progress; each receives its next steps.
     handovers: Vec<Sender<HandoverStep>>,
@@ -224,7 +224,7 @@ pub struct EventLoop {
     /// Snapshots to and from other nodes.
     transfers: SnapshotTransfers,
     verify_tasks: verify::VerifyTasks,
-    /// How far the node's life came.
+    /// Whether the node is serving, or how far its stop has progressed.
     phase: Phase,
     /// When the event loop wakes up by itself.
     sleeps_until: Option<Time>,
@@ -249,7 +249,7 @@ pub struct EventLoop {
 /// Phases of the node, from the start to the end of the event loop.
 enum Phase {
     Serving,
-    /// The node stops since this time, but its promise to the leader has not ended.
+    /// The node began to stop at this time, and waits until its lease promise to the leader ends.
     Promised(Time),
     /// Statements may finish until this time.
     Draining(Time),
@@ -291,8 +291,8 @@ impl EventLoop {
         self.sleeps_until.map(|until| until.since(now))
     }
 
-    /// Whether there is work that the poll does not report: unread bytes, sockets with free room, statements
-    /// to run.
+    /// Whether there is work that the poll does not report: unread bytes, writable sockets, statements to
+    /// run.
     fn has_more_to_do(&self) -> bool {
         !self.ready.is_empty()
             || !self.sockets.to_flush_next_turn.is_empty()
@@ -301,7 +301,7 @@ impl EventLoop {
 
     fn execute_all(&mut self, now: Time) {
         loop {
-            // Each time, since an effect may step the core.
+            // Publish before each effect, since the previous one may have stepped the core.
             self.publish_replica(now);
             let Some(effect) = self.core.poll_effect() else { return };
             self.execute(effect, now);

@@ -1,8 +1,8 @@
 //! Handover of a node before it stops: the event loop transfers leadership, then the new leader gives the
 //! vote to another server, unless the node is expected back. All calls may block.
 //!
-//! A node with a grace period first announces its stop, so that others that stop at the same time do not count on it.
-//! Programs without one may go on after a handover, as with the C library.
+//! A node with a grace period first announces its stop, so that others that stop at the same time do not
+//! count on it. Programs without one may keep running after a handover, as with the C library.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,8 @@ const RETRY: Duration = Duration::from_millis(20);
 /// How long the choice of the next leader waits for a silent voter.
 const STAYING_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a follower waits for a leader that is stopping too. That one may be handing over to it.
+/// How long a follower waits for a leader that is stopping too. That leader may be transferring leadership to
+/// this follower.
 const LEADER_CHANGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The node that hands over.
@@ -46,7 +47,7 @@ impl Handover {
     /// this node keeps it.
     ///
     /// # Errors
-    /// No other node can take over leadership, or none the vote.
+    /// No other node can take over leadership, or none can take over the vote.
     pub fn hand_over(&self) -> Result<(), String> {
         // Metadata of the other nodes, requested while leadership moves, and the time limits from then on.
         let mut asked = None;
@@ -90,14 +91,15 @@ impl Handover {
         let others: Vec<Vec<u8>> = others.map(|server| server.address.clone().into_bytes()).collect();
         match transfer_vote(&self.describe, leader, &others, (&successors, self.id)) {
             Ok(()) => log::info!("node {successor} votes in place of node {}", self.id),
-            // As in C, this is no failure: leadership has moved, and the cluster can vote.
+            // As in C, this is not a failure: leadership has moved, and the cluster can vote.
             Err(text) => log::warn!("the vote was not handed to node {successor}: {text}"),
         }
         Ok(())
     }
 
-    /// Makes this node look down, if it has a grace period. If it votes, returns the voters that are up after that.
-    /// `None` if the whole cluster stops: a transfer would only wait for its timeout.
+    /// Makes this node appear offline to the others, if it has a grace period. If it votes, returns the
+    /// voters that are up after that. `None` if the whole cluster stops: a transfer would only wait for its
+    /// timeout.
     fn announce_stop(&self) -> Option<Vec<Server>> {
         let step = self.role_grace.map(|_| self.request(Message::AnnounceStop).recv_timeout(LOOP_TIMEOUT));
         let Some(Ok(HandoverStep::Begun(members))) = step else { return Some(Vec::new()) };
@@ -141,8 +143,8 @@ impl Handover {
     }
 }
 
-/// Asks the leader to make `successors` voters and `leaving` a spare. If the leader is lost, `others` say who
-/// leads.
+/// Asks the leader to make `successors` voters and `leaving` a spare. If the leader is lost, the new one is
+/// found through `others`.
 fn transfer_vote(
     describe: &DescribeClient,
     mut leader: String,

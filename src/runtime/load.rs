@@ -23,7 +23,7 @@ use crate::storage::{SnapshotHeader, WriterState, records};
 #[derive(Clone, Copy, Debug)]
 pub struct StartOptions {
     pub load: LoadOptions,
-    /// This start has written the log.
+    /// Whether this start has created the log.
     pub bootstrapped: bool,
     pub memory: MemorySetting,
     /// Whether snapshots are compressed.
@@ -49,7 +49,7 @@ pub fn load<D: SharedDisk>(
     options: &StartOptions,
     page_file: impl FnOnce(MemoryBudget) -> PageFileOptions,
 ) -> Result<LoadedNode, String> {
-    // The loader has the text for a directory that cannot be listed.
+    // Ignore an error here: the loader reports a directory that cannot be listed.
     let has_tables = table_snapshots(disk).is_ok_and(|tables| !tables.is_empty());
     let budget = match options.memory {
         MemorySetting::Budget(budget) => Some(budget),
@@ -93,7 +93,7 @@ fn load_with<D: SharedDisk>(
         records::settle_divergence(disk, loaded.last_index).map_err(|error| format!("io: {error}"))?;
     let mut restored = restored(loaded, options.bootstrapped)?;
     restored.consensus.divergence = divergence;
-    // A new log forgets the records of the old one.
+    // A newly bootstrapped log ignores the records of the previous one.
     if !options.bootstrapped {
         restored.consensus.lineage = records::read_lineage(disk).map_err(|error| format!("io: {error}"))?;
     }
@@ -141,7 +141,8 @@ fn load_pages<'a, D: SharedDisk>(
     }
 }
 
-/// Deletes what is before the newest snapshot, if its checksum is right and its pages then fit. Returns whether it did.
+/// Deletes the files that precede the newest snapshot, if that snapshot has a valid checksum and the freed
+/// space lets its pages fit. Returns whether it did.
 fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &PageFile) -> bool {
     let Ok(loaded) = loader::load_offline(disk, &options.load) else { return false };
     loaded.notes.iter().for_each(|note| log::warn!("{note}"));
@@ -156,7 +157,8 @@ fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &P
         && writer.free_space(SpaceRequest { wanted: u64::MAX, ..SpaceRequest::default() }).is_ok()
 }
 
-/// The way back: writes a snapshot as the C library does, in place of those with page tables.
+/// Converts a directory back from using a page file: writes a snapshot as the C library does, in place of
+/// those with page tables.
 fn replace_tables<D: SharedDisk>(disk: &mut D, options: &StartOptions) -> Result<(), String> {
     log::warn!(
         "LIBDQLITE_MEMORY_MIB is 0: the page file is converted to a snapshot that the C library reads"
@@ -170,7 +172,7 @@ fn replace_tables<D: SharedDisk>(disk: &mut D, options: &StartOptions) -> Result
     file.replace_tables(disk, newest, options.compress).map_err(|error| {
         format!("io: LIBDQLITE_MEMORY_MIB is 0: {error}; with a budget the node starts as before")
     })?;
-    // Before all pages are loaded, which may be more than the process survives.
+    // Close the file before all pages are loaded into memory, which the process may not survive.
     file.close(disk);
     Ok(())
 }

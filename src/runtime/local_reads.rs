@@ -59,7 +59,7 @@ pub enum ReplicaRequest {
     WantLease,
 }
 
-/// A database that was looked up, after the epoch of that time.
+/// A cached look-up: the epoch at that time, and the database.
 type Found = (u64, Weak<Database>);
 
 type Post = Box<dyn Fn(ReplicaRequest) + Send>;
@@ -78,7 +78,7 @@ pub struct LocalReplica {
     accept_writer: OnceLock<AcceptWriter>,
     found: Mutex<BTreeMap<Vec<u8>, Found>>,
     slots: Slots,
-    /// `None` after the stop, since it keeps a descriptor open.
+    /// Posts requests to the event loop. It is dropped at the stop, since it keeps a descriptor open.
     post: Mutex<Option<Post>>,
     /// A seeded bug: see `SeededBug::LocalReadWithoutWait`.
     skips_wait: bool,
@@ -98,12 +98,12 @@ impl LocalReplica {
         self.state.get(Field::Applied)
     }
 
-    /// For how long commits may have been missed. `None` if the node has not caught up since it started.
+    /// How stale the replica may be. `None` if the node has not caught up since it started.
     pub fn age(&self) -> Option<Duration> {
         self.state.age(self.clock.now().0)
     }
 
-    /// The address of the leader. Blocks for a moment.
+    /// The address of the leader. Blocks briefly.
     pub fn leader(&self) -> Option<String> {
         self.ask(ReplicaRequest::Leader)
     }
@@ -134,7 +134,7 @@ impl LocalReplica {
         self.accept_writer.get_or_init(|| Box::new(accept));
     }
 
-    /// The last committed entry. Blocks for a moment.
+    /// The last committed entry. Blocks briefly.
     pub fn mark(&self) -> Option<CommitMark> {
         self.ask(ReplicaRequest::Mark)
     }
@@ -183,7 +183,8 @@ impl LocalReplica {
     }
 }
 
-/// Only such databases are read locally. The node forgets empty ones, and their names then stand for other objects.
+/// Only databases with tables are read locally. The node forgets empty ones, and their names then refer to
+/// other objects.
 fn has_tables(n_pages: u32) -> bool {
     n_pages > 1
 }

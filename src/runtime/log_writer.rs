@@ -37,7 +37,7 @@ pub enum DiskWork {
     /// Installs a finished snapshot and removes the log entries that it replaces.
     Install {
         snapshot: FinishedSnapshot,
-        /// Number of entries before the snapshot that stay.
+        /// Number of entries before the snapshot that are kept.
         trailing: u64,
     },
     /// Replaces the whole log by a leader's snapshot.
@@ -64,7 +64,7 @@ pub enum DiskDone {
     /// Not durable, and neither is any work after it.
     Failed {
         ticket: u64,
-        /// If set, later work may succeed.
+        /// The resource that ran out, if that was the cause. Later work may then succeed.
         lacks: Option<Resource>,
         text: String,
     },
@@ -126,7 +126,8 @@ pub fn run<D: Folders>(
 /// Does all of `items`. The caller has locked the writer.
 ///
 /// # Errors
-/// A panic, now or earlier: the reports that the items still need. Some may have been sent already.
+/// The writer has panicked, now or earlier. The error holds a failure report for the items, some of which may
+/// have been reported already.
 pub fn perform<D: Folders>(
     held: &mut Option<LogWriter<D>>,
     items: Vec<DiskWork>,
@@ -178,7 +179,7 @@ fn refuse_all(mut owed: Vec<DiskDone>, work: &Receiver<DiskWork>, report: impl F
     }
 }
 
-/// Purpose of one turn of the log writer.
+/// Outcome of one round of the log writer's work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// Queued work was done. `prepare`: a segment should be prepared for later work.
@@ -278,7 +279,7 @@ impl<D: Disk> LogWriter<D> {
                 }
                 DiskWork::FreeSpace(request) => {
                     batch.flush(writer, report);
-                    // After a failure of the disk the next append fails, and tells.
+                    // If the disk has failed, the next append reports that.
                     let unknown =
                         FileUsage { free: u64::MAX, segment: SEGMENT_BYTES, ..FileUsage::default() };
                     report(DiskDone::Measured(writer.free_space(request).unwrap_or(unknown)));
@@ -319,8 +320,8 @@ struct Batch {
     /// Histogram: entries per write.
     sizes: Arc<Sizes>,
     rate: WriteRate,
-    /// The disk was full, and entries from this index on were lost or not cut off. Nothing more is written
-    /// until a truncation begins there or before: entries behind a hole must never be written.
+    /// The disk was full, and entries from this index on were lost or not truncated. Nothing more is written
+    /// until a truncation begins there or before: entries after a hole must never be written.
     hole: Option<(Index, StorageError)>,
     /// A lineage that could not be stored yet.
     lineage: Option<Lineage>,

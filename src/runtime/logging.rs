@@ -1,4 +1,4 @@
-//! `LIBDQLITE_TRACE`: log lines on stderr, for the whole process and for good. Programs of cowsql set
+//! `LIBDQLITE_TRACE`: log lines on stderr, for the whole process and its lifetime. Programs of cowsql set
 //! `LIBCOWSQL_TRACE`. `LIBDQLITE_LOG_FORMAT` chooses the form of the lines.
 //!
 //! A Rust program that has set a logger of its own keeps it; then the variable has no effect.
@@ -78,7 +78,7 @@ pub fn install(given: Option<u64>, format: LogFormat) {
     }
 }
 
-/// Logs a call that failed before a start turned tracing on: else the reason would be lost. A program that
+/// Logs a call that failed before a start turned tracing on: otherwise the reason would be lost. A program that
 /// chooses a format knows this library, and reports the error itself.
 pub fn log_refusal(text: impl std::fmt::Display) {
     install_from_environment();
@@ -88,7 +88,7 @@ pub fn log_refusal(text: impl std::fmt::Display) {
     }
 }
 
-/// Writes a warning that was logged to stderr, if the log does not show it.
+/// Writes an already logged warning directly to stderr, if the log level hides it.
 pub fn alert(text: &str) {
     if !log::log_enabled!(Level::Warn) && !LEFT_TO_PROGRAM.is_completed() {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -137,7 +137,8 @@ impl Log for Stderr {
     fn log(&self, record: &Record<'_>) {
         static FIRST_LINE: ProcessOnce<()> = ProcessOnce::empty();
         if self.enabled(record.metadata()) {
-            // Not before there is a log: a start that is refused at once prints only the reason.
+            // Log the release only with the first real line, so that a start that is refused immediately
+            // prints only the reason.
             FIRST_LINE.get_or_init(write_release);
             write(record);
         }
@@ -161,7 +162,7 @@ fn write(record: &Record<'_>) {
     output::write(current_line(record), when_full);
 }
 
-/// The warning that stands for dropped lines, at every level.
+/// The warning that replaces dropped lines. It is written at every log level.
 fn loss_line(count: u64) -> String {
     let mut record = Record::builder();
     record.level(Level::Warn).target(module_path!()).file(Some(file!())).line(Some(line!()));

@@ -1,7 +1,7 @@
 //! Metrics for operators: counters of this process and statistics of its nodes, exposed as text.
 //!
-//! Counting is all that runs without a request. On request, the event loop returns what only it knows; if it
-//! does not respond, the other metrics are exposed all the same.
+//! Between requests, only counters are updated. On request, the event loop returns what only it knows; if it
+//! does not respond, the other metrics are still exposed.
 
 pub mod checksum;
 pub mod dropped;
@@ -39,7 +39,8 @@ use text::{Exposition, label_value};
 /// Time limit for the event loop's report, and for measuring disk space.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Databases whose size is in the metrics: clients choose the names, and thousands would bury the rest.
+/// Maximum number of databases whose size is in the metrics: clients choose the names, and thousands would
+/// bury the rest.
 const DATABASE_SIZES_MAX: usize = 256;
 
 /// Counters and histograms of one node that do not need the event loop.
@@ -100,7 +101,7 @@ pub struct StatsReport {
     pub lock_ages: crate::node::stats::LockAges,
     /// Statistics of the core.
     pub stats: NodeStats,
-    /// The verdict, except on disk space, which another thread measures.
+    /// The node's health, excluding disk space, which another thread measures.
     pub health: Health,
     pub next_snapshot_bytes: u64,
     pub sql_connections: u64,
@@ -108,7 +109,7 @@ pub struct StatsReport {
     pub snapshots_running: u64,
     /// Messages sent to other servers.
     pub sent: BTreeMap<NodeId, MessageCounts>,
-    /// Has the evicted pages, if there is a memory budget.
+    /// Stores the evicted pages, if there is a memory budget.
     pub page_store: Option<Arc<PageStore>>,
 }
 
@@ -121,7 +122,7 @@ pub struct StatsSource {
     /// Counters that do not need the event loop.
     pub meters: Arc<Meters>,
     pub space: Arc<SpaceGauge>,
-    /// Makes the disk complete a write.
+    /// Probes the disk by touching and syncing the data directory.
     pub write_probe: Arc<dyn Fn() -> io::Result<()> + Send + Sync>,
 }
 
@@ -155,7 +156,7 @@ impl StatsSource {
         }
         page.add_latencies("dqlite_loop_turn_seconds", node, &meters.turns.read());
         add_disk(page, id, &["log"], &meters.log);
-        // Earlier releases have one of the two labels each.
+        // Both labels are exposed, because each is used by some earlier release.
         add_disk(page, id, &["preallocate", "ahead"], &meters.ahead);
         add_disk(page, id, &["snapshot"], &meters.snapshots);
         if let Some(store) = report.as_ref().and_then(|report| report.page_store.as_deref()) {

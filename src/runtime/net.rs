@@ -109,7 +109,7 @@ impl Source for Acceptor {
 }
 
 /// Shuts the socket down. Closing alone is not enough where a forked process of the host has a copy. The port
-/// would stay in use, and the other side would wait for ever. macOS cannot shut a listening socket down.
+/// would stay in use, and the other side would wait forever. macOS cannot shut a listening socket down.
 fn end(socket: BorrowedFd<'_>) {
     // The connection may have ended already.
     let _ = rustix::net::shutdown(socket, Shutdown::Both);
@@ -152,10 +152,10 @@ impl Stream {
         platform::peer_pid(stream.as_fd()) == Ok(std::process::id())
     }
 
-    /// The connection, which goes on without this value.
+    /// Extracts the Unix socket without shutting it down.
     pub(super) fn into_unix(mut self) -> io::Result<std::os::unix::net::UnixStream> {
         let Self::Unix(socket) = &mut self else { return Err(io::ErrorKind::InvalidInput.into()) };
-        // Dropping `self` shuts its socket down, so it gets an unconnected one.
+        // Dropping `self` shuts its socket down, so swap in an unconnected one.
         Ok(OwnedFd::from(std::mem::replace(socket, platform::stream_socket(AddressFamily::UNIX)?.into()))
             .into())
     }
@@ -191,13 +191,14 @@ pub enum ReadOutcome {
 pub enum WriteOutcome {
     /// The socket took this many bytes.
     Bytes(usize),
-    /// The socket has no room now; the poll reports when it has.
+    /// The socket's buffer is full. The poll reports when it is writable again.
     Blocked,
     /// The connection is closed.
     Gone,
 }
 
-/// A socket with bytes that count as written, and that any thread may send. They go before all later ones.
+/// A socket with deferred bytes, which already count as written and which any thread may send. They are sent
+/// before any later bytes.
 #[derive(Debug)]
 pub struct SharedSocket {
     stream: Stream,
@@ -205,7 +206,7 @@ pub struct SharedSocket {
 }
 
 impl SharedSocket {
-    /// Sends the deferred bytes. `false`: some are left, and the poll reports when the socket has room.
+    /// Sends the deferred bytes. `false`: some are left, and the poll reports when the socket is writable.
     pub fn send_deferred(&self) -> bool {
         let mut deferred = lock(&self.deferred);
         while !deferred.is_empty() {
@@ -213,7 +214,7 @@ impl SharedSocket {
                 WriteOutcome::Bytes(count) => drop(deferred.drain(..count)),
                 WriteOutcome::Blocked => return false,
                 WriteOutcome::Gone => {
-                    // The poll reports that.
+                    // Shut the socket down, so that the poll reports the failure to the event loop.
                     end(self.stream.fd());
                     deferred.clear();
                 }
@@ -296,7 +297,8 @@ impl Connection {
         }
     }
 
-    /// Takes a short reply as written; the caller sends it later, through the result. `None`: it has to be written.
+    /// Buffers a short reply, which the caller sends later through the returned socket. `None` if the reply
+    /// cannot be deferred, and must be written normally.
     pub fn defer(&mut self, bytes: &[u8]) -> Option<Arc<SharedSocket>> {
         if bytes.len() > DEFERRED_BYTES_MAX || !self.send_deferred() {
             return None;

@@ -87,7 +87,7 @@ pub struct RunningNode {
     /// their senders are dropped.
     disk: Mutex<Vec<JoinHandle<()>>>,
     _temp_fallback: TempFallback,
-    /// Dropped after all that the node needs memory for.
+    /// Declared last, so that it is dropped after everything else that uses the node's memory.
     _memory: NodeMemory,
 }
 
@@ -126,7 +126,7 @@ impl RunningNode {
             load::load(&mut directory.metered(&meters.pages), &start, |budget| page_thread.options(budget))
                 .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
         if page_file.is_some() {
-            // The lists of all pages, from which their trees were built.
+            // Return the memory of the page lists from which the page trees were built.
             crate::sqlite::memory::reclaim();
         }
         let files = load::cluster::load(&mut directory.clone(), &restored.consensus)
@@ -259,12 +259,12 @@ impl RunningNode {
         self.source.meters.abandoned.load(Ordering::Relaxed)
     }
 
-    /// The node's statistics; `None` when it does not answer. Blocks for a moment.
+    /// The node's statistics; `None` when it does not answer. Blocks briefly.
     pub fn report(&self) -> Option<StatsReport> {
         self.source.ask()
     }
 
-    /// The reason why the node gave up, if it did: then clients get errors only. Blocks for a moment.
+    /// The reason why the node has failed, if it has: then clients get errors only. Blocks briefly.
     pub fn failure(&self) -> Option<String> {
         if self.handle.parked.is_closed() {
             return Some("internal error, see the log".to_owned());
@@ -277,7 +277,7 @@ impl RunningNode {
         lock(&self.registration).as_ref()?.address()
     }
 
-    /// Takes the leader's list of members, for health checks.
+    /// The shared cell that receives the leader's list of members, for health checks.
     pub fn leader_list(&self) -> LeaderList {
         self.source.meters.leader_list.clone()
     }
@@ -303,7 +303,7 @@ impl RunningNode {
         }
     }
 
-    /// The databases, for readers in this process; `None` if the node has failed. Blocks for a moment.
+    /// The databases, for readers in this process; `None` if the node has failed. Blocks briefly.
     pub fn local_replica(&self) -> Option<Arc<LocalReplica>> {
         let (reply, replica) = bounded(1);
         self.handle.mailbox.post(Message::Replica(ReplicaRequest::Attach(reply)));
@@ -313,7 +313,7 @@ impl RunningNode {
     /// Transfers leadership and the vote to other nodes, if there are any. Blocks.
     ///
     /// # Errors
-    /// No other node can take over leadership, or none the vote.
+    /// No other node can take over leadership, or none can take over the vote.
     pub fn hand_over(&self) -> Result<(), String> {
         let handle = self.handle.clone();
         let describe = self.describe.clone();
@@ -386,7 +386,7 @@ fn start_sql_pool(threads: usize, clock: Clock, handle: &LoopHandle) -> std::io:
     SqlPool::start(threads, clock, step, move |done| mailbox.post(Message::Sql(done)))
 }
 
-/// Starts the thread of the page file, which posts its news to the event loop.
+/// Starts the thread of the page file, which posts its events to the event loop.
 fn serve_page_file(
     (file, thread): (Arc<PageFile>, PageThread),
     (directory, lock): (&RealDisk, &Arc<DirectoryLock>),
@@ -408,7 +408,7 @@ fn stats_source(id: NodeId, handle: &LoopHandle, meters: Arc<Meters>, directory:
     let open = directory.downgrade();
     let shared = Arc::clone(&meters);
     let write_probe = Arc::new(move || {
-        // Scrapes learn here that the operator has deleted a copy.
+        // Also check here, at each scrape, whether the operator has deleted a copy of dropped writes.
         if let Some(mut disk) = open() {
             shared.dropped.refresh(&mut disk);
         }

@@ -20,7 +20,7 @@ use crate::storage::page_file::{PageFile, PageFileOptions, PageThreads};
 
 /// Options for a page file without a thread.
 pub fn offline(budget: MemoryBudget) -> PageFileOptions {
-    // It only has to differ from that of other nodes.
+    // The file's ID only has to differ from that of other nodes.
     let new_id = getrandom::u64().unwrap_or_else(|_| clock::wall_ns());
     PageFileOptions { budget, new_id, threads: Box::new(()), counters: Arc::default() }
 }
@@ -43,7 +43,7 @@ impl PageThreads for NodeThreads {
     fn wait(&self, asked_ns: u64, read: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         let asking = self.now_ns().saturating_sub(asked_ns);
         let mut timed = || {
-            // Letting others go on is no time of the disk.
+            // Do not count the handover to another thread as disk latency.
             let began = self.now_ns().saturating_sub(asking);
             let done = read();
             self.counters.waits.record(Duration::from_nanos(self.now_ns().saturating_sub(began)));
@@ -53,19 +53,19 @@ impl PageThreads for NodeThreads {
     }
 
     fn wake(&self) {
-        // A full channel has a request already.
+        // If the channel is full, a wake-up is already pending.
         let _ = self.requests.try_send(());
     }
 }
 
-/// The thread before it is started.
+/// The page file's maintenance thread, before it is started.
 pub struct PageThread {
     threads: NodeThreads,
     requested: Receiver<()>,
 }
 
 impl PageThread {
-    /// Each thread waits for its pages within `blocking`.
+    /// `blocking` wraps every page read that waits for the disk, on the thread that reads.
     pub fn new(blocking: Blocking, counters: &Arc<PageCounters>) -> Self {
         let (requests, requested) = bounded(1);
         Self { threads: NodeThreads { requests, blocking, counters: Arc::clone(counters) }, requested }
@@ -80,7 +80,7 @@ impl PageThread {
     /// Starts the thread. The directory stays locked until it has closed the file.
     ///
     /// # Errors
-    /// The system has no room for the thread.
+    /// The system cannot start the thread.
     pub fn start(
         self,
         file: Arc<PageFile>,
@@ -113,7 +113,7 @@ impl Drop for PageFileHandle {
 fn serve(file: &PageFile, disk: &mut impl Disk, requested: &Receiver<()>, report: &dyn Fn(PageEvent)) {
     let clock = Clock::start();
     let store = file.store();
-    // The size of the file when it was last reported as full, and the time for the next report of that.
+    // The file's size when it was last reported as full, and the earliest time to repeat that report.
     let mut reported: Option<(u64, Time)> = None;
     while !file.has_ended() {
         let (full, others): (Vec<_>, Vec<_>) =
@@ -125,7 +125,8 @@ fn serve(file: &PageFile, disk: &mut impl Disk, requested: &Receiver<()>, report
             }
             continue;
         }
-        // Each report causes a release, and each attempt causes requests itself.
+        // The disk is full. Limit the rate of reports and retries to avoid a busy loop: each report causes a
+        // release of slots, and each attempt at maintenance causes further wake-ups.
         let bytes = store.file_bytes();
         let now = clock.now();
         let until = match reported.filter(|(before, until)| bytes <= *before && now < *until) {

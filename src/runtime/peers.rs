@@ -156,7 +156,7 @@ impl Peers {
         }
     }
 
-    /// The peer cannot be reached and is no member. It may be gone for ever, so only new messages dial it.
+    /// The peer cannot be reached and is not a member. It may be gone forever, so only new messages dial it.
     pub fn give_up(&mut self, to: NodeId) {
         if let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.link.is_none()) {
             peer.channel.drop_waiting();
@@ -164,8 +164,8 @@ impl Peers {
         }
     }
 
-    /// The poll reported the socket. A peer writes on it only to accept this node's offer of extensions; one that
-    /// writes anything else is hung up.
+    /// The poll reported the socket. A peer writes on it only to accept this node's offer of extensions; one
+    /// that writes anything else is disconnected.
     pub fn handle_ready(&mut self, conn: ConnectionId, readable: bool, buffer: &mut [u8], now: Time) {
         let Some(to) = self.by_conn.get(&conn) else { return };
         let Some(peer) = self.peers.get_mut(to) else { return };
@@ -256,7 +256,7 @@ impl Peer {
                 self.transfers.bytes += count as u64;
                 self.channel.handle_written(count);
             }
-            // The poll reports when the socket has room.
+            // The poll reports when the socket is writable.
             WriteOutcome::Blocked => return false,
             WriteOutcome::Gone => self.channel.handle_broken(now),
         }

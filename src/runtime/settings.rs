@@ -23,7 +23,8 @@ use crate::sqlite::threads;
 /// Where the pages of databases are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemorySetting {
-    /// In memory, unless the directory has page tables: a lost variable must not load ten gigabytes.
+    /// In memory, unless the directory has page tables: forgetting to set the variable must not load ten
+    /// gigabytes into memory.
     Unset,
     /// In memory. Page tables are replaced, so that the C library can start on the directory.
     Unlimited,
@@ -31,12 +32,12 @@ pub enum MemorySetting {
 }
 
 impl MemorySetting {
-    /// For tests: a cache of so many pages, and a page table in each snapshot.
+    /// For tests: a cache of this many pages, and a page table in each snapshot.
     pub fn with_cache_pages(pages: usize) -> Self {
         Self::Budget(MemoryBudget { bytes: (pages * 4).div_ceil(3) * SLOT_BYTES, table_above: 0 })
     }
 
-    /// The program asks for a budget. The environment goes first.
+    /// Sets the default budget, unless the environment has chosen a setting.
     pub fn enable_disk_mode(&mut self) {
         if *self == Self::Unset {
             *self = Self::Budget(MemoryBudget::DEFAULT);
@@ -65,7 +66,7 @@ pub struct Settings {
     pub holds_read_leases: bool,
     /// Whether SQL is refused that could damage its database.
     pub defensive: bool,
-    /// Whether the program's threshold counts exactly for large snapshots too.
+    /// Whether the program's snapshot threshold applies exactly to large snapshots too.
     pub exact_snapshots: bool,
     /// The network latency in milliseconds, unless the program sets one.
     pub network_latency_ms: Option<u32>,
@@ -146,7 +147,7 @@ impl Settings {
         }
     }
 
-    /// The timeouts of writers. The program's `busy_timeout` goes before the variable's.
+    /// The timeouts of writers. The program's `busy_timeout` overrides the variable's.
     pub fn timeouts(&self, busy_timeout: Option<Duration>) -> Timeouts {
         let wait = busy_timeout.or(self.busy_timeout);
         Timeouts {
@@ -172,7 +173,8 @@ impl Settings {
         }
         let mut settings = Self::new(&set);
         if limits::IS_32_BIT {
-            // Else the process would run out of addresses when its cluster's databases grow, and again at each start.
+            // Otherwise the process would run out of address space when its cluster's databases grow, and
+            // again at each start.
             settings.memory.enable_disk_mode();
         }
         if let Some(address) = &settings.metrics {
@@ -199,7 +201,8 @@ impl Settings {
     }
 }
 
-/// Values for rows of the table that have a variable. The caller has checked each against its row.
+/// Values of settings that have an environment variable. The caller has validated each against the settings
+/// table.
 #[derive(Clone, Debug, Default)]
 pub struct SettingValues(BTreeMap<&'static str, Value>);
 

@@ -56,13 +56,13 @@ pub struct SqlConn {
     schema_epoch: u64,
     schema_changes: SchemaChanges,
     job: Option<Job>,
-    /// The statement that began the client's transaction, up to the one that ends it.
+    /// The statement that began the client's transaction. It is kept until the client ends the transaction.
     opener: Option<Boundary>,
     /// Whether the client's current request, or the one that failed with a rollback, began that transaction.
     began: Began,
     /// The client's transaction is over, but not ended by the client.
     lost: Option<LostTransaction>,
-    /// What rows tell apart.
+    /// Which distinctions between values the encoded rows preserve, such as NULL in date columns.
     detail: RowDetail,
     /// Whether requests are refused that could damage the database.
     defensive: bool,
@@ -165,7 +165,7 @@ impl SqlConn {
         })
     }
 
-    /// Sets what rows tell apart.
+    /// Sets which distinctions between values the encoded rows preserve.
     #[must_use]
     pub fn with_detail(self, detail: RowDetail) -> Self {
         Self { detail, ..self }
@@ -177,11 +177,12 @@ impl SqlConn {
     }
 
     /// A handle that interrupts the next request of this connection. Earlier interrupts came too late for
-    /// their request and are cleared. So the owner calls this right before it passes the connection on. It is the
-    /// event loop, so this must not call SQLite, which may have one lock for all threads.
+    /// their request and are cleared. So the owner calls this right before it passes the connection on. The
+    /// caller is the event loop, so this must not call SQLite, which may have one lock for all threads.
     ///
     /// The rest of a write's rows cannot be interrupted: SQLite would roll back the client's transaction, and
-    /// clients interrupt when they need no more rows. All is written by the first row, so the rest is short.
+    /// clients interrupt when they need no more rows. Everything is written by the first row, so the rest is
+    /// short.
     pub fn interrupter(&self) -> Interrupter {
         self.conn.clear_interrupt();
         match &self.job {
@@ -206,7 +207,7 @@ impl SqlConn {
             self.refresh.observe();
         }
         let turn = match request {
-            // A short statement would end before SQLite asks for interrupts.
+            // A short statement would end before SQLite checks for interrupts.
             SqlRequest::Client(sql) | SqlRequest::Reserved(sql)
                 if self.conn.is_interrupted() && !matches!(sql, Sql::Finalize { .. }) =>
             {
@@ -234,7 +235,7 @@ impl SqlConn {
     pub fn resume(&mut self) -> Progress {
         let _guard = threads::enter();
         let turn = match self.job.take() {
-            // As in `start`. A text checks this before each of its statements.
+            // As in `start`. A script checks this before each of its statements.
             Some(Job::Exec { .. } | Job::Query { .. } | Job::Pages(_)) if self.conn.is_interrupted() => {
                 Turn::Reply(Reply::Failure(failure::INTERRUPTED))
             }
@@ -252,8 +253,9 @@ impl SqlConn {
         if !matches!(sql, Sql::Pages(_))
             && let Some(pages) = &mut self.pages
         {
-            // Both would write as one connection, and share its write lock. And the version would go on
-            // keeping old pages in memory, for which this client's statements would be interrupted.
+            // End the client's page-level transaction before running SQL. Both would write as one connection,
+            // and share its write lock. And its version would keep old pages in memory, for which this
+            // client's statements would be interrupted.
             let _wrote = pages.drop_version();
         }
         match sql {
@@ -311,7 +313,8 @@ impl SqlConn {
             published: self.published,
             changed_from: self.changed_from,
             read_seq: self.read,
-            // The next transaction's end cannot speak for one whose end is reported now.
+            // If this request ended one write transaction and began another, treat it as a read: its reply is
+            // sent now, so the second transaction's commit cannot confirm it.
             only_read: self.control.has_only_read() || (released_lock && stage == Stage::Writing),
             holds_lock: self.holds_lock(),
             released_lock,
@@ -381,7 +384,7 @@ impl SqlConn {
         }
     }
 
-    /// Runs the rest of a text. Finished statements stay done when a later one fails.
+    /// Runs the rest of a script. Finished statements stay done when a later one fails.
     fn exec_script(&mut self, mut script: Script) -> Turn {
         loop {
             match self.exec_next(&mut script) {
@@ -396,10 +399,11 @@ impl SqlConn {
         }
     }
 
-    /// Runs one statement of a text. Returns whether there was one left.
+    /// Runs one statement of a script. Returns whether there was one left.
     fn exec_next(&mut self, script: &mut Script) -> Result<bool, Halt> {
         let text = script.sql.part(script.at..);
-        // Almost all of these write, and those after a CREATE TABLE must see it.
+        // Compile on the newest version: almost all such statements write, and those after a CREATE TABLE
+        // must see the table.
         self.set_prepare_view(View::Head);
         let prepared =
             self.compile(text, true).map_err(|error| Halt::Failed(statement::failure_of(error)))?;
@@ -420,8 +424,8 @@ impl SqlConn {
         Ok(true)
     }
 
-    /// Whether the next statement of a text may begin. Call this only if there is one: else a client could
-    /// get a failure for statements that are committed.
+    /// Whether the next statement of a script may begin. Call this only if there is one: otherwise a client
+    /// could get a failure for statements that are committed.
     fn check_may_continue(&self) -> Result<(), Halt> {
         if self.conn.is_interrupted() {
             return Err(Halt::Failed(failure::INTERRUPTED));
@@ -435,7 +439,8 @@ impl SqlConn {
         if overloaded { Err(Halt::NeedsLock) } else { Ok(()) }
     }
 
-    /// The response to an exec: the connection's numbers, which may come from an earlier statement.
+    /// The response to an exec: the connection's last rowid and change count, which may come from an earlier
+    /// statement.
     fn result(&self) -> Reply {
         Reply::Result {
             last_insert_id: self.conn.last_insert_rowid().cast_unsigned(),
@@ -444,7 +449,7 @@ impl SqlConn {
     }
 }
 
-/// Adds a NUL behind the text, so that SQLite reads it without a copy. If there is no memory for that, SQLite
+/// Adds a NUL after the text, so that SQLite reads it without a copy. If there is no memory for that, SQLite
 /// makes the copy and reports its own failure.
 fn readable_in_place(mut sql: Vec<u8>) -> Vec<u8> {
     if sql.try_reserve_exact(1).is_ok() {

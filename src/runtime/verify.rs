@@ -23,11 +23,11 @@ use crate::codec::client::verify::{Digests, TaskState, UNREADABLE};
 use crate::node::effect::PinnedDatabases;
 use crate::pages::PageError;
 
-/// Computes the digests, and releases each version after its own.
+/// Computes the digests, and releases each version as soon as its digest is done.
 pub fn digest(pinned: PinnedDatabases, pace: &Pace) -> TaskState {
     pace.set_total(pinned.versions.iter().map(|(_, version)| version.bytes()).sum());
     let databases = pinned.versions.into_iter().filter_map(|(name, version)| {
-        // Nobody takes the result of a cancelled task.
+        // Cancellation looks like an unreadable page here, which is harmless: the result is discarded.
         let step = || pace.advance(version.page_size().into()).map_err(|error| PageError(error.to_string()));
         Some((name, version.content_digest(step).unwrap_or(Some(UNREADABLE))?))
     });

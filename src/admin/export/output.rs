@@ -52,7 +52,7 @@ impl Output {
         self.file.set_len(0).map_err(|error| Failure::Final(self.failed(&error)))
     }
 
-    /// Records the size of any database.
+    /// Records the size of a database, which need not be the exported one.
     pub(super) fn note_database(&mut self, name: &[u8], n_pages: u32) {
         if n_pages <= 1 {
             self.state.names.remove(name);
@@ -61,7 +61,7 @@ impl Output {
         }
     }
 
-    /// Begins the database with so many pages of zeros; with none, as the empty database of a node.
+    /// Initialises the file with `n_pages` zeroed pages, or as a node's empty database if `n_pages` is 0.
     pub(super) fn begin(&mut self, page_size: u32, n_pages: u32) -> Result<(), Failure> {
         self.state.page_size = Some(page_size);
         if n_pages == 0 {
@@ -80,7 +80,7 @@ impl Output {
         self.state.unreadable.insert(no);
     }
 
-    /// Applies a command. One that does not fit leaves the file as it was.
+    /// Applies a command. An invalid command leaves the file unchanged.
     pub(super) fn apply(&mut self, command: &[u8]) -> Result<(), Failure> {
         match Command::decode(command).map_err(|error| Failure::Source(error.to_string()))? {
             Command::Open { .. } | Command::Checkpoint { .. } => {}
@@ -105,7 +105,7 @@ impl Output {
         Ok(())
     }
 
-    /// `counted`: the size of the database by its page 1, if that is among the pages.
+    /// Writes the pages of a transaction. `counted` is the page count in page 1, if that is among the pages.
     fn commit(
         &mut self,
         page_size: u32,

@@ -19,16 +19,16 @@ use crate::storage::snapshots::data_form;
 
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// What is asked of a snapshot.
+/// How thoroughly a snapshot is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// That both of its files are intact.
+    /// Both of its files must be intact.
     Checked,
-    /// Only that the database can be found in it.
+    /// It is enough that the database can be found in it.
     Unchecked,
 }
 
-/// The place of an image in the stream, from 1. Page tables are read by [`copy_table`], not through this.
+/// The position of an image in the stream, from 1. Page tables are read by [`copy_table`], not through this.
 #[derive(Clone, Copy)]
 struct Ordinal(u64);
 
@@ -42,7 +42,7 @@ impl LoadedPage for Ordinal {
     }
 }
 
-/// Writes the database as the snapshot has it, if it has it.
+/// Copies the exported database to the output, if the snapshot contains it.
 pub(super) fn copy(
     disk: &mut RealDisk,
     files: &SnapshotFiles,

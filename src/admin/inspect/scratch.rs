@@ -20,17 +20,17 @@ use crate::vfs;
 /// The pages of a snapshot while it is read.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
-    /// Has the pages beyond [`INSPECTION_BYTES`]; without it they are dropped.
+    /// Stores the pages beyond [`INSPECTION_BYTES`]; without it they are dropped.
     file: Option<File>,
     count: Cell<u32>,
     /// A snapshot was not checked, since its pages were dropped.
     missed_pages: Cell<bool>,
-    /// Why the file could not be used. That is no damage of the snapshot.
+    /// Why the file could not be used. This does not mean that the snapshot is damaged.
     failure: OnceCell<String>,
 }
 
 impl Scratch {
-    /// One that keeps all pages, in a temporary file.
+    /// Scratch storage that keeps all pages, in a temporary file.
     pub(super) fn with_file() -> Result<Self, String> {
         Ok(Self { file: Some(vfs::unlinked_file().map_err(in_words)?), ..Self::default() })
     }
@@ -56,7 +56,8 @@ impl Scratch {
         self.count.get().checked_sub(held).filter(|slot| *slot > 0)
     }
 
-    /// Checks a snapshot as a start does, unless [`Self::missed_pages`] afterwards.
+    /// Checks a snapshot as a start does. If that needs dropped pages, skips the check and sets
+    /// [`Self::missed_pages`].
     pub(super) fn check(&self, snapshot: &LoadedSnapshot<StoredPage>) -> Result<(), String> {
         if !snapshot.has_checksum() && self.file.is_none() && self.last_slot().is_some() {
             self.missed_pages.set(true);
@@ -84,7 +85,7 @@ impl Scratch {
         self.missed_pages.get()
     }
 
-    /// The failure of the file, if there was one. Then the loader has drawn wrong conclusions.
+    /// Returns the temporary file's error, if there was one. In that case the loader's result is unreliable.
     pub(super) fn finish(self) -> Result<(), String> {
         self.failure.into_inner().map_or(Ok(()), Err)
     }

@@ -18,7 +18,7 @@ use crate::runtime::os::threads::{self, DIAL_TIMEOUT};
 /// Delay before the next request to a leader that is busy with another change.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// Timeout for the leader of the last refresh; after it a search begins.
+/// Timeout for a request to the leader of the last refresh. After it, a new search for the leader begins.
 const KEPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for which a refresh seeks the leader among the voters alone. All members search after a change of leader, and if
@@ -31,16 +31,16 @@ const FALLBACK_BUDGET: Duration = Duration::from_secs(2);
 /// Time between two refreshes while the server's readiness depends on the next one.
 const REPLACEMENT_PERIOD: Duration = Duration::from_millis(500);
 
-/// Time limit for a new role. The server gets all data meanwhile.
+/// Time limit for a promotion, which includes replicating all data to the server.
 const PROMOTION_BUDGET: Duration = Duration::from_secs(60);
 
-/// Lists without this server that mean its removal. One is not enough: a leader that was cut off may send an old
-/// list, until it steps down.
+/// Number of consecutive member lists without this server after which it counts as removed. One is not
+/// enough: a leader that was cut off may send an old list, until it steps down.
 const MISSED_MAX: u32 = 2;
 
-/// Connects to the leader, adds `own`, if given, to its cluster if necessary, and gets the list of servers. Errors
-/// that pass are retried as long as the budget lasts. After each start there is no leader for a moment, and
-/// servers that join at the same time delay each other.
+/// Connects to the leader, adds `own`, if given, to its cluster if necessary, and gets the list of servers.
+/// Transient errors are retried as long as the budget lasts. After each start there is no leader for a
+/// moment, and servers that join at the same time delay each other.
 pub fn join(
     describe: &DescribeClient,
     known: Known<'_>,
@@ -73,7 +73,8 @@ fn try_join(
     match own {
         Some(own) if members.iter().all(|member| member.id != own.id) => {
             client.add(own.id, &own.address, budget)?;
-            // A new cluster may get its identity only with this entry, and the filter passes it on.
+            // A new cluster may get its identity only with this entry, and the filter reports it to the local
+            // node.
             describe.is_wanted(client, budget)?;
             client.cluster(budget)
         }
@@ -99,7 +100,7 @@ pub struct Cluster {
     shared: LeaderList,
     /// Whether this server replaces a voter, by the last answer of a leader.
     is_replacement: bool,
-    /// The servers to join, and this one.
+    /// The addresses of the servers to join, and this server's identity.
     fallback: Option<(Vec<Vec<u8>>, ServerInfo)>,
 }
 
@@ -128,7 +129,8 @@ impl Cluster {
         self.shared = list;
     }
 
-    /// Names servers to ask when no known member leads to the leader: all may have been replaced while `own` was down.
+    /// Sets the servers to ask when the leader cannot be found through any known member: all may have been
+    /// replaced while `own` was down.
     pub fn set_fallback(&mut self, servers: &[Vec<u8>], own: &ServerInfo) {
         self.fallback = Some((servers.to_vec(), own.clone()));
     }
@@ -165,12 +167,13 @@ impl Cluster {
             .ok()
     }
 
-    /// Shares the leader's answers with the health checks, and returns whether it manages roles. There is a client only if
-    /// the last attempt has reached it.
+    /// Shares the leader's answers with the health checks, and returns whether the leader manages roles.
+    /// `self.client` is set only if the last attempt reached the leader.
     fn publish(&mut self, own: NodeId) -> bool {
         let budget = self.describe.budget(BUDGET);
         let report = self.client.as_mut().and_then(|client| client.node_report(&budget).ok());
-        // A late answer would be taken for that of the next request.
+        // Drop the connection after a failure: a late response would be mistaken for that of the next
+        // request.
         if report.is_none() {
             self.client = None;
         }
@@ -179,12 +182,12 @@ impl Cluster {
         let Some(listed) = self.shared.set(own, self.is_replacement, answer) else { return false };
         self.is_replacement = listed.is_replacement;
         let manages_roles = listed.targets.is_some();
-        // A spare behind a one-way link gives no other sign that it runs.
+        // If the leader cannot dial this spare, the announcement is its only sign of life.
         self.client.take_if(|client| manages_roles && client.announce(own, &budget).is_err());
         manages_roles
     }
 
-    /// Writes the list of servers to its file, unless it is there.
+    /// Writes the list of servers to its file, unless the file is up to date.
     pub fn save(&mut self) -> Result<(), String> {
         if !self.saved {
             replace(&self.directory, NODE_STORE, &encode_store(&self.members))
@@ -194,7 +197,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Requests the list of servers, and writes it to its file if that has another one.
+    /// Requests the list of servers, and writes it to its file if the file differs.
     pub fn refresh(&mut self) -> Result<(), String> {
         let budget = self.describe.budget(BUDGET);
         let soon = self.describe.budget(KEPT_TIMEOUT);
@@ -217,7 +220,7 @@ impl Cluster {
         self.saved &= members == self.members && !is_damaged;
         self.members = members;
         if let Err(text) = self.save() {
-            // The next refresh tries again. A list without this server counts all the same.
+            // The next refresh tries again. A list without this server still counts towards its removal.
             log::info!("the list of servers was not written: {text}");
         }
         Ok(())
@@ -240,8 +243,9 @@ pub struct RoleTargets {
     pub standbys: i32,
 }
 
-/// The role that is missing most, for a server that has none. A leader that manages roles is not asked for that of a
-/// stand-by: it may have made the server a voter meanwhile, which the request would undo.
+/// The role that a spare should request: voter if there are too few, otherwise stand-by if there are too few.
+/// A leader that manages roles is not asked for the stand-by role: it may have made the server a voter
+/// meanwhile, which the request would undo.
 pub(super) fn wanted_role(
     members: &[Member],
     own: NodeId,

@@ -1,6 +1,7 @@
-//! Tells the leader that a server runs while it loads its directory, so that it is not removed as silent.
+//! Tells the leader that a server is alive while it loads its directory, so that it is not removed as silent.
 //!
-//! It cannot wait to be asked: it refuses connections until it has loaded, which makes clients and peers try others at once.
+//! The leader cannot ask the server itself: the server refuses connections until it has loaded, which makes
+//! clients and peers try others at once.
 
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
@@ -22,7 +23,8 @@ pub struct LoadingNotices {
 }
 
 impl LoadingNotices {
-    /// Looks for the leader at `others`. The end cancels `describe`, whose dials may go on.
+    /// Starts the thread, which looks for the leader among `others`. Dropping the result cancels `describe`,
+    /// but does not wait for its dials.
     pub fn start(describe: DescribeClient, own: NodeId, others: Vec<Vec<u8>>) -> Self {
         let (wake, woken) = channel();
         let client = describe.clone();
@@ -35,7 +37,7 @@ impl LoadingNotices {
                 }
             }
         });
-        // Without a thread the node cannot start either.
+        // The error is ignored: if no thread can be started, the node fails to start too.
         Self { describe, thread: started.ok().map(|thread| (wake, thread)) }
     }
 }

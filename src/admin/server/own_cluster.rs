@@ -1,5 +1,5 @@
-//! Tells the leader of a managed server's cluster from that of another cluster at a known address. Only the first may
-//! add the server, give it a list of members, or tell it that it was removed.
+//! Distinguishes the leader of a managed server's cluster from that of another cluster at a known address.
+//! Only the first may add the server, give it a list of members, or tell it that it was removed.
 
 use std::path::PathBuf;
 use std::sync::Mutex;

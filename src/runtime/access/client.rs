@@ -18,7 +18,8 @@ use crate::platform;
 const SEARCH_DEPTH: usize = 2;
 const SEARCH_ENTRIES_MAX: usize = 256;
 
-/// The node that runs in a data directory. Each connection reads the access file anew, so the host may restart.
+/// The node that runs in a data directory. Each connection reads the access file again, so the host may
+/// restart.
 pub struct LocalNode {
     directory: PathBuf,
     address: String,
@@ -36,12 +37,13 @@ impl LocalNode {
         Ok(Self { directory: directory.to_owned(), address: file.address })
     }
 
-    /// The node in `directory`, which need not run now. `address` leads to it.
+    /// The node in `directory`, which need not run now. Connections to `address` go to this node.
     pub fn at(directory: &Path, address: &str) -> Self {
         Self { directory: directory.to_owned(), address: address.to_owned() }
     }
 
-    /// The address that the node had when it was found. It leads to this node even if that gets another one.
+    /// The address that the node had when it was found. Connections to it reach this node even if the node's
+    /// address changes.
     pub fn address(&self) -> &str {
         &self.address
     }

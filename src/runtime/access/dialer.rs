@@ -1,4 +1,5 @@
-//! Dials for callers with the token: one thread each, since the connect function may block for any time.
+//! Dials other members on behalf of authenticated callers. Each dial has its own thread, since the connect
+//! function may block indefinitely.
 //!
 //! That function uses the host's credentials, so it gets only addresses of members. These dials are counted apart from
 //! the node's own, and wait for their turn as `net::dial_order` says.
@@ -24,7 +25,8 @@ use crate::runtime::net::connector::Connector;
 use crate::runtime::net::dial_order::DialPurpose;
 use crate::runtime::os::threads::{self, Call, Calls, DIAL_TIMEOUT};
 
-/// Limits for queued and running dials. `status` asks all members at once, and a silent member must not use up all.
+/// Limits for queued and running dials. `status` asks all members at once, and a silent member must not use
+/// up all dials.
 const DIALS_MAX: usize = 128;
 const DIALS_PER_ADDRESS_MAX: usize = 16;
 
@@ -35,7 +37,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct KnownMembers {
     pub own: Option<String>,
     pub others: Vec<(String, Role)>,
-    /// Only a leader can be sure. A spare gets no entries, so its configuration is old, or empty.
+    /// Whether the configuration is known to be current, which is true only on a leader. A spare gets no
+    /// entries, so its configuration is old, or empty.
     pub is_current: bool,
 }
 
@@ -46,7 +49,7 @@ pub struct AccessDialer {
     calls: Calls,
     /// The address of each running dial.
     running: Arc<Mutex<Vec<Weak<String>>>>,
-    /// A dial has got one of the last descriptors.
+    /// Set when a dial gets a file descriptor close to the process's limit.
     has_shortage: Arc<AtomicBool>,
 }
 
@@ -74,7 +77,8 @@ impl AccessDialer {
         let started =
             threads::start("dqlite-access", move || match dialer.dial(call, &caller, &address, members) {
                 Ok(socket) => {
-                    // Callers get the same few numbers again and again, while the host's TLS relays take ever higher ones.
+                    // Check this descriptor too: callers' sockets keep reusing the same low numbers, while
+                    // the host's TLS relays take ever higher ones.
                     dialer.note_descriptor(socket.as_fd());
                     let passed = platform::send_last_descriptor(
                         caller.fd(),

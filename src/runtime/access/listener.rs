@@ -22,11 +22,12 @@ use crate::platform;
 use crate::runtime::net::listener::Listener;
 use crate::runtime::net::{ACCEPT_RETRY, Acceptor, Stream};
 
-/// Callers without a complete request. One more replaces the oldest: a command sends its request at once.
+/// Limit for callers without a complete request. A further caller replaces the oldest: a command sends its
+/// request at once.
 const WAITING_MAX: usize = 16;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After so many callers the loop does its other work, and accepts the rest a moment later.
+/// After this many callers the loop does its other work, and accepts the rest a moment later.
 const ACCEPTS_PER_TURN: usize = 32;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
 
@@ -44,12 +45,12 @@ pub struct AccessListener {
     acceptor: Acceptor,
     /// Listens at the socket file, if there is one.
     file_socket: Option<OwnedFd>,
-    /// Stands for all these sockets in the poll.
+    /// The one `mio` token under which all these sockets are registered.
     poll_token: Token,
     token: AccessToken,
     user: u32,
     dialer: AccessDialer,
-    /// Each with its deadline, oldest first.
+    /// Callers with an incomplete request and their deadlines, oldest first.
     waiting: VecDeque<(Stream, Time)>,
     accept_again: Option<Time>,
 }
@@ -84,7 +85,7 @@ impl AccessListener {
         Time::earliest([self.accept_again, self.waiting.front().map(|(_, deadline)| *deadline)])
     }
 
-    /// Whether a dial has got one of the last descriptors since the last call.
+    /// Whether a dial got a file descriptor close to the limit since the last call.
     pub fn take_shortage(&self) -> bool {
         self.dialer.take_shortage()
     }

@@ -149,7 +149,7 @@ impl Client {
         Self::connect_for(DialPurpose::Request, connector, address, budget)
     }
 
-    /// The same for a dial that may wait for its turn, within the budget.
+    /// Like [`Self::connect`], for a dial that may wait for its turn, within the budget.
     pub(super) fn connect_for(
         purpose: DialPurpose,
         connector: &Connector,
@@ -193,7 +193,7 @@ impl Client {
         })
     }
 
-    /// The identity of the node's cluster; `None` if it has none, or its library knows of none.
+    /// The identity of the node's cluster; `None` if it has none, or its library does not support identities.
     pub fn identity(&mut self, budget: &Budget) -> Result<Option<ClusterIdentity>, AskError> {
         self.report(budget, identity::of_report)
     }
@@ -211,7 +211,8 @@ impl Client {
         report.map(Option::unwrap_or_default)
     }
 
-    /// Tells the leader that the member with this ID runs. The C library and releases before 7 ignore that.
+    /// Tells the leader that the member with this ID is alive. The C library and releases before 7 ignore
+    /// that.
     pub fn announce(&mut self, member: NodeId, budget: &Budget) -> Result<(), AskError> {
         [extension::ASK, member.0]
             .into_iter()
@@ -233,7 +234,7 @@ impl Client {
     /// Starts a task of a verification, or asks for its state.
     ///
     /// # Errors
-    /// As [`AskError`] says; also if the node does not know the task.
+    /// Also fails if the node does not support the task.
     pub fn verify(&mut self, request: &VerifyRequest, budget: &Budget) -> Result<TaskState, AskError> {
         let offers = |frame: Frame<'_>| Ok(extension::decode_offers(frame.body).unwrap_or(0));
         if *request != VerifyRequest::Poll
@@ -249,7 +250,8 @@ impl Client {
         })
     }
 
-    /// The failure domain and weight of node `id`. Another node of this library refuses.
+    /// The failure domain and weight of node `id`. A node of this library refuses the request if its ID
+    /// differs.
     pub fn describe(&mut self, id: NodeId, budget: &Budget) -> Result<NodeMetadata, AskError> {
         let request = Request::Describe { format: 0 }.encode().unwrap_or_default();
         self.write(&crate::codec::peer::with_receiver(request, id), budget)?;
@@ -259,12 +261,12 @@ impl Client {
         })
     }
 
-    /// Requests from the leader to add a server, which becomes a spare.
+    /// Asks the leader to add a server, which becomes a spare.
     pub fn add(&mut self, id: NodeId, address: &[u8], budget: &Budget) -> Result<(), AskError> {
         self.order(Request::Add { id, address }, budget)
     }
 
-    /// Requests from the leader to assign another role to a server.
+    /// Asks the leader to assign another role to a server.
     pub fn assign(&mut self, id: NodeId, role: Role, budget: &Budget) -> Result<(), AskError> {
         self.order(Request::Assign { id, role }, budget)
     }

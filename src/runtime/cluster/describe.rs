@@ -1,5 +1,5 @@
 //! Requests to other nodes, such as for the metadata of many servers at once. Each request has its own thread, since
-//! the program's connect function and the servers may block for any time.
+//! the program's connect function and the servers may block indefinitely.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -49,11 +49,11 @@ pub struct DescribeClient {
     is_wanted: Arc<LeaderFilter>,
     /// The servers that have not answered their last request for metadata, the longest ago first.
     unanswered: Arc<Mutex<Vec<NodeId>>>,
-    /// `None` if each request has a new connection.
+    /// Connections to reuse; `None` if each request opens a new one.
     kept: Option<KeptConnections>,
 }
 
-/// Tells whether a leader is that of the wanted cluster.
+/// Decides whether a leader is that of the wanted cluster.
 pub type LeaderFilter = dyn Fn(&mut Client, &Budget) -> Result<bool, AskError> + Send + Sync;
 
 /// Running requests per address; some may hang for long. Not per server: a server that hung may have moved,
@@ -111,18 +111,19 @@ impl DescribeClient {
         }
     }
 
-    /// The same client, whose search passes over the leaders that `is_wanted` rejects.
+    /// The same client, whose search skips the leaders that `is_wanted` rejects.
     #[must_use]
     pub fn with_leader_filter(self, is_wanted: Arc<LeaderFilter>) -> Self {
         Self { is_wanted, ..self }
     }
 
-    /// A client that is cancelled separately. [`Self::stop`] of this one also waits for its dials.
+    /// A client that is cancelled separately. [`Self::stop`] on the original also waits for the new client's
+    /// dials.
     pub fn for_subtask(&self) -> Self {
         Self { cancelled: Arc::default(), in_flight: Arc::default(), ..self.clone() }
     }
 
-    /// The same client, whose dials rank with those of commands.
+    /// The same client, whose dials have the priority of a local command's.
     #[must_use]
     pub fn for_commands(self) -> Self {
         Self { purpose: DialPurpose::Command(Role::Voter), ..self }
@@ -169,7 +170,8 @@ impl DescribeClient {
         answers
     }
 
-    /// Silent servers keep their threads for the whole time. So spares come last, and those that did not answer take turns.
+    /// The order in which to ask the servers. An unresponsive server occupies a thread until the timeout. So
+    /// spares come last, and servers that did not answer before are rotated.
     fn in_order<'a>(&self, servers: &'a [Server]) -> Vec<&'a Server> {
         let mut unanswered = lock(&self.unanswered);
         let mut servers = Vec::from_iter(servers);
@@ -276,11 +278,12 @@ impl DescribeClient {
         self.cancelled.store(true, Ordering::Release);
     }
 
-    /// Calls `report` on a new thread if the node at `address` lists both ids as members. With only the unknown one, a
-    /// node of another cluster at that address would confirm its own peers.
+    /// Calls `report` on a new thread if the node at `address` lists both ids as members. This checks whether
+    /// an unknown peer was added meanwhile. If only the peer's id were checked, a node of another cluster at
+    /// that address would confirm its own peers.
     ///
     /// # Errors
-    /// There is no thread, too many requests to the address are unanswered, or the node stops.
+    /// No thread can be started, too many requests to the address are unanswered, or the node stops.
     pub fn confirm_members(
         &self,
         address: String,
@@ -313,7 +316,7 @@ impl DescribeClient {
             }
             Ok(state)
         };
-        // Without a thread the channel closes. Its receiver may have given up.
+        // If no thread can be started, the channel closes. The send fails if the receiver has timed out.
         let _ = self.ask_node(request, self.budget(ANSWER_TIMEOUT), question, move |outcome| {
             if let Some(Ok(state)) = outcome {
                 let _ = sender.send(state);
@@ -322,7 +325,9 @@ impl DescribeClient {
         result
     }
 
-    /// The reports that arrive in time. Those of the C library and of releases before 7 are left out. Blocks meanwhile.
+    /// Requests the voters' reports, from which a leader learns whether another voter should lead. Returns
+    /// those that arrive in time. Those of the C library and of releases before 7 are left out. Blocks
+    /// meanwhile.
     pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
         let budget = self.budget(timeout);
         let (sender, reports) = unbounded();
@@ -374,7 +379,7 @@ fn voter_report(id: NodeId, report: &Report) -> Option<VoterReport> {
     };
     Some(VoterReport {
         wish,
-        // A copy of an earlier log does not make it a worse leader.
+        // Keeping a copy of dropped writes does not make a node a worse leader.
         is_healthy: report.health().own.iter().all(|it| it.kind() == ProblemKind::DroppedWrites),
         instance: report.get(item::INSTANCE)?,
     })

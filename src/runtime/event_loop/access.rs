@@ -31,7 +31,7 @@ impl EventLoop {
         }
     }
 
-    /// A connection that is needed has got one of the last descriptors.
+    /// Called when an essential connection gets a file descriptor close to the limit.
     pub(super) fn handle_descriptor_shortage(&mut self, now: Time) {
         if let Some(publisher) = &mut self.publisher {
             publisher.handle_descriptor_shortage(now);
@@ -47,7 +47,8 @@ impl EventLoop {
         }
     }
 
-    /// Programs begin no further transactions. Returns whether the stop should wait for open ones.
+    /// Stops programs from beginning further transactions. Returns whether the stop should wait for open
+    /// ones.
     pub(super) fn drain_programs(&mut self, now: Time) -> bool {
         let has_readers = self.publisher.as_mut().is_some_and(|publisher| publisher.drain(now));
         self.core.defers_stop(now) || has_readers
@@ -77,7 +78,8 @@ impl EventLoop {
         }
     }
 
-    /// A writer whose connection is closed here asks the leader by itself.
+    /// Passes the connection of a writer in another process to the program. If it is closed instead, the
+    /// writer contacts the leader directly.
     fn pass_writer_on(&self, caller: Stream) {
         if let Some(publisher) = &self.publisher
             && !is_near_reserve(caller.fd())

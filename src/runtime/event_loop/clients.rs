@@ -28,10 +28,10 @@ use crate::sqlite::Interrupter;
 /// Reads from one socket before the others have their turn.
 const READS_PER_TURN: usize = 16;
 
-/// Buffers per write: that many pages are about the bytes of a turn.
+/// Buffers per write. This many pages roughly match a socket's byte limit per iteration.
 const PARTS_PER_WRITE: usize = 64;
 
-/// Fewer bytes than this are not counted until the end of the iteration.
+/// A socket's written bytes are recorded in `Sockets::flushed` only above this amount.
 const TRACKED_BYTES_MIN: usize = 16 << 10;
 
 /// Bytes per read of an overflow connection: a peer's first request is shorter.
@@ -44,8 +44,8 @@ pub(super) enum SqlOwner {
     Opening,
 }
 
-/// Number of `mio` tokens for connections. Where addresses have 32 bits tokens have too, and begin anew after
-/// a year or two.
+/// Number of `mio` tokens for connections. On 32-bit systems tokens have 32 bits, and wrap around after a
+/// year or two.
 const TOKENS: u64 = (usize::MAX - FIRST_CONNECTION) as u64;
 
 /// The sockets and SQL connections of all clients.
@@ -56,18 +56,18 @@ pub struct Sockets {
     pub(super) to_flush: BTreeSet<ConnectionId>,
     /// Sockets that may take more bytes, once the others had their turn.
     pub(super) to_flush_next_turn: BTreeSet<ConnectionId>,
-    /// Bytes that each socket took in this iteration, where these were many.
+    /// Bytes written to each socket in this iteration, if more than [`TRACKED_BYTES_MIN`].
     pub(super) flushed: BTreeMap<ConnectionId, usize>,
     /// Sockets that may hold bytes which their sessions did not want yet.
     unread: BTreeSet<ConnectionId>,
-    /// Connections beyond the limit for clients, oldest first. Some may be closed, or those of peers by now.
+    /// Connections beyond the limit for clients, oldest first. Some may be closed, or belong to peers by now.
     overflow: VecDeque<ConnectionId>,
     /// When to retry after `accept` failed.
     pub(super) accept_again: Option<Time>,
     pub(super) space_requests: SpaceRequests,
     /// Requests of dumps for evicted pages; the thread behind it starts with the first one.
     pub(super) page_reader: Option<Sender<PagesWanted>>,
-    /// The same for requests of streams for old entries.
+    /// Like `page_reader`, for requests of change streams for old log entries.
     pub(super) log_reader: Option<Sender<(ConnectionId, LogRead)>>,
     /// While another thread steps the loop: the sockets whose replies it sends afterwards.
     pub(super) deferred: Option<Vec<Arc<SharedSocket>>>,
@@ -77,7 +77,8 @@ pub struct Sockets {
 }
 
 impl EventLoop {
-    /// The socket has room. Each of its events says so.
+    /// Handles a writable socket. Every poll event of such a socket has that flag, even if there is nothing
+    /// to send.
     pub(super) fn handle_writable(&mut self, conn: ConnectionId) {
         let has_room = self.sockets.connections.get_mut(&conn).is_some_and(Connection::send_deferred);
         if has_room && !self.core.output(conn).is_empty() {
@@ -103,7 +104,7 @@ impl EventLoop {
                 break;
             }
             if written >= FLUSH_PER_TURN_BYTES {
-                // The poll reports a socket with free room only once.
+                // The poll reports a writable socket only once.
                 self.sockets.to_flush_next_turn.insert(conn);
                 break;
             }
@@ -123,7 +124,7 @@ impl EventLoop {
                     written += count;
                     self.core.handle_written(conn, count, now);
                 }
-                // The poll reports when the socket has room again.
+                // The poll reports when the socket is writable again.
                 WriteOutcome::Blocked => break,
                 WriteOutcome::Gone => self.drop_socket(conn, now),
             }
@@ -192,7 +193,7 @@ impl EventLoop {
             self.sockets.unread.remove(&conn);
             match connection.read(buffer) {
                 ReadOutcome::Bytes(count) => {
-                    // A promise counts from this time. The process may have been paused since `now`.
+                    // A lease promise counts from this time. The process may have been paused since `now`.
                     let arrived = self.clock.now();
                     self.core.handle_bytes(conn, buffer.part(..count), arrived);
                     if count < buffer.len() && !ends {
@@ -203,7 +204,7 @@ impl EventLoop {
                 ReadOutcome::Gone => return self.drop_socket(conn, now),
             }
         }
-        // The other sockets come first; the next iteration reads on at once.
+        // The other sockets come first; the next iteration continues reading at once.
         self.sockets.unread.insert(conn);
     }
 
@@ -223,8 +224,9 @@ impl EventLoop {
         self.sockets.unread.iter().copied().filter(|conn| self.core.wants_bytes(*conn))
     }
 
-    /// Short statements wait for the loop thread, long ones go to SQL threads. Long reads have their
-    /// own, unless other clients wait for their end. These also take short reads while the loop thread has a backlog.
+    /// Chooses the thread for a statement. Short ones are queued for the loop thread, and long ones go to the
+    /// SQL threads. Long reads go to the reader threads, unless other clients wait for them to end. The
+    /// reader threads also take short reads while the loop thread has a backlog.
     pub(super) fn run_sql(&mut self, work: SqlWork, kind: StatementKind, others_wait: bool, now: Time) {
         let may_overflow = kind == StatementKind::Short && !others_wait && pool::runs_in_parallel();
         let overflow = if may_overflow { self.costs.overflow(work.conn(), self.ready.len()) } else { None };
@@ -254,7 +256,8 @@ impl EventLoop {
 }
 
 impl Sockets {
-    /// No descriptors are left. The poll neither reports free ones nor the waiting client again.
+    /// Schedules a retry after `accept` ran out of descriptors. The poll reports neither that some are free
+    /// again, nor the waiting client a second time.
     fn handle_accept_failed(&mut self, error: &io::Error, now: Time) {
         self.logged.warn(&format!("accepting a client failed: {error}"), now);
         self.accept_again = Some(now.after(ACCEPT_RETRY));
@@ -311,7 +314,7 @@ impl Sockets {
     }
 }
 
-/// The newest id with the token at `place` of `tokens`. `newest` is the last id that was given.
+/// The newest id with the token at `place` of `tokens`. `newest` is the last id that was assigned.
 fn newest_at(place: u64, newest: u64, tokens: u64) -> ConnectionId {
     let last = newest % tokens;
     let behind = if place <= last { last - place } else { tokens - place + last };

@@ -27,7 +27,7 @@ impl EventLoop {
         self.page_file.as_ref().map(|handle| Arc::clone(&handle.0))
     }
 
-    /// Reads pages for a dump. The thread starts with the first request, and stays.
+    /// Reads pages for a dump. The thread starts with the first request, and keeps running.
     pub(super) fn read_pages(&mut self, wanted: PagesWanted, now: Time) {
         let conn = wanted.conn;
         let of = (wanted.db, wanted.version.seq());
@@ -53,7 +53,8 @@ fn start(handle: LoopHandle) -> Result<Sender<PagesWanted>, String> {
             let read = catch_unwind(AssertUnwindSafe(|| read(&version, &pages)));
             let result = read.unwrap_or_else(|_| Err(PageError("the thread panicked".to_owned())));
             let of = (db, version.seq());
-            // Before the event loop continues: it would have to copy the nodes of a shared version.
+            // Drop the version before the event loop continues, or the loop would have to copy the tree nodes
+            // that it shares.
             drop(version);
             handle.deliver(Message::PagesRead { conn, of, result });
         }

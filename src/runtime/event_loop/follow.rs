@@ -1,4 +1,5 @@
-//! Old log entries for clients that follow, read on a thread of their own: peers and the replay never wait behind them.
+//! Old log entries for clients that follow the log, read on a thread of their own: peers and the replay never
+//! wait behind them.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -12,7 +13,7 @@ use crate::runtime::os::{clock, threads};
 use crate::storage::entries::{PartReader, read_entries};
 
 impl EventLoop {
-    /// Lets the core do what must not delay a reply. Returns whether there was anything.
+    /// Runs the work that the core has deferred until its replies are sent. Returns whether there was any.
     pub(super) fn serve_watchers(&mut self, now: Time) -> bool {
         let is_due = self.core.has_work_after_replies(now);
         if is_due {
@@ -21,7 +22,7 @@ impl EventLoop {
         is_due
     }
 
-    /// The thread starts with the first request, and stays.
+    /// Queues a read of the log. The reader thread starts with the first request, and keeps running.
     pub(super) fn read_log(&mut self, conn: ConnectionId, read: LogRead, now: Time) {
         let reader = self.sockets.log_reader.take().map_or_else(|| self.start_log_reader(), Ok);
         let sent = reader.and_then(|reader| {

@@ -1,4 +1,4 @@
-//! Handle of the event loop: other threads step it with their results, or post these.
+//! Handle of the event loop: other threads step it with their results, or post the results to its mailbox.
 
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -23,9 +23,9 @@ pub struct LoopHandle {
 }
 
 impl LoopHandle {
-    /// Makes the node fail if a panic ends a thread that is started while the result lives.
+    /// Makes the node fail if a panic ends a thread that is started before the returned scope is dropped.
     pub fn fail_on_panics(&self) -> panics::Scope {
-        // Threads that serve all nodes of the process outlive this one.
+        // Use weak references: threads that serve all nodes of the process outlive this node.
         let parked = Arc::downgrade(&self.parked);
         let wake = self.mailbox.weak_waker();
         panics::report_to(Arc::new(move || {
@@ -37,12 +37,13 @@ impl LoopHandle {
         }))
     }
 
-    /// Steps the event loop with `message` on this thread, if the loop is parked. Else the message goes to the
+    /// Steps the event loop with `message` on this thread, if the loop is parked. Otherwise the message goes to the
     /// mailbox.
     pub fn deliver(&self, message: Message) {
         let mut replies = Vec::new();
         match self.parked.try_step(message, |event_loop, message| replies = event_loop.step_parked(message)) {
-            // The loop thread goes on meanwhile: sending the replies of one sync takes as long as several statements.
+            // Send after releasing the loop, so that its thread can continue: sending the replies of one sync
+            // takes as long as several statements.
             Tried::Stepped => {
                 for socket in replies {
                     socket.send_deferred();

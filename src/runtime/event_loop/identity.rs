@@ -1,4 +1,4 @@
-//! Cluster identity: stores it, tells it to peers, and asks members about unknown ones.
+//! Cluster identity: stores it, announces it to peers, and asks members about unknown peers.
 
 use std::io;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl EventLoop {
         self.change_record(store, identity::report_not_stored);
     }
 
-    /// If this fails, the moves end again after the next start.
+    /// Deletes the record of finished address changes. If that fails, it is repeated after the next start.
     pub(super) fn end_moves(&self) {
         self.change_record(records::end_moves, |error| {
             log::info!("the finished moves were not deleted: {error}")
@@ -107,7 +107,7 @@ impl EventLoop {
             change(&mut directory).unwrap_or_else(|error| report(&error));
         };
         match threads::start(THREAD, work) {
-            // A stop waits for it.
+            // Register the thread, so that a stop waits for it.
             Ok(thread) => threads.push(thread),
             Err(error) => report(&error),
         }

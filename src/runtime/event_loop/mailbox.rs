@@ -42,7 +42,8 @@ impl<T> Mailbox<T> {
     pub fn post(&self, message: T) {
         // The receiver is dropped only while the node stops; then no thread needs the message.
         if self.sender.send(message).is_ok() {
-            // After the send: else the event loop may look before the message is there, and then sleep.
+            // The wake-up must be ordered after the send. Otherwise the event loop could find no message, and
+            // then sleep.
             fence(Ordering::SeqCst);
             self.wake();
         }
@@ -78,7 +79,7 @@ impl Wake {
 impl<T> Inbox<T> {
     /// All messages posted so far.
     pub fn take(&self) -> Vec<T> {
-        // Mostly there is none, and to receive costs more than to look.
+        // The channel is usually empty, and checking that is cheaper than trying to receive.
         if self.receiver.is_empty() { Vec::new() } else { self.receiver.try_iter().collect() }
     }
 

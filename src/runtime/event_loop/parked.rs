@@ -19,10 +19,10 @@ use crate::base::{limits, lock};
 /// How often an idle thread looks for a loop to take over, while loops are parked with their pollers.
 const WATCH: Duration = Duration::from_millis(1);
 
-/// After so many looks without a new ticket, the idle thread sleeps until the next `enter_blocking`.
+/// After this many checks without a new ticket, the idle thread sleeps until the next `enter_blocking`.
 const QUIET_CHECKS: u32 = 8;
 
-/// Idle threads that are kept; more of them end.
+/// Maximum number of idle threads. Further ones exit.
 const IDLE_THREADS_MAX: usize = 2;
 
 /// The place for a loop's state `T` and its poller `D`.
@@ -68,7 +68,7 @@ enum Place<T> {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Tried<M> {
     Stepped,
-    /// Another thread has the state; the message comes back.
+    /// Another thread has the state; the message is returned.
     Missed(M),
     /// The step panicked; the parked loop is closed now.
     Failed,
@@ -129,7 +129,8 @@ impl<T, D> ParkedLoop<T, D> {
 
     /// Parks state and poller while this thread does `work`, which may block. `run` gets the ticket for
     /// [`Self::release_early`]. `finish` gets the result, and the state unless another thread has taken over.
-    /// Where none could, `refuse` gets the work instead. `None` when the caller lost the loop.
+    /// If no thread is available to take over, `refuse` gets the work instead. `None` when the caller lost
+    /// the loop.
     pub fn block_in_place<W, R>(
         &self,
         state: Box<T>,
@@ -155,7 +156,7 @@ impl<T, D> ParkedLoop<T, D> {
     /// Parks state and poller before a blocking call. The returned ticket is for `exit_blocking`.
     ///
     /// # Errors
-    /// Both come back at once when no idle thread can take over, or too many threads are blocked.
+    /// Returns both when no idle thread can take over, or too many threads are blocked.
     fn enter_blocking(&self, state: Box<T>, poller: Box<D>) -> Result<u64, (Box<T>, Box<D>)> {
         let mut inner = self.lock();
         let crowded = inner.blocked >= limits::BLOCKED_THREADS_MAX;
@@ -247,7 +248,7 @@ impl<T, D> ParkedLoop<T, D> {
         }
     }
 
-    /// Drops the state and the poller for good. The first call decides whether the loop `failed`.
+    /// Drops the state and the poller permanently. The first call decides whether the loop `failed`.
     pub fn close(&self, failed: bool) {
         self.close_inner(self.lock(), failed);
     }
@@ -310,12 +311,12 @@ fn take_over<T, D>(inner: &mut Inner<T, D>) -> Option<(Box<T>, Box<D>)> {
     inner.poller.take().zip(inner.place.take()).map(|(poller, state)| (state, poller))
 }
 
-/// How an idle thread finds overdue blocking calls.
+/// The state with which an idle thread detects overdue blocking calls.
 #[derive(Default)]
 struct TakeoverWatch {
-    /// This thread is the one that looks.
+    /// This idle thread is the one that makes the periodic checks.
     on: bool,
-    /// The ticket at the last look, if a whole interval has passed since.
+    /// The ticket at the last check, if a whole interval has passed since.
     seen: Option<u64>,
     last: u64,
     quiet: u32,

@@ -29,7 +29,8 @@ impl EventLoop {
     /// Answers a peer's offer of extensions.
     pub(super) fn accept_offer(&mut self, conn: ConnectionId) {
         if let Some(connection) = self.sockets.connections.get_mut(&conn) {
-            // A new socket has room for a byte. Without the byte, the peer sends what the C library would.
+            // A new socket's buffer always takes one byte. Without the byte, the peer sends what the C
+            // library would.
             let _outcome = connection.write(peer::OFFER_ACCEPTED);
         }
     }

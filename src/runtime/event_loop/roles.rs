@@ -68,8 +68,8 @@ impl EventLoop {
     }
 }
 
-/// Inlined into a loop, the clone's test of one variant's field is hoisted above the test of the variant. That is
-/// harmless, but valgrind reports it in the host's program.
+/// Not inlined: in a loop, the compiler hoists the clone's test of one variant's field above the test of the
+/// variant. That is harmless, but valgrind reports it in the host's program.
 #[inline(never)]
 fn send_step(sender: &Sender<HandoverStep>, step: &HandoverStep) {
     // The receiver may have timed out.

@@ -23,7 +23,7 @@ pub(super) const FIRST_CONNECTION: usize = 3;
 /// Bytes read from a socket at once.
 const READ_BYTES: usize = 64 << 10;
 
-/// Time between two attempts to start a thread for which the system had no room.
+/// Delay before retrying after the system refused to start a thread.
 const THREAD_RETRY: Duration = Duration::from_secs(1);
 
 /// Longer iterations are logged: they delay all clients.
@@ -63,7 +63,7 @@ enum End {
     TakenOver,
 }
 
-/// The thread that could take over from the running one. The system may have no room for it at first.
+/// The thread that could take over from the running one. The system may refuse to start it at first.
 struct TakeoverThread {
     /// When to start it; `None` once it was started.
     due: Option<Time>,
@@ -89,7 +89,7 @@ impl TakeoverThread {
 /// Starts the first loop thread. It starts others when it needs them.
 ///
 /// # Errors
-/// The system has no room for the thread.
+/// The system cannot start the thread.
 pub fn start(handle: &LoopHandle, event_loop: Box<EventLoop>, poller: Box<Poller>) -> io::Result<()> {
     start_thread(handle, Some((event_loop, poller)))
 }
@@ -208,7 +208,7 @@ impl EventLoop {
                 }
             }
         }
-        // The iteration that follows requests one read index for all of them.
+        // The iteration that follows requests one read index for all gathered reads.
         self.core.gather_reads(false);
     }
 
@@ -221,8 +221,8 @@ impl EventLoop {
         self.run_until_idle(now);
     }
 
-    /// Ends a series of short statements: reads that waited for its end go on. Returns whether there were
-    /// any.
+    /// Ends a series of short statements, and resumes the reads that waited for that. Returns whether there
+    /// were any.
     fn end_burst(&mut self) -> bool {
         let waited = self.core.end_burst(|| self.clock.now());
         if waited {

@@ -1,5 +1,5 @@
-//! A single writer's commit is written on the loop thread, which saves the way to the log writer's thread and
-//! back. The event loop is parked meanwhile, as during a short statement. With several writers the log
+//! A single writer's commit is written on the loop thread, which saves a round trip to the log writer's
+//! thread. The event loop is parked meanwhile, as during a short statement. With several writers the log
 //! writer's thread does it: commits that arrive during one sync share the next.
 
 use std::cell::RefCell;
@@ -10,17 +10,18 @@ use super::{EventLoop, LoopHandle, Message, Poller};
 use crate::engine::ConnectionId;
 use crate::runtime::log_writer::{self, DiskDone, DiskWork, Turn};
 
-/// A client counts as the single writer after so many requests in a row.
+/// A client counts as the single writer after this many requests in a row.
 const STREAK: u32 = 8;
 
 /// Slower syncs would let another thread take the event loop over.
 const QUICK: Duration = Duration::from_millis(1);
 
-/// After so many slow syncs in a row the log writer's thread does the next ones.
+/// After this many consecutive slow syncs, the log writer's thread does about the next [`BACKOFF_WRITES`]
+/// writes.
 const SLOW_MAX: u32 = 4;
 const BACKOFF_WRITES: u32 = 64;
 
-/// Stands for the leader, whose entries a follower stores. No connection has these numbers.
+/// Pseudo client IDs for the leader's appends and probes on a follower. No real connection has these numbers.
 const LEADER: ConnectionId = ConnectionId(u64::MAX);
 const PROBING_LEADER: ConnectionId = ConnectionId(u64::MAX - 1);
 
@@ -40,13 +41,13 @@ impl SingleWriterDetector {
         self.last = Some(conn);
     }
 
-    /// A leader's entries are stored here: the leader counts as a client.
+    /// Called when this follower stores entries. The leader counts as a client.
     pub fn handle_append(&mut self) {
         self.handle_request(LEADER);
     }
 
-    /// A leader waits for an answer that needs no disk, and may ask again: the loop thread must not be in a
-    /// sync then.
+    /// Called when this follower rejects an append, such as a read-index probe. That answer needs no disk,
+    /// and more probes may follow, so the loop thread must not be blocked in a sync.
     pub fn handle_probe(&mut self) {
         self.handle_request(PROBING_LEADER);
     }
@@ -108,7 +109,8 @@ pub fn run(
             (held, reports)
         },
         |event_loop, (held, reports)| {
-            // Before `held` is released: else the log writer's thread could report later work earlier.
+            // Report before `held` is released: otherwise the log writer's thread could report later work
+            // earlier.
             let Some(event_loop) = event_loop else {
                 return reports.into_iter().for_each(|done| handle.deliver(Message::Disk(done)));
             };

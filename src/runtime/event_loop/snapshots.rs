@@ -46,7 +46,7 @@ pub struct SnapshotTransfers {
     receiving: u64,
     /// Requests for old entries; the thread behind it starts with the first one.
     entries: Option<Sender<(Index, Index)>>,
-    /// Writes and receives snapshots and reads entries at the thread limit.
+    /// Writes and receives snapshots and reads entries when no new thread can be started.
     spare: SpareThreads,
     /// The checksum of the snapshot that the node started from, if its files have none.
     loaded_checksum: Option<u32>,
@@ -127,7 +127,8 @@ impl EventLoop {
             let is_table = result.as_ref().is_ok_and(|files| files.is_table);
             handle.deliver(Message::Snapshot(result));
             if is_table {
-                // It has copied much of the page trees, each time in another arena of the allocator.
+                // Writing a page table copies much of the page trees, each time in another arena of the
+                // allocator.
                 memory::reclaim();
             }
         });
@@ -146,7 +147,7 @@ impl EventLoop {
     }
 
     /// Reads old entries of the log for a peer that lags. One thread reads all chunks: each takes a segment's
-    /// memory, and the allocator would keep that much for every thread.
+    /// memory, and the allocator would keep that much forevery thread.
     pub(super) fn read_entries(&mut self, first: Index, last: Index, now: Time) {
         if self.transfers.entries.is_none() {
             let (sender, asked) = unbounded();
@@ -231,7 +232,8 @@ impl EventLoop {
 
     /// The thread that receives a snapshot has ended.
     pub(super) fn handle_arrived(&mut self, attempt: u64, result: Result<Arrived, String>, now: Time) {
-        // The core may have accepted entries, which belong before the snapshot, or begun to take another one.
+        // Run pending effects first: the core may have accepted entries that must be written before the
+        // snapshot, or begun to receive another snapshot.
         self.execute_all(now);
         self.snapshots_running = self.snapshots_running.saturating_sub(1);
         let current = attempt == self.transfers.receiving;
@@ -256,7 +258,8 @@ impl EventLoop {
     }
 
     pub(super) fn handle_restored(&mut self, now: Time) {
-        // A snapshot that is being written covers less, and keeps the replaced databases in memory.
+        // A local snapshot in progress is older than the restored one, and keeps the replaced databases in
+        // memory.
         self.transfers.cancel_writing();
         let databases = std::mem::take(&mut self.transfers.placing).take().unwrap_or_default();
         let old = self.core.handle_restored(databases, now);

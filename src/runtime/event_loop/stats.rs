@@ -1,4 +1,5 @@
-//! Statistics: the report for metrics, one log line every 30 seconds, and the room in the data directory.
+//! Statistics: the report for metrics, one log line every 30 seconds, and the disk space of the data
+//! directory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const STATS_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a measurement of the data directory may take. Then clients get their answers without it.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Clients that wait for the size of the data directory. One measurement is for all of them: a disk that
+/// Clients that wait for the size of the data directory. One measurement serves all of them: a disk that
 /// hangs holds one thread, however often clients ask.
 #[derive(Debug, Default)]
 pub(super) struct SpaceRequests {
@@ -31,7 +32,7 @@ pub(super) struct SpaceRequests {
 }
 
 impl SpaceRequests {
-    /// A client asks. Returns whether a measurement must begin.
+    /// Adds a waiting client. Returns whether a measurement must begin.
     fn add(&mut self, conn: ConnectionId, now: Time) -> bool {
         self.waiting.insert(conn);
         let begins = self.until.is_none();
@@ -44,7 +45,7 @@ impl SpaceRequests {
         self.waiting.remove(&conn);
     }
 
-    /// When clients that wait get their answers in any case.
+    /// The deadline at which waiting clients are answered without the measurement.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         if self.waiting.is_empty() { None } else { self.until }
     }

@@ -25,14 +25,16 @@ impl WriteGate {
         Self(Some(handle))
     }
 
-    /// Holds new transactions of programs for good, and returns whether open ones remain. `None` as for [`Self::close`].
+    /// Permanently blocks new transactions of programs, and returns whether open ones remain. `None` as for
+    /// [`Self::close`].
     pub fn drain(&self, limit: Duration) -> Option<bool> {
         let (reply, is_busy) = bounded(1);
         self.0.as_ref()?.mailbox.post(Message::Drain(reply));
         is_busy.recv_timeout(limit).ok()
     }
 
-    /// Ends the writes for good, and may be repeated. `None` if the node does not answer within `limit`.
+    /// Permanently stops accepting writes. It may be called repeatedly. `None` if the node does not answer
+    /// within `limit`.
     pub fn close(&self, limit: Duration) -> Option<LastWrites> {
         let (reply, last) = bounded(1);
         self.0.as_ref()?.mailbox.post(Message::EndWrites(reply));
@@ -61,7 +63,7 @@ impl EventLoop {
         self.transfers.end();
         self.verify_tasks.cancel_repair();
         self.core.end_snapshots();
-        // The last messages use the connections that there are: other nodes may have stopped already.
+        // Send the last messages on existing connections only: other nodes may have stopped already.
         self.dials.stop(Duration::ZERO);
         self.core.handle_stop(now);
         self.execute_all(now);
@@ -69,7 +71,8 @@ impl EventLoop {
         self.phase = Phase::Promised(now);
     }
 
-    /// `has_waited`: the leader did not release the promise.
+    /// Closes all sockets. `has_waited`: the node had to wait out its lease promise, because the leader did
+    /// not release it.
     fn close_sockets(&mut self, has_waited: bool, now: Time) {
         self.phase = Phase::Draining(now.after(STOP_TIMEOUT));
         self.peers.close(&self.registry);

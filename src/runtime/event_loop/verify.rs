@@ -31,7 +31,7 @@ const TASKS_MAX: usize = 8;
 /// The tasks of all connections.
 pub(super) struct VerifyTasks {
     tasks: BTreeMap<ConnectionId, (TaskProgress, Receiver<TaskState>)>,
-    /// Each task has a clone until it ends, even if it is cancelled.
+    /// Counts running tasks: each holds a clone until it ends, even if it is cancelled.
     running: Arc<()>,
     /// The index and checksum of the snapshot that the node started from, if its files have no checksum.
     loaded: Option<(Index, u32)>,
@@ -152,7 +152,7 @@ impl EventLoop {
         if !matches!(self.phase, Phase::Serving) {
             return;
         }
-        // Clients wait for the first attempt, so it does not pause for writers.
+        // Clients wait for the first attempt, so only retries pause for writers.
         let (pace, progress) =
             Pace::new(if order.is_retry { Arc::clone(&self.meters.batches) } else { Arc::default() });
         self.verify_tasks.repair = Some(progress);
@@ -161,7 +161,7 @@ impl EventLoop {
         let ask_peer = Box::new(move |address: &str, task| describe.fetch(address, task));
         let job =
             RepairJob { order, directory, page_file: self.page_file(), link: self.link(), ask_peer, pace };
-        // However it ends, the core is told, and tries again.
+        // Dropping the job notifies the core, even after a panic, so that the core can retry.
         self.start_thread(move || drop(catch_unwind(AssertUnwindSafe(|| job.run()))));
     }
 
@@ -169,7 +169,8 @@ impl EventLoop {
         self.change_record(move |disk| records::write_outvoted(disk, outvoted.as_ref()), warn_unstored);
     }
 
-    /// The function that reports pages that have changed in memory. One of these makes every snapshot fail.
+    /// Returns a function that reports pages that were corrupted in memory. A single such page makes every
+    /// snapshot fail.
     pub(super) fn memory_check(&self) -> impl FnOnce() + Send + use<> {
         let databases = self.core.stored_state().databases;
         let link = self.link();
@@ -205,18 +206,18 @@ impl EventLoop {
             let state = catch_unwind(AssertUnwindSafe(|| work(&pace)));
             finish(state.unwrap_or_else(|_| TaskState::Failed("its thread panicked".to_owned())));
         };
-        // Without a thread `finish` is dropped, which the client is told.
+        // If no thread can be started, `finish` is dropped, and the client's next poll reports the failure.
         self.start_thread(run);
     }
 
     fn start_thread(&self, run: impl FnOnce() + Send + 'static) {
         let mut started = lock(&self.handle.threads);
         started.retain(|it| it.thread().name() != Some(THREAD) || !it.is_finished());
-        // A stop waits for it.
+        // Register the thread, so that a stop waits for it.
         started.extend(threads::start(THREAD, run));
     }
 
-    /// Reports have the findings at once, even if they cannot be stored.
+    /// Stores the findings of a check. The node's reports include them immediately, even if storing fails.
     fn record(&mut self, conn: ConnectionId, check: Check, findings: Vec<String>) {
         let (_, progress) = Pace::new(Arc::clone(&self.meters.batches));
         let Some(finish) = self.verify_tasks.begin(conn, progress) else { return };

@@ -11,7 +11,7 @@ use crate::node::cluster::admission::ClusterFiles;
 use crate::storage::identity::{self, LoadedLog};
 use crate::storage::records;
 
-/// Reads them, after the log was loaded.
+/// Reads these records. The log must have been loaded first.
 pub fn load<D: Disk>(disk: &mut D, log: &Restored) -> Result<ClusterFiles, String> {
     let failed = |error: io::Error| format!("io: {error}");
     if log.bootstrapped_now {

@@ -12,7 +12,8 @@ use dqlite_os::access::replica::{ADDRESSES_PER_BLOCK, Field, ReadState, ReplicaA
 use crate::base::{PageAddress, PageNo};
 use crate::pages::{PageStore, Version};
 
-/// When a connection has asked for so many pages that have no address, the database is evicted.
+/// After a connection has requested this many pages that have no address, the database is spilled to the page
+/// file, so that they get one.
 const PAGES_BEFORE_EVICTION: usize = 256;
 
 /// The generation in the shared memory. The thread that frees slots raises it.
@@ -20,7 +21,7 @@ const PAGES_BEFORE_EVICTION: usize = 256;
 pub(super) struct AddressGeneration(Arc<ReadState>);
 
 impl AddressGeneration {
-    /// Offers addresses in the shared state of this file.
+    /// Starts to publish the generation in the shared state that is mapped from this file.
     pub(super) fn publish(state: &File, store: &PageStore) -> io::Result<Self> {
         let generation = Self(Arc::new(ReadState::open(state)?));
         generation.raise();
@@ -41,7 +42,7 @@ impl AddressGeneration {
 /// Answers one connection's requests for addresses.
 pub(super) struct Locator {
     generation: AddressGeneration,
-    /// Pages that were asked for in vain, since the last request for an eviction.
+    /// Number of requested pages that had no address, since the last request for an eviction.
     unaddressed: usize,
 }
 
@@ -68,7 +69,8 @@ impl Locator {
         for no in first..=first + (ADDRESSES_PER_BLOCK - 1) {
             block.extend_from_slice(&address(no).map_or(0, PageAddress::to_bits).to_le_bytes());
         }
-        // Read while `version` keeps these slots, so it is older than the generation that frees any of them.
+        // The generation is read while `version` still holds these slots, so it precedes any generation that
+        // frees one of them.
         Some(ReplicaAnswer::Addresses { generation: self.generation.get(), block })
     }
 }

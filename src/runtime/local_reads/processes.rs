@@ -1,4 +1,5 @@
-//! Readers in other processes. Each connection has a thread, so a frozen process or a slow page file holds up only that.
+//! Readers in other processes. Each connection has a thread, so a frozen process or a slow page file delays
+//! only that connection.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +26,7 @@ const CONNECTIONS_MAX: usize = 512;
 /// How long no connection is accepted after the process was short of descriptors.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(10);
 
-/// The reason for a refusal in that case.
+/// The reason given when a connection is refused for lack of descriptors.
 pub const FEW_DESCRIPTORS: &str = "the node's process has few file descriptors left (RLIMIT_NOFILE)";
 
 /// Limits for the pages in the answer to a read, and for the changed ones that come along with a version.
@@ -42,7 +43,7 @@ pub(super) struct Processes {
     /// `None` without a page file.
     generation: Option<AddressGeneration>,
     connections: Vec<(Weak<UnixStream>, Weak<PinState>)>,
-    /// Connections are refused before this.
+    /// New connections are refused until this time.
     paused_until: Time,
 }
 
@@ -62,7 +63,8 @@ impl Processes {
         self.connections.iter().filter_map(|(_, pin)| pin.upgrade()).any(|pin| is_active(&pin, now))
     }
 
-    /// Frees descriptors for connections that are needed. Each process tells which of its own it can spare.
+    /// Frees descriptors for connections that are needed. Each process marks in shared memory which of its
+    /// connections may be closed.
     pub(super) fn close_idle(&mut self, now: Time) {
         self.paused_until = now.after(SHORTAGE_PAUSE);
         for (socket, pin) in &self.connections {
@@ -121,7 +123,7 @@ fn is_active(pin: &PinState, now: Time) -> bool {
     pin.has_transaction() && pin.last_use().is_none_or(|at| now < Time(at).after(DRAIN_IDLE_MAX))
 }
 
-/// Serves a connection until it ends. `new_session` has none for a lane that does not exist.
+/// Serves a connection until it ends. `new_session` returns `None` for a lane that does not exist.
 fn serve_lanes(
     mut channel: ReplicaChannel,
     new_session: impl Fn(usize) -> Option<ProcessSession>,
@@ -145,7 +147,7 @@ struct ProcessSession {
 }
 
 impl ProcessSession {
-    /// Answers calls until they are on another lane, and returns that.
+    /// Answers calls until the process switches to another lane, and returns that lane.
     fn run(&mut self, channel: &mut ReplicaChannel, lane: usize) -> io::Result<usize> {
         loop {
             if self.reader.is_watching() && !channel.wait_for_input(WATCH_TIMEOUT)? {

@@ -21,11 +21,11 @@ use crate::runtime::os::clock::Clock;
 /// How often a busy node takes back the versions that readers keep between transactions.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Readers report a read once per interval, and a follower holds a lease for so long after each report.
+/// Readers report a read once per interval, and a follower holds a lease for this long after each report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE_WANTED: Duration = Duration::from_secs(3);
 
-/// More new entries at once count as a change of all databases.
+/// If more entries than this arrive at once, they are not scanned, and all databases count as changed.
 const SCANNED_MAX: u64 = 1024;
 
 /// Whether other processes may begin transactions.
@@ -40,18 +40,19 @@ enum Admission {
 /// Keeps a [`LocalReplica`] up to date, and closes it when dropped.
 pub struct ReplicaPublisher {
     replica: Arc<LocalReplica>,
-    /// From the first connection of another process on.
+    /// Created when another process first connects.
     processes: Option<Processes>,
     admission: Admission,
-    /// The newest commit that a leader has told the program, until the entry is here.
+    /// The newest commit that a leader has reported to the program. It is kept until the entry arrives here.
     hint: Option<(String, (Index, Term))>,
-    /// The last entry whose change is published, after the node's term at that time.
+    /// The node's term at the last scan, and the last entry whose change was published.
     scanned: (Term, Index),
     swept: Time,
 }
 
 impl ReplicaPublisher {
-    /// `holds_leases`: also as a follower. `post` passes a request to the event loop.
+    /// `holds_leases`: whether the node requests read leases as a follower. `post` passes a request to the
+    /// event loop.
     pub fn new(
         core: &Core,
         clock: Clock,
@@ -93,7 +94,7 @@ impl ReplicaPublisher {
             ReplicaRequest::Find(name, reply) => _ = reply.try_send(core.find_database(&name)),
             ReplicaRequest::Leader(reply) => _ = reply.try_send(core.leader_address()),
             ReplicaRequest::Mark(reply) => {
-                // A hint may be waiting.
+                // Apply any pending commit hint first.
                 self.publish(core, now);
                 let (Index(index), Term(term)) = core.committed_entry();
                 let _ = reply.try_send(cluster.map(|cluster| CommitMark { cluster, index, term }));
@@ -127,7 +128,8 @@ impl ReplicaPublisher {
         processes.serve(socket, &self.replica)
     }
 
-    /// Other processes begin no further transactions here. Returns whether open ones are still worth waiting for.
+    /// Stops other processes from beginning further transactions here. Returns whether open ones are still
+    /// worth waiting for.
     pub fn drain(&mut self, now: Time) -> bool {
         self.admission = Admission::Draining;
         self.set(Field::AdmitsProcesses, 0);
@@ -141,7 +143,8 @@ impl ReplicaPublisher {
         }
     }
 
-    /// Gives the program the connection of a writer in another process. If it takes none, that is closed.
+    /// Passes the connection of a writer in another process to the program, or closes it if the program
+    /// accepts no writers.
     pub fn pass_writer_on(&self, socket: UnixStream) {
         if let Some(accept) = self.replica.accept_writer.get() {
             accept(socket);
@@ -160,7 +163,8 @@ impl ReplicaPublisher {
         let has_switched = self.replica.is_readable() != is_readable;
         self.publish_changes(core, &status, applied);
         self.set(Field::Applied, status.applied.0);
-        // After a rewind, readers' indexes may come to stand for other entries.
+        // Start a new epoch if the applied index went back: the indexes that readers know may be reused for
+        // other entries.
         let epochs = u64::from(has_switched) + 2 * u64::from(status.applied < applied);
         self.set(Field::Epoch, self.replica.state.get(Field::Epoch) + epochs);
         self.publish_lease(core, &status, now);
@@ -180,7 +184,8 @@ impl ReplicaPublisher {
         }
     }
 
-    /// Notes which databases the new entries change. Those after `applied` stay the same only while a lease lasts.
+    /// Notes which databases the new entries change. Entries after `applied` are scanned again unless there
+    /// is a lease, since they may have been replaced.
     fn publish_changes(&mut self, core: &Core, status: &ReplicaStatus, applied: Index) {
         let (term, scanned) = self.scanned;
         let scanned =
@@ -217,7 +222,8 @@ impl ReplicaPublisher {
         self.states().for_each(|state| state.set(field, value));
     }
 
-    /// The shared one comes first: what a reader here has seen, other processes see too.
+    /// The shared and the private state. The shared one is updated first, so that other processes see
+    /// whatever a reader in this process has seen.
     fn states(&self) -> impl Iterator<Item = &ReadState> {
         self.processes.iter().map(Processes::state).chain([&self.replica.state])
     }

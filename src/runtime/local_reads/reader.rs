@@ -1,4 +1,5 @@
-//! One connection's reads of one database. While that is unchanged, a transaction writes to no shared memory.
+//! One connection's reads of one database. While the database is unchanged, a transaction writes to no shared
+//! memory.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub struct LocalVersion {
     pub digest: u64,
     pub n_pages: u32,
     pub page_size: u32,
-    /// Grows whenever a schema cookie may have come to stand for another schema.
+    /// Grows whenever a schema cookie may have been reused for another schema.
     pub schema_epoch: u64,
 }
 
@@ -37,7 +38,7 @@ pub struct LocalReader {
     epoch: u64,
     /// Describes the version in the slot.
     kept: Option<LocalVersion>,
-    /// That version has all changes up to this log entry.
+    /// The kept version has all changes up to this log entry.
     includes: u64,
     watch: Option<Arc<ReplacedVersions>>,
 }
@@ -94,8 +95,8 @@ impl LocalReader {
         self.watch.is_some()
     }
 
-    /// Pins the version that the leader had during these log entries, and waits up to `limit` for it. A later one would
-    /// not do: the leader may not have applied it yet, and its digest would prove nothing.
+    /// Pins the version that the leader had during these log entries, and waits up to `limit` for it. A later
+    /// one is not acceptable: the leader may not have applied it yet, and its digest would prove nothing.
     pub fn pin_matching(
         &mut self,
         entries: RangeInclusive<u64>,
@@ -222,7 +223,8 @@ impl LocalReader {
         Some(PinnedVersion { key, epoch, entry, includes, digest, n_pages, page_size })
     }
 
-    /// That version, if it has this ID. While it is the committed one, it has the addresses of pages that were evicted since.
+    /// The pinned version, if it has this ID. While it is the committed one, it has the addresses of pages
+    /// that were evicted since.
     pub(super) fn version_with_addresses(&self, id: (u64, u64)) -> Option<Arc<Version>> {
         let slot = lock(&self.slot);
         let open = slot.as_ref().filter(|open| self.is_in_epoch() && open.database.instance() == id.0)?;
@@ -231,7 +233,7 @@ impl LocalReader {
         Some(if committed.seq() == kept.seq() { committed } else { kept })
     }
 
-    /// The pages in which that version differs from `cached`; `None` if any may.
+    /// The pages in which the pinned version differs from `cached`; `None` if they are unknown.
     pub(super) fn changed_since(&self, cached: VersionKey) -> Option<Vec<u32>> {
         let key = self.pinned()?.key;
         let is_related = (cached.id.0, cached.schema_epoch) == (key.id.0, key.schema_epoch);

@@ -1,4 +1,4 @@
-//! Slots: all that local readers hold of a node, where the node can take it back.
+//! Slots: everything of the node that a local reader holds is in its slot, so that the node can revoke it.
 //!
 //! Each reader has a mutex of its own, which it never holds while it reads pages or waits.
 
@@ -13,11 +13,13 @@ use crate::runtime::os::threads;
 
 pub(super) type Slot = Mutex<Option<OpenDatabase>>;
 
-/// A reader's database. Its pin keeps the last version between transactions too, but has no number then.
+/// A reader's database. Its pin keeps the last version between transactions too, but has no sequence number
+/// then.
 pub(super) struct OpenDatabase {
     pub(super) database: Arc<Database>,
     pinned: Pinned,
-    /// For a reader in another process, whose pin always has a number. With its transaction at the last sweep.
+    /// Set for a reader in another process, whose pin always has a sequence number: its shared state, and its
+    /// transaction at the last sweep.
     process: Option<(Arc<PinState>, Option<u64>)>,
 }
 
@@ -35,7 +37,8 @@ impl OpenDatabase {
         self.pinned.pin()
     }
 
-    /// Another process keeps its version until that is replaced, so that it needs no message to begin.
+    /// Another process keeps its version until a newer one is committed, so that it needs no message to begin
+    /// a transaction.
     fn release_if_idle(&mut self) -> Option<Garbage> {
         let pin = self.pinned.pin();
         let committed = || self.database.pin(View::Committed);
@@ -88,7 +91,7 @@ impl Slots {
         }
     }
 
-    /// Ends all transactions too.
+    /// Drops the versions of all readers, which also ends open transactions.
     pub(super) fn revoke_all(&self) {
         self.list().iter().for_each(|slot| *lock(slot) = None);
     }

@@ -18,10 +18,10 @@ use crate::storage::writer::DirectoryWriter;
 pub struct LogWriterHandle {
     /// Queue of the log writer's thread. [`DiskWork::Close`] is the last in it: `None` afterwards.
     queue: Option<Sender<DiskWork>>,
-    /// The last ticket that was given out, and the last one that was reported.
+    /// The last ticket that was submitted, and the last one that was reported.
     last: u64,
     answered: u64,
-    /// Other work that a commit must not overtake, and that is not reported yet.
+    /// Number of unreported work items, such as snapshot installs, that a commit must not overtake.
     installs: usize,
     /// Locked by the loop thread for a commit that it writes itself.
     pub(in crate::runtime) shared_writer: Arc<SharedWriter<RealDisk>>,
@@ -71,7 +71,7 @@ impl LogWriterHandle {
     /// segments, which ends then too. The directory stays locked (`lock`) until both have ended.
     ///
     /// # Errors
-    /// The system has no room for the threads.
+    /// The system cannot start the threads.
     pub fn start(
         writer: DirectoryWriter<RealDisk>,
         directory: &RealDisk,
@@ -80,9 +80,11 @@ impl LogWriterHandle {
         meters: &Meters,
         on_done: impl Fn(DiskDone) + Send + 'static,
     ) -> io::Result<(DiskThreads, Self)> {
-        // Dropped after the values that end the threads.
+        // Declared first, so that on an error it joins the threads only after the values that end them are
+        // dropped.
         let mut started = DiskThreads::default();
-        // The receiver of this channel sleeps at once. That of crossbeam would take the processor a few times more.
+        // A receiver of the standard library's channel sleeps immediately. Crossbeam's would first spin and
+        // yield a few times.
         let (queue, work) = channel();
         let shared_writer = Arc::new(SharedWriter::new(LogWriter::new(writer).counting(&meters.batches)));
         let (requester, prepare_requests) = segments::prepare_requests();
@@ -142,8 +144,8 @@ impl LogWriterHandle {
         self.own_work.take()
     }
 
-    /// Passes the loop thread's work to the log writer's thread: other clients are active, or this is no loop
-    /// thread.
+    /// Passes the loop thread's work to the log writer's thread: other clients are active, or the caller is
+    /// not a loop thread.
     pub fn hand_over(&mut self) {
         if let Some(work) = self.own_work.take() {
             self.send(work);

@@ -1,6 +1,6 @@
 //! Shared writer and segment preparation. The thread that has locked the [`SharedWriter`] may change the data
 //! directory. The log writer's thread locks it for queued work, and the loop thread for a single writer's
-//! commit. A third thread locks it for moments, to get segments to prepare.
+//! commit. A third thread locks it briefly, to get segments to prepare.
 //!
 //! Invariant: reports are sent while the writer is locked, so they come in the order of the work.
 
@@ -93,8 +93,8 @@ impl<D: Disk> SharedWriter<D> {
     }
 }
 
-/// Pause between two steps of a preparation, when the segment before took so long to fill. All steps together
-/// take half of that time: commits meet few of them, and the segment is ready early.
+/// The pause between two steps of a preparation, given how long the previous segment took to fill. All pauses
+/// add up to half of that time, so few commits coincide with a step, and the segment is still ready early.
 fn pause(filled_in: Duration) -> Duration {
     let steps = u32::try_from(SEGMENT_BYTES / ZERO_STEP_BYTES).unwrap_or(u32::MAX);
     (filled_in / 2 / steps).min(PAUSE_MAX)

@@ -1,15 +1,16 @@
 //! Write rate: decides whether segments are filled with zeros before they get entries.
 //!
-//! Zeros save a fixed time per sync and double the bytes written. So they pay only for frequent, small writes.
+//! Zeroing saves a fixed time per sync, but doubles the bytes written. So it is worthwhile only for frequent,
+//! small writes.
 
 use std::time::Duration;
 
 use crate::base::Time;
 
-/// Zeros do not pay for writes of this size.
+/// Zeroing is not worthwhile for writes of this size or more.
 pub(super) const LARGE_WRITE_BYTES: usize = 16 << 10;
 
-/// Writes are frequent when so many come within [`WINDOW`]. One client reaches that on a disk with 30 ms syncs.
+/// Writes are frequent when this many come within [`WINDOW`]. One client reaches that on a disk with 30 ms syncs.
 const WINDOW_WRITES: usize = 64;
 const WINDOW: Duration = Duration::from_secs(2);
 

@@ -1,8 +1,8 @@
 //! Writes log lines to stderr without waiting for its reader.
 //!
-//! A file has no reader, so it gets each line at once, and a crash loses none. Lines for a pipe, a socket or a terminal
-//! go through a queue to the thread `dqlite-log`. `O_NONBLOCK` would not do: it would also apply to the host's own
-//! writes, and to those of other processes.
+//! A file has no reader, so it gets each line at once, and a crash loses none. Lines for a pipe, a socket or
+//! a terminal go through a queue to the thread `dqlite-log`. `O_NONBLOCK` is not an option: it would also
+//! apply to the host's own writes, and to those of other processes.
 
 use std::io::stderr;
 use std::sync::{Condvar, MutexGuard, PoisonError};
@@ -87,7 +87,7 @@ pub fn flush_within(timeout: Duration) {
         return;
     }
     if !state.start_writer() {
-        // Else a start that fails for lack of threads could not say so.
+        // Write on this thread, or a start that fails for lack of threads could not report that.
         return write_queued(state);
     }
     let target = state.offered;

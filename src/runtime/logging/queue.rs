@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Limit for the waiting lines: about 10,000. As many again may be with the thread that writes them.
+/// Limit for the waiting lines: about 10,000. The writer thread may hold as many again.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
 /// What happens to a line when the queue is full.

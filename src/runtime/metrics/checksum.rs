@@ -16,7 +16,8 @@ const PAGES_PER_CANCEL_CHECK: u32 = 256;
 /// Cache of checksums of one node's databases.
 #[derive(Debug, Default)]
 pub struct Checksums {
-    /// By the database's instance, as one that was deleted may come again: the version and its checksum.
+    /// The version and its checksum, keyed by database instance, since the name of a deleted database may be
+    /// reused.
     known: BTreeMap<u64, (u64, u32)>,
     /// Number of computed checksums, for tests.
     made: u64,

@@ -9,7 +9,7 @@ use crate::disk::RealDisk;
 use crate::runtime::logging;
 use crate::storage::dropped;
 
-/// See the module's description.
+/// The known copies of earlier logs, which the health report lists as problems.
 #[derive(Debug, Default)]
 pub struct DroppedLogs {
     directory: OnceLock<PathBuf>,
@@ -29,7 +29,7 @@ impl DroppedLogs {
         }
     }
 
-    /// Reports a copy, even if the log is off.
+    /// Reports a copy, even if logging is off.
     pub fn handle_kept(&self, name: String, reason: &str) {
         let text = format!("this node {}. The cause: {reason}", self.problem(&name));
         log::warn!("{text}");

@@ -21,8 +21,8 @@ pub struct LeaderList(Arc<Mutex<Option<Listed>>>);
 impl LeaderList {
     /// Stores the leader's answers to the node `own`, and returns what they mean; `None` if no leader was reached.
     ///
-    /// A new leader does not know whom the last one has named. So a node that `was_replacement` stays one until a leader has
-    /// found all voters up.
+    /// A new leader does not know which nodes the previous leader chose as replacements. So a node that
+    /// `was_replacement` stays one until a leader has found all voters up.
     pub fn set(
         &self,
         own: NodeId,

@@ -15,7 +15,8 @@ use crate::runtime::os::{clock, threads};
 /// How long a result is current. No probe of its kind starts meanwhile, however many clients ask.
 const CURRENT_FOR: Duration = Duration::from_secs(3);
 
-/// A disk hangs if a probe takes longer. By default a leader waits as long for its disk before it hands over.
+/// A disk counts as hung if a probe takes longer. By default a leader waits as long for its disk before it
+/// hands over.
 const DISK_TIME_MAX: Duration = Duration::from_secs(9);
 
 /// The probes of one node.
@@ -43,7 +44,8 @@ impl Probes {
         });
     }
 
-    /// The same for the links. `dial` returns the addresses that do not answer.
+    /// Like [`Self::check_disk`], for the links to other voters. `dial` returns the addresses that do not
+    /// answer.
     pub fn check_links(&self, dial: impl FnOnce() -> Vec<String> + Send + 'static) {
         start(&self.links, || dial().iter().map(|address| ProblemKind::CutOff.with(address)).collect());
     }

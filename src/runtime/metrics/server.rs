@@ -38,7 +38,7 @@ const FIRST_CLIENT: usize = 2;
 static ENDPOINTS: ProcessMutex<BTreeMap<Vec<u8>, Endpoint>> = ProcessMutex::new(BTreeMap::new());
 
 struct Endpoint {
-    /// The process with the thread. One that was forked from it has neither that nor its nodes.
+    /// The process that runs the thread. A forked child has neither the thread nor its nodes.
     process: u32,
     shared: Arc<Shared>,
     thread: JoinHandle<()>,
@@ -48,7 +48,7 @@ struct Endpoint {
 struct Shared {
     /// The nodes, by number of their registration.
     sources: Mutex<BTreeMap<u64, StatsSource>>,
-    /// The answer for all who wait for checksums.
+    /// The response for all clients that wait for checksums.
     checksums: Mutex<Option<Vec<u8>>>,
     stop: AtomicBool,
     waker: Waker,
@@ -71,7 +71,8 @@ impl Registration {
         let mut endpoints = ENDPOINTS.lock();
         let text = text.as_bytes().to_vec();
         if endpoints.get(&text).is_some_and(|endpoint| endpoint.process != std::process::id()) {
-            // Not dropped: the handle of the thread means nothing here, or another thread.
+            // Leak the parent's endpoint: in a forked child its thread handle is invalid, or refers to
+            // another thread.
             std::mem::forget(endpoints.remove(&text));
         }
         // A thread that failed has ended, and left the address free.
@@ -107,7 +108,7 @@ impl Drop for Registration {
             sources.is_empty()
         };
         if empty && let Some(endpoint) = endpoints.remove(&self.text) {
-            // Under the lock: else a node that starts now would find the address in use.
+            // End it under the lock: otherwise a node that starts now would find the address in use.
             endpoint.end();
         }
     }
@@ -167,7 +168,7 @@ struct HttpClient {
     request: HttpRequest,
     /// The rest of the response, once there is one.
     answer: Option<VecDeque<u8>>,
-    /// `None` while it waits for checksums.
+    /// The client's deadline; `None` while it waits for checksums.
     until: Option<Time>,
 }
 
@@ -289,7 +290,7 @@ impl MetricsServer {
         }
     }
 
-    /// Begins to compute checksums for all who wait for them, unless that is being done.
+    /// Starts computing checksums for all waiting clients, unless a computation is already running.
     fn compute_checksums(&mut self) {
         if self.computing.is_some() {
             return;
@@ -326,7 +327,7 @@ impl MetricsServer {
     }
 
     fn end_computing(&mut self) {
-        // It catches its panics, and answers with them.
+        // The thread catches its own panics, and turns them into responses.
         let _ended = self.computing.take().map(JoinHandle::join);
     }
 }
@@ -412,7 +413,7 @@ impl HttpClient {
         }
     }
 
-    /// Writes once. Returns whether the client is finished.
+    /// Writes as much as the socket takes. Returns whether the client is finished.
     fn write(&mut self) -> bool {
         let Some(answer) = &mut self.answer else { return false };
         while !answer.is_empty() {

@@ -1,6 +1,7 @@
 //! Disk space for the metrics. It is measured at each request, since other programs fill the disk of an idle node too.
 //!
-//! A file system may hang, and the endpoint's thread must go on answering health checks. So another thread measures.
+//! A file system may hang, and the endpoint's thread must keep answering health checks. So another thread
+//! measures.
 
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;

@@ -1,4 +1,4 @@
-//! Addresses: what the text that a program passes means.
+//! Parses the addresses that a program passes.
 
 use std::fmt;
 use std::io;
@@ -26,11 +26,11 @@ pub enum Place {
 /// An address to bind to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BindAddress {
-    /// A place in the network; port 0 lets the kernel choose.
+    /// A network address; port 0 lets the kernel choose.
     Network(Place),
     /// An abstract Unix socket of this name, or the socket file that stands for it.
     Abstract(Vec<u8>),
-    /// The same, with a name that the system chooses.
+    /// An abstract socket with a name that the system chooses.
     Autobind,
 }
 
@@ -104,8 +104,8 @@ pub fn parse_place(text: &[u8]) -> Result<Place, AddressError> {
     parse_ip(whole).map(Place::Ip)
 }
 
-/// Whether the system may resolve this name. A name's last part is no number: a text that ends with one was
-/// meant as an address.
+/// Whether the system may resolve this name. A name's last part is never a number: a text that ends with one
+/// was meant as an address.
 fn is_host_name(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     let mut labels = text.strip_suffix('.').unwrap_or(text).split('.');

@@ -1,10 +1,11 @@
 //! Admission of connections: clients must not take the file descriptors that the log and other nodes need.
 //!
-//! The system gives a new socket the lowest free descriptor. So its number tells whether it comes from the reserve at
-//! the top, whatever else in the process has the lower ones: the program, its proxies, or further nodes.
+//! The system gives a new socket the lowest free descriptor. So its number shows whether it comes from the
+//! reserve at the top, whatever else in the process has the lower ones: the program, its proxies, or further
+//! nodes.
 //!
-//! A connection beyond the limits is not closed at once, since only its first request tells a client from another
-//! node. It is an overflow connection: it opens no database, and newer ones replace it.
+//! A connection beyond the limits is not closed at once, since only its first request distinguishes a client
+//! from another node. It is an overflow connection: it opens no database, and newer ones replace it.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 
@@ -17,14 +18,15 @@ use crate::platform;
 /// A new connection is beyond the limits.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Overflow {
-    /// The limit, for the client and the log.
+    /// A description of the limit, for the client and the log.
     pub reason: String,
     /// How many such connections may be open.
     pub kept_max: usize,
 }
 
 impl Overflow {
-    /// Judges a new connection of a node that has `open` others. The program may change its limit at any time.
+    /// Checks a new connection against the limits, given `open` other connections. The program may change its
+    /// limit at any time.
     pub fn of(stream: &Stream, open: usize) -> Option<Self> {
         let limit = platform::descriptor_limit();
         Self::at(stream.fd().as_raw_fd().unsigned_abs().into(), limit, open)
@@ -47,7 +49,8 @@ impl Overflow {
     }
 }
 
-/// Whether a new socket shows that the reserve is near. Optional connections then give way, before a needed one is refused.
+/// Whether a new socket's descriptor is close to the reserved range. Optional connections are then closed,
+/// before an essential one has to be refused.
 pub fn is_near_reserve(socket: BorrowedFd<'_>) -> bool {
     is_near_reserve_at(socket.as_raw_fd().unsigned_abs().into(), platform::descriptor_limit())
 }

@@ -23,15 +23,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type ConnectFunction = dyn Fn(&str) -> Result<OwnedFd, i32> + Send + Sync;
 
-/// Connects to an address of the cluster's configuration. The function may block for any time. So it runs on
+/// Connects to an address of the cluster's configuration. The function may block indefinitely. So it runs on
 /// threads of its own, never on the loop thread, and several calls may run at once.
 #[derive(Clone)]
 pub struct Connector(Arc<Shared<ConnectFunction>>);
 
 struct Shared<F: ?Sized> {
-    /// Only then are addresses known to be places in the network.
+    /// Whether this is the default function. Only then are addresses known to be network addresses.
     is_default: bool,
-    /// `None` if calls are known not to wait for each other.
+    /// Orders the calls; `None` if they are known not to wait for each other.
     queue: Option<DialQueue>,
     connect: F,
 }
@@ -60,8 +60,8 @@ impl fmt::Display for ConnectError {
 impl std::error::Error for ConnectError {}
 
 impl Connector {
-    /// A connector that calls `connect`, whose error is the return code of the program's function. That may serve one
-    /// call at a time.
+    /// A connector that calls `connect`, whose error is the return code of the program's function. Dials are
+    /// queued, because that function may serialise its calls.
     pub fn new(connect: impl Fn(&str) -> Result<OwnedFd, i32> + Send + Sync + 'static) -> Self {
         Self(Arc::new(Shared { is_default: false, queue: Some(DialQueue::new()), connect }))
     }
@@ -78,7 +78,7 @@ impl Connector {
             return;
         }
         let places: Vec<_> = addresses.iter().filter_map(|it| parse_place(it).ok()).collect();
-        // All begin before the first is awaited. A failure shows when the address is connected to.
+        // Start all look-ups before waiting for the first. A failure shows when the address is connected to.
         places.iter().for_each(|place| drop(place.resolve_within(Duration::ZERO)));
         places.iter().for_each(|place| drop(place.resolve_within(FIRST_TIMEOUT)));
     }

@@ -1,12 +1,12 @@
-//! Order of the calls of a connect function that may serve one at a time. go-dqlite's holds one lock for the 5 s that it
-//! waits for a silent machine, and a call cannot be taken back once it has begun.
+//! Order of the calls of a connect function that may serve one at a time. go-dqlite's holds one lock for the
+//! 5 s that it waits for a silent machine, and a call cannot be cancelled once it has begun.
 //!
 //! Sans-io: each dial is added, polled until it may begin, and removed.
 //!
-//! - The node's own dials begin at once. Only a peer's redial to a silent address lets commands pass, for a limited time:
+//! - The node's own dials begin at once. Only a peer's redial to a silent address yields to commands, for a limited time:
 //!   it would hold the lock nearly always.
 //! - Commands dial one at a time: first addresses that have answered, then voters and stand-bys, then spares.
-//! - A command's dial that may find silence begins only while no call runs. One to a silent address is refused.
+//! - A command's dial to a possibly silent address begins only while no call runs. One to a silent address is refused.
 //!
 //! So commands put at most one call ahead of the node's.
 
@@ -15,25 +15,26 @@ use std::time::Duration;
 
 use crate::base::{Role, Time};
 
-/// A failure after so long is silence, not a refusal.
+/// If a dial fails after this long, the address counts as silent rather than as refusing connections.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 
-/// A call that takes longer than go-dqlite allows may never return, and holds up no other.
+/// A call that takes longer than go-dqlite allows may never return, and no longer delays other dials.
 const HANGS_AFTER: Duration = Duration::from_secs(6);
 
-/// How long commands get no dial to a voter or stand-by after it was silent.
+/// How long commands' dials to a voter or stand-by are refused after it was silent.
 const REPLICA_PAUSE: Duration = Duration::from_secs(10);
 
-/// The same for all silent spares together, since there may be many.
+/// Like [`REPLICA_PAUSE`], but shared by all silent spares, since there may be many.
 const SPARES_PAUSE: Duration = Duration::from_secs(30);
 
-/// No further dial of a command passes a redial once they have taken so long.
+/// Commands' dials stop overtaking a peer's redial once they have delayed it this long in total.
 const YIELD_MAX: Duration = Duration::from_secs(1);
 
-/// The same once it has waited so long, whatever for.
+/// Commands' dials also stop overtaking a redial once it has waited this long for any reason.
 const REDIAL_WAIT_MAX: Duration = Duration::from_secs(12);
 
-/// A command asks for all members at once. A dial that may find silence waits so long for the more promising ones.
+/// A command asks for all members at once. A dial to a possibly silent address waits this long, so that more
+/// promising dials can arrive and go first.
 const GATHER: Duration = Duration::from_millis(40);
 
 /// Limit for addresses whose last outcome is kept. The oldest is forgotten.
@@ -61,7 +62,7 @@ pub(super) enum Turn {
 /// What the last call has shown of an address, the most promising first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outlook {
-    /// With a connection or a refusal.
+    /// The address accepted or promptly refused the connection.
     Answers,
     Unknown,
     Silent(Time),
@@ -71,7 +72,7 @@ struct Waiting {
     address: String,
     purpose: DialPurpose,
     since: Time,
-    /// The time of the commands' calls that have ended meanwhile.
+    /// Total duration of the commands' calls that ended while this dial waited.
     yielded: Duration,
 }
 
@@ -79,7 +80,7 @@ struct Running {
     id: u64,
     address: String,
     purpose: DialPurpose,
-    /// Its beginning, or the end of the last call that it may have waited for.
+    /// When the call began, or the end of the last call that it may have waited for.
     since: Time,
 }
 
@@ -87,7 +88,7 @@ struct Running {
 pub(super) struct DialOrder {
     last_id: u64,
     waiting: BTreeMap<u64, Waiting>,
-    /// In the order in which they began.
+    /// The running calls, in the order in which they began.
     running: Vec<Running>,
     outcomes: BTreeMap<String, (Time, Outlook)>,
     spares_paused_until: Time,
@@ -125,7 +126,7 @@ impl DialOrder {
             self.running.iter_mut().skip(at).for_each(|later| later.since = now);
             self.record(&call, connected.is_some(), now);
         } else if let Some(address) = connected {
-            // It was only slow.
+            // The call was recorded as hung, but was only slow.
             self.outcomes.remove(address);
         }
     }

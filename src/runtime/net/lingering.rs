@@ -1,8 +1,8 @@
 //! Lingering sockets: an abstract name that the kernel chose stays connectable for a while after its node has stopped.
 //!
-//! With external connections go-dqlite panics if a peer's connection arrives for a node that has stopped. It also cuts
-//! all connections before it stops a node, so each follower waits out its promise. In a program that stops several
-//! nodes, the leader would dial the first of them while the second one waits.
+//! With external connections go-dqlite panics if a peer's connection arrives for a node that has stopped. It
+//! also cuts all connections before it stops a node, so each follower waits out its lease promise. In a
+//! program that stops several nodes, the leader would dial the first of them while the second one waits.
 //!
 //! A socket file does not linger: it would stay behind if the process ended meanwhile.
 
@@ -18,7 +18,8 @@ const LINGER: Duration = Duration::from_secs(10);
 /// The sockets, by abstract name. No connection is accepted on them.
 static SOCKETS: ProcessMutex<Vec<(Vec<u8>, Acceptor)>> = ProcessMutex::new(Vec::new());
 
-/// Closes the socket later if its name is one that the kernel chooses, and else now: another process may want it.
+/// Closes the socket later if its name is one that the kernel chooses, and otherwise immediately: another
+/// process may want it.
 pub fn linger(mut acceptor: Acceptor) {
     let Some(name) = chosen_name(&mut acceptor) else { return };
     SOCKETS.lock().push((name.clone(), acceptor));

@@ -82,7 +82,7 @@ impl Listener {
         net::bind(&fd, address)?;
         let mut listener = Self { socket: BoundSocket::of_ip(fd), reported: text.to_vec() };
         if let (0, Some(bound)) = (address.port(), listener.ip_address()) {
-            // Only `HOST:` and `HOST:0` request that.
+            // Only `HOST:` and `HOST:0` let the kernel choose the port, so the text has a colon.
             listener.reported.truncate(text.iter().rposition(|byte| *byte == b':').unwrap_or(text.len()));
             listener.reported.extend_from_slice(format!(":{}", bound.port()).as_bytes());
         }

@@ -21,11 +21,11 @@ pub struct NodeOptions {
     pub directory: PathBuf,
     /// Time between two heartbeats.
     pub heartbeat: Duration,
-    /// The election timeout; each node draws from one to two times this.
+    /// The election timeout; each node picks a random value between this and twice this.
     pub election_timeout: Duration,
     /// Reported by the DESCRIBE request.
     pub failure_domain: u64,
-    /// When snapshots are taken, and how much log stays.
+    /// When snapshots are taken, and how much log is kept.
     pub snapshots: SnapshotPolicy,
     /// Unit of writes to the log, in bytes.
     pub block_size: u64,
@@ -41,7 +41,7 @@ pub struct NodeOptions {
     pub target_voters: i32,
     /// How many stand-bys role management aims at.
     pub target_standbys: i32,
-    /// Whether an only member takes a cluster identity at its start, not with its second entry.
+    /// Whether a sole member takes a cluster identity at its start, not with its second entry.
     pub founds_cluster: bool,
     /// Runs once the directory is locked and loaded, before any client is served. Its error fails the start.
     pub before_serving: fn(&Self) -> Result<(), String>,

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::base::Time;
 use crate::platform;
 
-/// A monotonic clock with its origin at its own start. It runs on while the machine is suspended: leases and the
-/// staleness of follower reads rely on that.
+/// A monotonic clock with its origin at its own start. It keeps running while the machine is suspended:
+/// leases and the staleness of follower reads rely on that.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(u64);
 

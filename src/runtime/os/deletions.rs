@@ -17,7 +17,7 @@ static CLOSER: Closer = Closer::new();
 
 struct Closer {
     waiting: ProcessMutex<Waiting>,
-    /// The thread has closed all files.
+    /// Notified when the thread has closed all files.
     ended: Condvar,
 }
 
@@ -34,7 +34,7 @@ impl Closer {
         Self { waiting: ProcessMutex::new(waiting), ended: Condvar::new() }
     }
 
-    /// Closes the file on another thread; on this one if the system has no room for a thread.
+    /// Closes the file on another thread; on this one if no thread can be started.
     fn close_aside(&'static self, file: File) {
         let process = std::process::id();
         let mut waiting = self.waiting.lock();

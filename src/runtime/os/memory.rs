@@ -30,7 +30,8 @@ pub fn count_closed_connection(start: impl FnOnce(fn()) -> bool) {
     }
 }
 
-/// Returns memory once few connections close. While many clients come and go, they use it again.
+/// Waits until connections close at a low rate, then returns memory. While many clients come and go, they
+/// reuse it.
 fn after_many_closes() {
     loop {
         let before = CLOSED.load(Ordering::Relaxed);
@@ -45,8 +46,8 @@ fn after_many_closes() {
 }
 
 /// Called by a thread that dropped a large value. If enough pages were freed since the last time, one such
-/// thread returns them to the system. Then it pauses and looks again, for all calls that came meanwhile;
-/// those return at once. A last pass returns what the end of such a burst has freed, however little.
+/// thread returns them to the system. Then it pauses and checks again on behalf of all calls made meanwhile,
+/// which return immediately. A last pass returns what the end of such a burst has freed, however little.
 pub fn after_a_drop() {
     let mut reclaiming_process = RECLAIMING_PROCESS.lock();
     let process = std::process::id();
@@ -70,8 +71,8 @@ pub fn after_a_drop() {
     *reclaiming_process = 0;
 }
 
-/// Memory that is kept for the nodes of this process: free pages, and the reserve. It is returned with the
-/// last of these values.
+/// Memory that is kept for the nodes of this process: free pages, and the reserve. It is returned when the
+/// last `NodeMemory` is dropped.
 #[derive(Debug)]
 pub struct NodeMemory(Option<page_pool::Use>);
 

@@ -1,7 +1,7 @@
 //! Panics that end a thread: they are reported to the node that started it, which then fails as a whole.
 //!
-//! Otherwise the node would wait for that thread's work for ever, and still look healthy. A thread inherits the
-//! receiver of its report from the thread that starts it.
+//! Otherwise the node would wait for that thread's work forever, and still look healthy. A thread inherits
+//! the reporting callback from the thread that starts it.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

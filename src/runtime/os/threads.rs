@@ -18,7 +18,7 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Starts a thread. Names longer than 15 bytes are cut by the system.
 ///
 /// # Errors
-/// The system has no room for another thread.
+/// The system cannot start another thread.
 pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     Builder::new().name(name.to_owned()).spawn(panics::reported(body))
 }
@@ -26,7 +26,7 @@ pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
 /// Starts a thread that runs SQL, with the stack that SQLite needs, whatever the program's threads have.
 ///
 /// # Errors
-/// The system has no room for another thread.
+/// The system cannot start another thread.
 pub fn start_for_sql(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let body = panics::reported(body);
     Builder::new().name(name.to_owned()).stack_size(SQL_STACK_BYTES).spawn(|| {
@@ -49,8 +49,8 @@ pub fn with_full_stack<R: Send>(name: &str, body: impl FnOnce() -> R + Send) -> 
     })
 }
 
-/// Drops a large value on another thread; on this one if the system has no room for a thread. The thread also
-/// returns much freed memory to the system.
+/// Drops a large value on another thread, or on this one if no thread can be started. If much memory was
+/// freed, that thread also returns it to the system.
 pub fn drop_aside(garbage: impl Send + 'static) {
     let body = move || {
         drop(garbage);
@@ -162,7 +162,7 @@ impl Calls {
     }
 }
 
-/// The processors that the process could use when it first asked.
+/// The number of processors available to the process, cached at the first call.
 pub fn processors() -> usize {
     static COUNT: ProcessOnce<usize> = ProcessOnce::empty();
     *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))

@@ -8,12 +8,12 @@
 //!
 //! These rules differ from C:
 //! - The pause before a repeated dial is short at first and never as long as C's.
-//! - The queue is bounded. Entries that find no room count as lost, and consensus sends them again.
+//! - The queue is bounded. Entries that do not fit count as lost, and consensus sends them again.
 //! - A peer that closes its side is noticed before a message is lost on the connection.
 //! - A peer that connects to this node is dialed at once.
 //! - A peer that closes one connection after another, as a proxy does after a failed TLS handshake, counts as
 //!   unreachable.
-//! - A peer that cannot be reached is dialed for half a minute after the last message for it, not for ever.
+//! - A peer that cannot be reached is dialed for half a minute after the last message for it, not forever.
 //!
 //! A peer that closes its side is usually stopping, and soon no server listens at its address. C loses the
 //! next message to it, and dials with the one after. Programs rely on that pause: their connect functions
@@ -43,8 +43,8 @@ mod tests;
 /// Buffers per write.
 const PARTS_PER_WRITE: usize = 256;
 
-/// A message of so few bytes always finds room, and so does any append behind as few: a handshake has a label on
-/// each side of its append.
+/// An append is queued beyond the limit if it, or the queue before it, is at most this large. The second case
+/// is needed because a handshake sends a small label message before and after its append.
 const HEARTBEATS_BYTES: usize = 4096;
 
 /// A connection that the peer closes sooner counts as short-lived.
@@ -57,10 +57,9 @@ pub struct EncodedMessage {
     bytes: usize,
     /// The sender's term when it made the message.
     term: Term,
-    /// Entries or a heartbeat: if it is lost, the leader must know.
+    /// Whether this is an append or a heartbeat, whose loss must be reported to consensus.
     append: bool,
-    /// Valid at this moment only: an order to lead at once. If a peer got it late, that would depose a
-    /// leader.
+    /// Whether this is a TimeoutNow, which must not be delivered late: that would depose a leader.
     is_timeout_now: bool,
     /// The append itself, if a peer that takes page deltas would get it in that form.
     for_deltas: Option<AppendEntries>,
@@ -155,7 +154,7 @@ pub struct Channel {
     pause: Duration,
     /// The last connection was short-lived, so a written message does not show that the next one works.
     was_short_lived: bool,
-    /// Since when dials fail without a new message.
+    /// When dials began to fail. Each new message resets this.
     unreachable_since: Option<Time>,
     queue: VecDeque<EncodedMessage>,
     /// The newest term of all messages.
@@ -227,7 +226,7 @@ impl Channel {
         self.waiting = self.waiting.saturating_add(message.bytes);
         self.queue.push_back(message);
         if self.queue.len() > PEER_QUEUE_MESSAGES_MAX {
-            // Drops the oldest message of which no byte is written: newer ones say more.
+            // Drops the oldest message of which no byte is written: newer ones supersede it.
             self.drop_at(usize::from(self.begun));
         }
         let dials = match self.state {
@@ -329,7 +328,8 @@ impl Channel {
         }
     }
 
-    /// Gives the first message page deltas, if the peer takes them and no byte of the message is written.
+    /// Re-encodes the first message with page deltas, if the peer accepts them and no byte of the message is
+    /// written.
     fn encode_deltas(&mut self) {
         if let State::Open { deltas: Some(encoder), .. } = &mut self.state
             && let Some(message) = self.queue.front_mut()
@@ -464,7 +464,7 @@ impl Channel {
     }
 
     fn lose(&mut self, message: &EncodedMessage) {
-        // One report is enough for all of them.
+        // One report is enough for all lost appends.
         if message.append && !self.actions.contains(&Action::Lost) {
             self.actions.push_back(Action::Lost);
         }

@@ -1,4 +1,4 @@
-//! Dials to peers: one thread each, since the program's connect function may block for any time.
+//! Dials to peers: one thread each, since the program's connect function may block indefinitely.
 
 use std::io::{self, Write};
 use std::net::TcpStream;
@@ -30,7 +30,7 @@ pub struct Dials {
     /// What the first bytes of a connection say: id and address of this node, and the identity of its cluster.
     own: (NodeId, Arc<str>),
     identity: Arc<Mutex<Option<ClusterIdentity>>>,
-    /// Whether they offer this library's extensions behind the identity.
+    /// Whether the opening bytes offer this library's extensions after the identity.
     offers: bool,
     calls: Calls,
     spare: SpareThreads,
@@ -43,7 +43,7 @@ impl Dials {
         Self { connector, own: (id, address.into()), identity, offers: true, calls, spare }
     }
 
-    /// The same dials, which go on at the thread limit: an election needs new connections.
+    /// Adds spare threads, so that dials still work at the thread limit: an election needs new connections.
     ///
     /// # Errors
     /// The system cannot start another thread.
@@ -51,14 +51,14 @@ impl Dials {
         Ok(Self { spare: SpareThreads::start(SPARE_THREADS)?, ..self })
     }
 
-    /// The same dials, in the cluster with this identity.
+    /// Sets the cluster identity that new connections announce.
     #[must_use]
     pub fn of(self, identity: Option<&ClusterIdentity>) -> Self {
         self.set_identity(identity.cloned());
         self
     }
 
-    /// The same dials, for connections on which no answer is read.
+    /// A clone that offers no extensions, for connections on which no answer is read.
     pub fn without_offer(&self) -> Self {
         Self { offers: false, ..self.clone() }
     }
@@ -68,7 +68,7 @@ impl Dials {
         lock(&self.identity).clone()
     }
 
-    /// Sets it, for all clones.
+    /// Sets the identity for all clones.
     pub fn set_identity(&self, identity: Option<ClusterIdentity>) {
         *lock(&self.identity) = identity;
     }
@@ -78,7 +78,7 @@ impl Dials {
     /// wait for others.
     ///
     /// # Errors
-    /// There is no room for another thread, or the node stops.
+    /// No thread can be started, too many dials are running, or the node is stopping.
     pub fn start(
         &self,
         (to, address): (NodeId, String),
@@ -107,7 +107,7 @@ impl Dials {
     }
 
     fn open(&self, socket: OwnedFd, to: NodeId) -> io::Result<OwnedFd> {
-        // The calls are the same for sockets of other families.
+        // `TcpStream` also works for sockets of other families, since the system calls are the same.
         let mut stream = TcpStream::from(socket);
         stream.set_nonblocking(false)?;
         stream.set_write_timeout(Some(OPENING_TIMEOUT))?;
@@ -117,7 +117,7 @@ impl Dials {
         let offers = self.offers && known.is_some();
         let connect = with_receiver(known.unwrap_or(plain), to);
         let connect = if offers { with_offer(connect) } else { connect };
-        // Two writes, as from C.
+        // Use two writes, as the C library does.
         write_without_sigpipe(&mut stream, &word)?;
         write_without_sigpipe(&mut stream, &connect)?;
         stream.set_nonblocking(true)?;

@@ -10,18 +10,19 @@ use crate::pages::{Database, Import, Page, StoredPage, Version, View};
 use crate::storage::loader::LoadedSnapshot;
 use crate::storage::page_file::PageFile;
 
-/// Pages for a page table between two syncs, 32 MiB. The log is on the same disk, and would wait behind one sync of
-/// gigabytes.
+/// Number of pages written between two syncs while building a page table: 32 MiB. The log is on the same
+/// disk, and would wait behind one sync of gigabytes.
 const UNSYNCED_PAGES: u64 = 8192;
 
-/// See the module's description.
+/// Stores the pages of a snapshot as they are decoded.
 #[derive(Debug)]
 pub struct SnapshotPages<'a> {
     import: Option<Import>,
     /// The file, if it is to be synced from time to time.
     synced: Option<&'a PageFile>,
     count: Cell<u64>,
-    /// Bytes that may stay in memory since the file has no room for them; `None` once a page was refused.
+    /// Bytes that may stay in memory since the file has no disk space for them; `None` once a page was
+    /// refused.
     spare: Cell<Option<u64>>,
 }
 
@@ -32,7 +33,8 @@ impl<'a> SnapshotPages<'a> {
         Self { import, synced: None, count: Cell::new(0), spare: Cell::new(Some(0)) }
     }
 
-    /// For a start, which serves readers also on a full disk: there pages stay in memory, a little beyond the budget.
+    /// For loading at a start. A node serves readers even on a full disk, so pages may then stay in memory,
+    /// slightly beyond the budget.
     pub fn for_start(file: Option<&PageFile>) -> Self {
         let spare = file.map_or(0, |file| file.store().overflow_bytes_max());
         Self { spare: Cell::new(Some(spare)), ..Self::new(file) }
@@ -43,7 +45,7 @@ impl<'a> SnapshotPages<'a> {
         self.spare.get().is_none()
     }
 
-    /// For pages that a page table will name.
+    /// For pages that a page table will refer to.
     pub fn for_table(file: &'a PageFile) -> Self {
         Self { synced: Some(file), ..Self::new(Some(file)) }
     }
@@ -109,7 +111,7 @@ impl<'a> SnapshotPages<'a> {
         found.iter().map(database).collect::<Result<Vec<_>, _>>().inspect(|databases| self.attach(databases))
     }
 
-    /// Lets databases that were made of these pages read them.
+    /// Attaches databases that were built from these pages to the page store, so that they can read them.
     pub fn attach(&self, databases: &[Arc<Database>]) {
         if let Some(import) = &self.import {
             databases.iter().for_each(|database| import.attach(database));

@@ -32,13 +32,13 @@ pub struct IntakeJob {
     pub header: SnapshotHeader,
     /// Number of bytes after the header.
     pub data_bytes: u64,
-    /// A page table needs `page_file`.
+    /// The form in which to store it. A page table needs `page_file`.
     pub form: SnapshotForm,
     /// Whether the file is to be compressed.
     pub compress: bool,
     /// Takes the pages, if there is a memory budget.
     pub page_file: Option<Arc<PageFile>>,
-    /// Shared by all jobs of a node.
+    /// The databases that arrived damaged last time, shared by all jobs of a node.
     pub damage: ReceivedDamage,
 }
 
@@ -46,7 +46,7 @@ pub struct IntakeJob {
 #[derive(Debug)]
 pub struct Arrived {
     pub files: FinishedSnapshot,
-    /// The databases in these files. Where they are not installed, freeing them delays nobody.
+    /// The databases in these files. If they are not installed, another thread frees them.
     pub databases: DroppedAside<Vec<Arc<Database>>>,
 }
 
@@ -61,18 +61,18 @@ pub struct SnapshotReceiver {
 #[derive(Debug, Default)]
 struct QueuedBytes {
     waiting: AtomicUsize,
-    /// The event loop waits for room.
+    /// The event loop waits for the queue to drain.
     paused: AtomicBool,
     /// The snapshot is not needed any more.
     cancelled: AtomicBool,
 }
 
 impl SnapshotReceiver {
-    /// Starts the thread. It calls `wake` when there is room again after [`SnapshotReceiver::is_full`] was
+    /// Starts the thread. It calls `wake` when the queue has drained after [`SnapshotReceiver::is_full`] was
     /// true, and `report` at its end.
     ///
     /// # Errors
-    /// The system has no room for another thread.
+    /// The system cannot start another thread.
     pub fn start<D: Disk + Send + 'static>(
         spare: &SpareThreads,
         disk: D,
@@ -96,7 +96,8 @@ impl SnapshotReceiver {
     pub fn push(&self, chunk: Vec<u8>) {
         self.queued.waiting.fetch_add(chunk.len(), Ordering::SeqCst);
         if self.chunks.send(chunk).is_err() {
-            // The thread has failed and reports that itself. Further bytes are dropped, and take no room.
+            // The thread has failed and reports that itself. Further bytes are dropped, and do not count as
+            // queued.
             self.queued.waiting.store(0, Ordering::SeqCst);
         }
     }
@@ -112,7 +113,7 @@ impl SnapshotReceiver {
             return false;
         }
         self.queued.paused.store(true, Ordering::SeqCst);
-        // The thread may have made room before it saw `paused`: then no wake-up would come.
+        // The thread may have drained the queue before it saw `paused`: then no wake-up would come.
         let full = self.queued.waiting.load(Ordering::SeqCst) > INTAKE_BYTES_MAX / 2;
         if !full {
             self.queued.paused.store(false, Ordering::SeqCst);
@@ -129,7 +130,8 @@ fn receive<D: Disk>(
 ) -> Result<Arrived, String> {
     let file = job.page_file.as_deref();
     let len = job.data_bytes;
-    // A node that applies nothing does not measure: the disk may have been short of space long ago.
+    // Measure the free space now. A node that applies no entries does not measure it, so `job.form` may
+    // reflect a shortage of long ago.
     let is_short = disk.free_bytes().is_ok_and(|free| free / 2 < len);
     let (files, databases) = if let Some(file) = file
         && job.form == SnapshotForm::Table
@@ -189,7 +191,8 @@ impl<W: Fn()> Read for Arriving<W> {
 
 impl<W: Fn()> Drop for Arriving<W> {
     fn drop(&mut self) {
-        // The thread has stopped reading: an event loop that waits for room must not wait for ever.
+        // The thread has stopped reading: an event loop that waits for the queue to drain must not wait for
+        // ever.
         self.queued.waiting.store(0, Ordering::SeqCst);
         if self.queued.paused.swap(false, Ordering::SeqCst) {
             (self.wake)();

@@ -1,4 +1,4 @@
-//! Replay beside the node: the databases as the files of the directory have them, whatever is in memory.
+//! Rebuilds the databases from the files of the data directory, independently of the node's state in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ use crate::storage::page_file::PageFile;
 /// not deleted then. `store` takes their pages.
 ///
 /// # Errors
-/// An entry cannot be read or applied, the store has no room, or this was `cancelled`.
+/// An entry cannot be read or applied, the store is out of disk space, or this was `cancelled`.
 pub fn replay<D: Disk>(
     disk: &mut D,
     snapshot: Vec<Arc<Database>>,

@@ -31,7 +31,7 @@ pub struct TransferJob {
     pub wanted: (Term, Index),
     /// The checksum of the snapshot that the node started from, if its files have none.
     pub loaded_checksum: Option<u32>,
-    /// Has the pages of page tables, if there is a memory budget.
+    /// Stores the pages to which page tables refer, if there is a memory budget.
     pub page_file: Option<Arc<PageFile>>,
 }
 
@@ -102,7 +102,7 @@ pub fn run<D: Disk + Clone>(
     patience: Duration,
     written: impl FnOnce(u64),
 ) -> Result<(), TransferError> {
-    // The calls are the same for sockets of other families.
+    // `TcpStream` also works for sockets of other families, since the system calls are the same.
     let mut socket = TcpStream::from(socket);
     let sent = send(disk, job, &mut socket, end, patience);
     let closed = sent.and_then(|bytes| {
@@ -159,10 +159,11 @@ fn send<D: Disk + Clone>(
         };
         format!("after {sent} of {bytes} bytes: {why}")
     };
-    // A connect function may have set less, which also ends the connection of a peer that waits for its disk. Sockets
-    // of other families have no such timeout.
+    // A connect function may have set a shorter timeout, which would also end the connection of a peer that
+    // waits for its disk. Sockets of other families have no such timeout.
     let _ = set_ack_timeout(socket.as_fd(), patience);
-    // Nothing is sent while the peer checks the snapshot: else the end of its machine would go unnoticed.
+    // Nothing is sent while the peer checks the snapshot, so without keep-alives a crash of its machine would
+    // go unnoticed.
     let _ = keep_alive(socket.as_fd());
     let prepared = socket.set_nonblocking(false).and_then(|()| socket.set_write_timeout(Some(patience)));
     prepared.and_then(|()| end.watch(socket)).map_err(|error| failed(0, error))?;
@@ -173,7 +174,7 @@ fn send<D: Disk + Clone>(
             return Err(failed(sent, error).into());
         }
         chunk.resize(CHUNK_BYTES, 0);
-        // Another page table of the same entry would name the same damaged page.
+        // A new snapshot does not help with a page table: it would refer to the same damaged page.
         let unreadable = !source.is_table();
         let len =
             source.read(&mut chunk).map_err(|error| TransferError { text: error.to_string(), unreadable })?;
@@ -188,8 +189,9 @@ fn send<D: Disk + Clone>(
     }
 }
 
-/// Reads what was not sent. A peer that decodes while it receives hangs up on damage before the checksum shows it here,
-/// and would get the same file for ever. The pages of a table are verified before they are sent.
+/// Reads the unsent rest, to verify the checksum. A peer that decodes while it receives hangs up on damage
+/// before the checksum shows it here, and would get the same file forever. The pages of a table are verified
+/// before they are sent.
 fn verify_rest<D: Disk + Clone>(
     source: &mut SnapshotSource<D>,
     end: &TransferEnd,

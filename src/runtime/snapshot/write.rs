@@ -117,7 +117,7 @@ impl<D: Disk> SnapshotWriter<'_, D> {
             Err(text) if self.is_damaged => text,
             written => return written,
         };
-        // One damaged page must not let the log grow for ever.
+        // One damaged page must not let the log grow forever.
         let index = self.header.meta.index;
         log::warn!("the snapshot at {index} is made without reading the page file: {text}");
         match rebuild(self.disk, file, index, self.cancelled)? {

@@ -49,7 +49,8 @@ impl SqlConn {
         Ok(new)
     }
 
-    /// Outdates all statements and SQLite's schema, if the database has another schema and the next statement `needs` it.
+    /// Invalidates all statements and SQLite's schema, if the database has another schema and the next
+    /// statement `needs` it.
     fn follow_schema(&mut self, needs: impl FnOnce(&Self) -> bool) -> Result<(), SqlError> {
         if self.schema_changes.take_check(|| self.conn.in_transaction()) {
             self.control.forget_schema();
@@ -60,13 +61,15 @@ impl SqlConn {
         }
         self.conn.outdate_statements();
         match self.control.track_schema(|| self.conn.compare_cookies()) {
-            // A malformed schema still lets its repair compile; other statements get this error again.
+            // Ignore a malformed schema, so that a statement that repairs it can compile. Other statements
+            // get this error again.
             Err(error) if error.primary() == codes::CORRUPT => Ok(()),
             outcome => outcome,
         }
     }
 
-    /// Makes SQLite forget a schema whose cookie may stand for another one now. A pinned version keeps its own.
+    /// Makes SQLite forget a schema whose cookie may have been reused for another schema. A pinned version
+    /// keeps its own.
     pub(super) fn leave_old_schema(&mut self) -> Result<(), SqlError> {
         let epoch = self.control.database().schema_epoch();
         if (epoch == self.schema_epoch && !self.schema_changes.needs_reload())

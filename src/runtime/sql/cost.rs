@@ -14,13 +14,13 @@ use crate::engine::class::StatementClass;
 /// Statements with a longer average go to an SQL thread.
 pub const SHORT: Duration = Duration::from_micros(200);
 
-/// So many clients may try a new query on the loop thread at once. If it is long, each of them takes a thread.
+/// This many clients may try a new query on the loop thread at once. If it is long, each of them takes a thread.
 const TRIALS_MAX: u32 = 2;
 
-/// Passing a query to another thread costs the loop thread a good part of this.
+/// Cheaper queries stay on the loop thread: passing one to another thread costs a large part of this time.
 const SHARED_MIN: Duration = Duration::from_micros(25);
 
-/// The loop thread keeps so many waiting statements to itself.
+/// Short queries go to other threads only once this many statements wait for the loop thread.
 const BACKLOG_MAX: usize = 8;
 
 /// Expected cost of a statement.
@@ -68,7 +68,7 @@ struct Cost {
     /// Number of runs in a row in which the event loop was taken over.
     taken_over: u32,
     is_large: bool,
-    /// The runs that have begun, until the first one ends.
+    /// Number of runs that have begun; `None` once the first has ended.
     trials: Option<u32>,
 }
 
@@ -105,7 +105,7 @@ impl StatementCosts {
     fn entry(&mut self, text: StatementClass) -> &mut Cost {
         let key = text.fingerprint.exact();
         if self.known.len() >= limits::STATEMENT_COSTS_MAX && !self.known.contains_key(&key) {
-            // Long statements are measured again.
+            // Forget all costs. Long statements will be measured again.
             self.known.clear();
         }
         self.known.entry(key).or_insert(Cost { trials: Some(0), ..Cost::default() })
@@ -127,7 +127,7 @@ impl StatementCosts {
         (cost >= SHARED_MIN).then_some(LongRead { is_large: false, cost: Some(cost) })
     }
 
-    /// The client's request ended or paused, with so many more bytes of rows.
+    /// The client's request ended or paused, with this many more bytes of rows.
     pub fn handle_ran(&mut self, conn: ConnectionId, spent: Elapsed, rows_bytes: usize) {
         let Some((text, sent)) = self.running.get_mut(&conn) else { return };
         *sent = sent.saturating_add(rows_bytes);

@@ -1,8 +1,8 @@
 //! A group of SQL threads with one queue, and when it grows.
 //!
-//! A thread starts for waiting work if a processor is free for the group, also because its threads wait for the disk. Or
-//! no statement has finished for longer than this group's statements take, so that they may never end. Or the work has
-//! waited for too long. Idle threads end.
+//! A new thread starts for waiting work in three cases. A processor is free for the group, possibly because
+//! its threads wait for the disk. No statement has finished for longer than this group's statements usually
+//! take, so the running ones may never end. Or the work has waited too long. Idle threads exit.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use super::yielding::{self, WriteActivity};
 use crate::base::Time;
 use crate::runtime::os::threads;
 
-/// How often the threads are looked at while work waits.
+/// Interval at which the group checks whether waiting work needs another thread.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Statements take longer on shared processors. The patience grows with that, up to this factor.
+/// Statements take longer on shared processors. [`Rules::patience`] grows with that, up to this factor.
 const SLOWDOWN_MAX: u32 = 4;
 
 /// Work gets a thread after waiting for this long, or at most twice that. Costs are only estimates: a statement may be
@@ -61,7 +61,7 @@ pub(super) struct ThreadGroup {
     refused: bool,
 }
 
-/// The next look at waiting work.
+/// The next check of waiting work.
 #[derive(Clone, Copy)]
 struct Check {
     at: Time,
@@ -84,9 +84,9 @@ pub(super) struct Rules {
     pub name: &'static str,
     /// Up to this number, threads start as soon as there is work for them.
     pub usual: usize,
-    /// This number of threads stays without work.
+    /// Number of threads that are kept while idle.
     pub kept: usize,
-    /// With this number of threads, work waits for a statement to end.
+    /// Maximum number of threads. At this limit, work waits for a statement to end.
     pub most: usize,
     /// A statement with a processor of its own is expected to end within this time.
     pub patience: Duration,
@@ -112,7 +112,7 @@ impl ThreadGroup {
     pub(super) fn new(rules: Rules, report: Report) -> Self {
         let (work, receiver) = unbounded();
         Self {
-            // A 32-bit process may see more processors than it has addresses for stacks.
+            // A 32-bit process may see more processors than it has address space for stacks.
             rules: Rules { usual: rules.usual.min(rules.most), ..rules },
             work,
             shared: Arc::default(),
@@ -233,7 +233,7 @@ fn serve(work: &Receiver<Queued>, report: &dyn Fn(SqlDone), shared: &Shared, kep
                     return;
                 }
                 if leave {
-                    // Work came in this moment, and counts on this thread.
+                    // Work has just arrived, and its submitter may have counted this thread, so keep running.
                     shared.threads.fetch_add(1, Ordering::AcqRel);
                 }
             }
@@ -276,7 +276,7 @@ mod tests {
         let patience = Duration::from_millis(256);
         let rules = Rules { name: "dqlite-read", usual: 1, kept: 0, most: 8, patience };
         let mut group = ThreadGroup::new(rules, Arc::new(|_| {}));
-        // As if so many endless statements had been submitted.
+        // As if this many endless statements had been submitted.
         group.submitted = 9;
         let backlog = Backlog { at: Time(0), submitted: 1 };
         group.check = Some(Check { at: Time(0), finished: 0, stalled_since: Time(0), backlog });

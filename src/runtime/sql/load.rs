@@ -1,7 +1,7 @@
 //! Load: replaces all pages of a database in one transaction.
 //!
-//! Clients that may not write pages may load, so the structure of the file is checked here. That leaves them no more
-//! than `writable_schema` does, which is why defensive mode refuses both.
+//! Clients that may not write pages may load, so the structure of the file is checked here. That gives them
+//! no more power than `writable_schema` does, which is why defensive mode refuses both.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::vfs::ClientFile;
 /// The largest file that fits a request beside its other fields. It also ends before the page that SQLite locks.
 const FILE_BYTES_MAX: u64 = CLIENT_REQUEST_BYTES_MAX - (1 << 20);
 
-/// Runs the request in the transaction that `file` has begun, and ends that.
+/// Runs the request in the transaction that `file` has begun, and ends the transaction.
 pub(super) fn load(file: &mut ClientFile, request: LoadRequest, defensive: bool) -> Result<Reply, Failure> {
     let loaded = replace(file, request, defensive);
     file.end();
@@ -46,7 +46,8 @@ fn replace(file: &mut ClientFile, request: LoadRequest, defensive: bool) -> Resu
     let Some(mut images) = request.file else { return Ok(()) };
     let n_pages = check(&images, &old).map_err(load::invalid)?;
     header::set_page_count(&mut images, n_pages);
-    // The file's own cookie may be one under which an open connection knows the old schema.
+    // Use a new cookie: the file's own may equal the one under which an open connection has cached the old
+    // schema.
     header::set_schema_cookie(&mut images, old.schema_cookie().wrapping_add(1));
     drop(old);
     let numbers: Vec<_> = (1..=n_pages).map(PageNo).collect();

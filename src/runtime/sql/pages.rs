@@ -58,7 +58,7 @@ impl SqlConn {
                     Err(error) => return without_lock(error, request),
                 }
                 let known = if access == Access::Upgrade { file.current() } else { known };
-                // The client does not end what has not begun.
+                // End the transaction on failure: the client considers it not begun, so it will not end it.
                 begun(file, known, images_max, deltas).inspect_err(|_| file.end())
             }
             PagesRequest::Load(load) => {
@@ -80,7 +80,8 @@ impl SqlConn {
                     .and_then(|()| read(file, &[]))
             }
             PagesRequest::End => {
-                // The client may tell what it found in this version: that it had nothing to change, for example.
+                // The reply waits for this version, since the client may report what it found there: for
+                // example, that it had nothing to change.
                 self.read = file.current().map(|(_, seq)| seq);
                 file.end();
                 Ok(Reply::Empty)
@@ -103,7 +104,7 @@ impl SqlConn {
     }
 }
 
-/// How a request goes on that did not get the write lock.
+/// The next step of a request that did not get the write lock.
 fn without_lock(error: WriteLockError, request: PagesRequest) -> Turn {
     match error {
         WriteLockError::Busy => Turn::NeedsLock(Job::Pages(request)),
@@ -143,7 +144,7 @@ fn begun(
     let version = file.version().ok_or_else(no_version)?;
     let database = file.control().database();
     let known = known.filter(|(instance, _)| *instance == database.instance());
-    // The first query starts the record of changes.
+    // Ask even if the client knows no version: the first call makes the database record its changes.
     let from = known.map_or(version.seq(), |(_, seq)| seq);
     let changed = database.changed_between(from, version.seq());
     let changed = if known.is_some() { changed } else { None };

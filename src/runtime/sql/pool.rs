@@ -1,7 +1,8 @@
 //! SQL threads: a connection moves to one of them with its request, and back with the result.
 //!
-//! Long reads have threads of their own, so that no write is queued behind them, and those with large results yield to
-//! commits. Reads of similar cost share a queue, so that short ones pass long ones without a thread for each client.
+//! Long reads have threads of their own, so that no write is queued behind them, and those with large results
+//! yield to commits. Reads of similar cost share a queue, so that short ones overtake long ones without a
+//! thread for each client.
 //!
 //! All threads keep the priority of the program: with a lower one, reads would starve beside the program's busy threads,
 //! and sandboxes forbid the system call.
@@ -26,8 +27,9 @@ use crate::runtime::os::{memory, threads};
 use crate::session::Access;
 use crate::sqlite::{ConnOptions, SqlError};
 
-/// The patience of each group of readers, in microseconds. The first is for reads of unknown cost. Each other one takes
-/// those that cost at most its patience, and the last one all that are left.
+/// The expected maximum duration of a statement in each group of readers, in microseconds. The first is for
+/// reads of unknown cost. Each other one takes those that cost at most its patience, and the last one all
+/// that are left.
 const READERS_MICROS: [u64; 6] = [16_000, 200, 2_000, 16_000, 128_000, 256_000];
 
 /// Work on a connection.
@@ -105,7 +107,7 @@ impl SqlPool {
     /// has just used up its time slice should not hold the event loop.
     ///
     /// # Errors
-    /// The system has no room for the first threads.
+    /// The system cannot start the first threads.
     pub fn start(
         threads: usize,
         clock: Clock,
@@ -131,7 +133,7 @@ impl SqlPool {
             };
             ThreadGroup::new(rules, Arc::clone(&post))
         });
-        // Started now: later the system may refuse a thread, and the work would wait for ever.
+        // Started now: later the system may refuse a thread, and the work would wait forever.
         for _ in 0..threads {
             normal.add_thread()?;
         }
@@ -187,8 +189,8 @@ thread_local! {
     static TO_MEASURE: Cell<u32> = const { Cell::new(MEASURED) };
 }
 
-/// Measures a statement. Reading the processor time costs as much as a part of a small statement. So it is
-/// done only while some statements take long by the clock.
+/// Measures a statement. Reading the processor time is a noticeable part of the cost of a small statement. So
+/// it is done only while some statements take long in elapsed time.
 struct Stopwatch {
     clock: Clock,
     cpu: Option<Duration>,

@@ -12,7 +12,7 @@ use crate::pages::View;
 use crate::session::Reply;
 use crate::sqlite::{Step, StmtId, ValueRef, threads};
 
-/// Most bytes at the end of a message.
+/// Maximum size of the trailer of a message.
 const ROWS_END_BYTES: usize = 64;
 
 /// The statement of a query, and whether it stays prepared after the query.
@@ -134,7 +134,7 @@ impl SqlConn {
                     return self.stop_rows(&rows, failure::NO_MEMORY);
                 }
                 if rows.hold && rows.messages.len() > limits::HELD_ROWS_BYTES_MAX {
-                    // More rows than may be kept until the statement is done: so it must not finish.
+                    // The rows exceed the limit for buffering, so abort the statement before it commits.
                     return self.stop_rows(&rows, failure::TOO_BIG);
                 }
                 if !rows.hold && rows.messages.len() >= limits::ROWS_BATCH_BYTES {
@@ -177,7 +177,7 @@ impl SqlConn {
                 _ => rows.writer.push(cell),
             }
         }
-        // After its end, a statement that writes cannot fail any more.
+        // Reserve the memory for the last message now: once a writing statement has ended, it must not fail.
         let last = rows.writer.message_bytes().saturating_add(ROWS_END_BYTES);
         if !has_room_for_names(rows.writer.names_bytes()) {
             return Err(failure::NO_MEMORY);
@@ -215,8 +215,8 @@ impl SqlConn {
     }
 }
 
-/// Whether a message has room for column names. Each message repeats them. They are usually short, but an
-/// expression without a name is its own.
+/// Whether there is enough memory for the column names, which each message repeats. They are usually short,
+/// but an expression without an alias has its whole text as its name.
 fn has_room_for_names(bytes: usize) -> bool {
     bytes < memory::LARGE_BYTES || memory::has_room(bytes.saturating_mul(4))
 }

@@ -1,7 +1,8 @@
 //! What a transaction has read before its first write, so that `refresh` can check it on a newer version.
 //!
-//! Each read keeps the pages that it touched and, where it can run again, its text, parameters and rows. Beyond the
-//! limits, or after a statement that neither can vouch for, nothing is kept: the transaction is refused if it is overtaken.
+//! Each read keeps the pages that it touched and, where it can run again, its text, parameters and rows.
+//! Beyond the limits, or after a statement that can be checked in neither way, nothing is kept: the
+//! transaction is refused if it is overtaken.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -83,7 +84,7 @@ impl Query {
 #[derive(Debug)]
 pub(super) struct Read {
     pub(super) pages: ReadSet,
-    /// `None`: it cannot run again.
+    /// The query and its result; `None` if it cannot be run again.
     pub(super) query: Option<Query>,
 }
 
@@ -92,14 +93,14 @@ pub(super) struct Read {
 struct Running {
     id: StmtId,
     query: Option<Query>,
-    /// The connection's calls of the progress handler before it began.
+    /// How often the connection had called the progress handler before the statement began.
     progress: u64,
 }
 
 /// The reads of one transaction.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// The statement that began the transaction, and all since that set, release or go back to a savepoint.
+    /// The statement that began the transaction, and all since that set, release or roll back to a savepoint.
     boundaries: Vec<Vec<u8>>,
     finished: Vec<Read>,
     running: Option<Running>,
@@ -111,7 +112,7 @@ impl Reads {
     /// Whether a statement with this text leaves the reads of its transaction checkable.
     pub(super) fn allows(sql: &[u8]) -> bool {
         let mut tokens = Tokens::new(sql);
-        // The name may follow that of a database.
+        // The PRAGMA's name may have a schema prefix.
         !tokens.accept(&["PRAGMA"]) || !tokens.take(3).any(|name| name.unquoted().is(UNCHECKED_PRAGMAS))
     }
 
@@ -144,7 +145,8 @@ impl Reads {
     /// A statement that only reads is about to run.
     pub(super) fn begin_statement(&mut self, conn: &Conn, id: StmtId, params: &OwnedParams) {
         let sql = conn.text(id);
-        // Others, such as a PRAGMA or ATTACH, may change the connection.
+        // Only queries are run again. Other statements, such as a PRAGMA or ATTACH, may change the
+        // connection.
         let repeats = self.bytes + sql.len() + params.encoded().len() <= REFRESH_BYTES_MAX
             && Tokens::new(sql).accept(&["SELECT", "VALUES", "WITH"]);
         let query =

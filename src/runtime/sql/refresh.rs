@@ -1,12 +1,13 @@
-//! Read refresh: a transaction that was overtaken between its first read and its first write moves to the newest
-//! version, if its reads hold there. It is then as if the transaction had begun on that version.
+//! Read refresh: a transaction that was overtaken by another commit between its first read and its first
+//! write moves to the newest version, if its reads hold there. It is then as if the transaction had begun on
+//! that version.
 //!
 //! A read holds if none of its pages has changed, or if it returns the same rows again. The schema must be the same.
 //! That also covers DDL without effect, such as CREATE TABLE IF NOT EXISTS, which reads nothing else.
 //!
-//! SQLite cannot change a transaction's version, so the transaction is rolled back and begun again with its savepoints.
-//! That would undo writes to temporary tables: a transaction with such writes is not refreshed. After a conflict the
-//! transaction moves back, since its client may go on reading.
+//! SQLite cannot change a transaction's version, so the transaction is rolled back and begun again with its
+//! savepoints. That would undo writes to temporary tables: a transaction with such writes is not refreshed.
+//! After a conflict the transaction moves back, since its client may continue reading.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -24,9 +25,10 @@ use crate::runtime::os::clock::thread_cpu;
 use crate::sqlite::{HostFunctions, SqlError, Step, StmtId, codes};
 
 thread_local! {
-    /// The processor time of this thread at which the reads that it runs again are stopped.
+    /// The processor time of this thread at which repeated reads are interrupted.
     static DEADLINE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    /// The processor time for those reads. Tests raise it, since a virtual machine's pauses may count as such time.
+    /// The limit on processor time for repeated reads. Tests raise it, since a virtual machine's pauses may
+    /// count as such time.
     pub(super) static CPU_MAX: Cell<Duration> = const { Cell::new(REFRESH_CPU_MAX) };
 }
 
@@ -43,7 +45,7 @@ pub(super) struct Refresh {
     observes: bool,
     observed: Option<Observation>,
     has_moved: bool,
-    /// Listed at the first need; `Some(None)` if SQLite cannot.
+    /// The host's SQL functions, listed on first use; `Some(None)` if SQLite cannot list them.
     host_functions: Option<Option<HostFunctions>>,
 }
 
@@ -90,7 +92,7 @@ impl SqlConn {
         }
     }
 
-    /// A client's statement did not compile. The error may tell what the pinned schema lacks.
+    /// A client's statement did not compile. The error may reveal what the pinned schema lacks.
     pub(super) fn record_not_compiled(&mut self) {
         if let Some(reads) = &mut self.refresh.reads
             && self.control.pinned_seq().is_some()
@@ -218,7 +220,7 @@ impl SqlConn {
                 && reads.get_mut(*at).zip(listed.as_ref()).is_some_and(|(read, host)| self.repeat(read, host))
         });
         self.conn.limit_progress_calls(None);
-        // An interrupt may have kept SQLite from listing them.
+        // An interrupt may have kept SQLite from listing the host's functions.
         let is_lasting = !self.conn.is_interrupted() && listed.as_ref().is_none_or(HostFunctions::is_lasting);
         self.refresh.host_functions = is_lasting.then_some(listed);
         holds
@@ -234,7 +236,7 @@ impl SqlConn {
             fits = found.count <= rows.count
                 && self.conn.step(id).is_ok_and(|step| found.push(&self.conn, id, step, rows.bytes()));
         }
-        // The transaction may be overtaken once more before it has the lock.
+        // Record the pages again: the transaction may be overtaken once more before it gets the lock.
         read.pages = self.control.end_read_set().unwrap_or_default();
         if self.conn.reads_header(id) {
             read.pages.mark_incomplete();

@@ -13,7 +13,7 @@ enum Replicated {
     PartlyUndone,
 }
 
-/// See the module's description.
+/// Tracks a connection's schema changes, to decide when SQLite must check or reload its schema.
 #[derive(Debug, Default)]
 pub(super) struct SchemaChanges {
     replicated: Replicated,

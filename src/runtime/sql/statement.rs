@@ -262,8 +262,8 @@ impl SqlConn {
         self.work.full_scan_steps += full_scan_steps;
         self.work.sorts += sorts;
         self.work.auto_index_rows += auto_index_rows;
-        // After a failed write to FTS5, older releases of SQLite keep their read lock until another statement ends. That
-        // one would miss later commits.
+        // After a failed write to FTS5, older releases of SQLite keep their read lock until another statement
+        // ends. That statement would miss later commits.
         if self.control.pinned_seq().is_some()
             && !self.conn.in_transaction()
             && let Err(error) = self.conn.check_schema()
@@ -274,7 +274,7 @@ impl SqlConn {
     }
 
     pub(super) fn note_versions(&mut self) {
-        // A discarded version must be noticed, whatever came after it.
+        // Keep a discarded version in `published`, so that a later version cannot hide the loss.
         let lost = self.published.is_some_and(|seq| self.control.database().was_discarded(seq));
         let pages = self.pages.as_ref().map(ClientFile::control);
         for control in std::iter::once(&*self.control).chain(pages) {
@@ -306,7 +306,8 @@ impl SqlConn {
         if self.conn.is_ignored_setting(id) { Ok(()) } else { no_rows(step) }
     }
 
-    /// Like `exec`, in a transaction: that goes on, with the writes before this one.
+    /// Like `exec`, inside a transaction. A savepoint undoes only this statement, so the transaction
+    /// continues with its earlier writes.
     fn exec_in_savepoint(&mut self, id: StmtId) -> Result<(), Halt> {
         let failed = |error| Halt::Failed(failure_of(error));
         self.run_own("SAVEPOINT dqlite_exec").map_err(failed)?;

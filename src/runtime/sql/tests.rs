@@ -269,7 +269,7 @@ fn whoever_is_told_of_an_interrupt_finds_the_transaction_as_it_was() {
     let (_database, mut conn) = with_table();
     let [begin, savepoint, rollback, release] = [&b"BEGIN"[..], b"SAVEPOINT s", b"ROLLBACK", b"RELEASE s"]
         .map(|sql| conn.conn.prepare(sql, false).unwrap().id.unwrap());
-    // SQLite checks for it once in so many instructions of a statement, over all its runs.
+    // SQLite checks for it once in this many instructions of a statement, over all its runs.
     conn.interrupter().interrupt();
     for (begins, ends) in [(begin, rollback), (savepoint, release)] {
         for (id, open) in [(begins, true), (ends, false)].repeat(2000) {

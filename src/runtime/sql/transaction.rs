@@ -1,9 +1,9 @@
 //! The client's transaction: whether one is open, and what follows when it ends without the client.
 //!
-//! The node rolls back transactions that stand in the way of others. SQLite does so itself when a statement
-//! that writes is interrupted, or finds no memory or no room. Statements that the client sends after that were
-//! meant for the transaction, and run alone they would be committed alone. So they are refused until the client
-//! begins or ends a transaction.
+//! The node rolls back transactions that block others. SQLite does so itself when a statement that writes is
+//! interrupted, or runs out of memory or disk space. Statements that the client sends after that were meant
+//! for the transaction, and outside it each would be committed separately. So they are refused until the
+//! client begins or ends a transaction.
 //!
 //! If the request that failed had begun the transaction itself, nothing is refused: for its client none has begun,
 //! so it sends no ROLLBACK, and a pool may use the connection again. The exception is a script that an administrator
@@ -22,12 +22,14 @@ use crate::sqlite::{Boundary, SqlError, StmtId, codes};
 pub(super) enum Began {
     No,
     Yes,
-    /// With this statement, in a script that has stopped early and would not have ended the transaction.
+    /// It did, with this statement, in a script that has stopped early and would not have ended the
+    /// transaction.
     ToLeaveOpen(Boundary),
 }
 
 impl SqlConn {
-    /// A request starts. Only the rollback for a failure looks back at the request before it.
+    /// Called when a request starts. `began` is reset, except for a rollback after a failure, which needs the
+    /// value of the failed request.
     pub(super) fn note_request(&mut self, request: &SqlRequest) {
         match (std::mem::replace(&mut self.began, Began::No), request) {
             (Began::ToLeaveOpen(opener), SqlRequest::Rollback { failed: true, cancels: true, .. }) => {
@@ -144,12 +146,14 @@ impl SqlConn {
         self.conn.failed_rollback()
     }
 
-    /// A request has failed: says so in its text if that has ended the client's transaction.
+    /// Called when a request has failed. If that rolled back the client's transaction, adds this fact to the
+    /// message.
     pub(super) fn note_lost_transaction(&mut self, failure: &mut Failure) {
         if self.opener.is_none() || self.lost.is_some() || self.conn.in_transaction() {
             return;
         }
-        // Only ON CONFLICT ROLLBACK and RAISE(ROLLBACK) do that, so the client has asked for it.
+        // A constraint error rolls back only with ON CONFLICT ROLLBACK or RAISE(ROLLBACK), so the client
+        // asked for it.
         let asked_for = failure.code & 0xff == u64::from(codes::CONSTRAINT.unsigned_abs());
         if self.began != Began::No || asked_for {
             self.opener = None;
@@ -164,8 +168,8 @@ impl SqlConn {
     }
 }
 
-/// Whether a transaction would be open after these statements, which follow `opener`. SQLite cannot compile them to tell,
-/// since each may need the effects of those before it.
+/// Whether a transaction would be open after these statements, which follow `opener`. SQLite cannot compile
+/// them to find out, since each may need the effects of those before it.
 fn leaves_open(sql: &[u8], opener: &Boundary) -> bool {
     let mut tokens = Tokens::new(sql);
     let mut is_open = true;

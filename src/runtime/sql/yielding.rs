@@ -1,10 +1,11 @@
-//! Lets a commit pass reads with large results.
+//! Makes reads with large results yield the processor to commits.
 //!
-//! A commit is many short steps of several threads. On a processor that a read occupies, each step would wait for the
-//! end of a time slice. So while clients write, such a read offers its processor at each call of the progress handler.
+//! A commit is many short steps of several threads. On a processor that a read occupies, each step would wait
+//! for the end of a time slice. So while clients write, such a read yields its processor at each call of the
+//! progress handler.
 //!
-//! A busy thread of the program takes that offer too, and keeps the processor for a whole slice. Such losses have a
-//! budget, so a read keeps most of its share.
+//! A busy thread of the program may get the processor instead, and keep it for a whole slice. Such losses
+//! have a budget, so a read keeps most of its share.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ const WRITES_FOR: Duration = Duration::from_millis(10);
 /// A thread that keeps the processor for longer is not a step of a commit.
 const STEP_MAX: Duration = Duration::from_millis(1);
 
-/// A read may lose one part in so many of its time to such threads.
+/// A read may lose at most `1 / LOSS_DIVISOR` of its time to such threads.
 const LOSS_DIVISOR: u32 = 5;
 
-/// The time over which those losses are averaged. Single ones come from other reads, too.
+/// The time over which those losses are averaged. Occasional losses come from other reads, too.
 const LOSS_WINDOW: Duration = Duration::from_millis(50);
 
 /// Tells the threads of long reads whether clients write.
@@ -34,7 +35,7 @@ pub struct WriteActivity {
 }
 
 impl WriteActivity {
-    /// For times from this clock.
+    /// All times passed to the result must come from `clock`.
     pub fn new(clock: Clock) -> Self {
         Self { clock, until: AtomicU64::new(0) }
     }
@@ -63,9 +64,9 @@ impl LossBudget {
         self.paid_at < now.after(LOSS_WINDOW)
     }
 
-    /// The thread offered its processor at `began`, and has it back `now`.
+    /// The thread yielded its processor at `began`, and has it back `now`.
     fn handle_yielded(&mut self, began: Time, now: Time) {
-        // More is a pause of the whole process.
+        // A longer delay means that the whole process was paused.
         let lost = now.since(began).min(LOSS_WINDOW);
         if lost > STEP_MAX {
             self.paid_at = self.paid_at.max(began).after(lost * LOSS_DIVISOR);

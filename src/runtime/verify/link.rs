@@ -12,7 +12,7 @@ use crate::node::stats::StoredState;
 /// A node keeps two snapshots, so two new ones replace both.
 pub(super) const SNAPSHOTS_KEPT: usize = 2;
 
-/// Time between two looks at work of the node.
+/// Interval at which a waiting task polls the node's state.
 const POLL: Duration = Duration::from_millis(50);
 
 /// What the event loop does before it answers.
@@ -29,11 +29,11 @@ pub struct ScrubQuery {
     pub answer: Sender<StoredState>,
 }
 
-/// Posts questions. Its methods that wait fail once the task is cancelled.
+/// Sends queries to the event loop. Its methods that wait fail once the task is cancelled.
 pub struct LoopLink(pub Box<dyn Fn(ScrubQuery) + Send>);
 
 impl LoopLink {
-    /// Does not wait. Later answers include the event.
+    /// Reports the event without waiting. The answers to later queries reflect it.
     pub fn report(&self, event: DamageEvent) {
         (self.0)(ScrubQuery { step: ScrubStep::Report(event), answer: bounded(1).0 });
     }

@@ -1,5 +1,5 @@
-//! Pace: a task works in short slices, and pauses after each while the log is being written. It measures time and not
-//! bytes, so it spares a slow disk as it spares a busy processor.
+//! Pace: a task works in short slices, and pauses after each while the log is being written. It measures time
+//! and not bytes, so it limits the load on a slow disk as well as on a busy processor.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -16,15 +16,16 @@ use crate::runtime::os::clock::Clock;
 
 const SLICE: Duration = Duration::from_millis(1);
 
-/// A pause is so many times as long as the slice before it. A commit needs a majority of nodes, which all verify at once,
-/// and they may share a machine.
+/// A pause is this many times as long as the slice before it. The factor is high because a commit needs a
+/// majority of nodes, which all verify at once, and they may share a machine.
 const PAUSE_FACTOR: u32 = 39;
 
-/// A slice that would earn a longer pause has mostly waited, for a processor or a slow disk. It gets the lower factor.
+/// A slice whose pause would exceed this has mostly waited for a processor or a slow disk, so
+/// [`LONG_PAUSE_FACTOR`] applies instead.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
 const LONG_PAUSE_FACTOR: u32 = 9;
 
-/// For a slice during which the whole process was stopped.
+/// Upper limit for a pause, in case the whole process was stopped during a slice.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// After a write, another one is expected for this long. A slow commit must not look like an idle node.
@@ -36,27 +37,27 @@ struct Bytes {
     total: AtomicU64,
 }
 
-/// The event loop's end. Dropping it cancels the task.
+/// The event loop's handle of a task. Dropping it cancels the task.
 pub struct TaskProgress {
     bytes: Arc<Bytes>,
     _wanted: Sender<Infallible>,
 }
 
 impl TaskProgress {
-    /// The bytes that were read, and about how many there are.
+    /// The number of bytes read so far, and the estimated total.
     pub fn bytes(&self) -> (u64, u64) {
         (self.bytes.done.load(Ordering::Relaxed), self.bytes.total.load(Ordering::Relaxed))
     }
 }
 
-/// The task's end. Its methods fail once the task is cancelled.
+/// Throttles a task and records its progress. Its methods fail once the task is cancelled.
 pub struct Pace {
     bytes: Arc<Bytes>,
     wanted: Receiver<Infallible>,
     clock: Clock,
     appends: Arc<Sizes>,
     slice_began: Cell<Time>,
-    /// The entries that were written at the last look, and until when more are expected.
+    /// The number of entries written as of the last check, and until when more are expected.
     writes: Cell<(u64, Time)>,
 }
 

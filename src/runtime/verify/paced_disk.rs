@@ -1,4 +1,5 @@
-//! The data directory as a scrub sees it: read-only, paced, and past the system's cache where that is possible.
+//! The data directory as a scrub sees it: read-only, paced, and bypassing the system's cache where that is
+//! possible.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -12,7 +13,7 @@ use crate::platform;
 pub(super) struct PacedDisk<'a> {
     disk: RealDisk,
     pace: &'a Pace,
-    /// The last error that was no fault of a file.
+    /// The last error that was caused by a lack of resources, not by a damaged file.
     shortage: Option<String>,
 }
 
@@ -21,7 +22,8 @@ impl<'a> PacedDisk<'a> {
         Self { disk: disk.read_only(), pace, shortage: None }
     }
 
-    /// Fails if the errors so far prove no damage: the task is cancelled, or the process lacked descriptors or memory.
+    /// Fails if the errors so far are not evidence of damage: the task is cancelled, or the process lacked
+    /// descriptors or memory.
     pub fn check_conclusive(&self) -> io::Result<()> {
         self.pace.pause(Duration::ZERO)?;
         self.shortage.clone().map_or(Ok(()), |text| Err(io::Error::other(text)))
@@ -48,7 +50,7 @@ impl Disk for PacedDisk<'_> {
     fn open(&mut self, name: &str) -> io::Result<File> {
         self.check_conclusive()?;
         let file = self.disk.open(name).inspect_err(|error| self.note(error))?;
-        // Clients would wait for the cached parts of the page file and of open segments.
+        // The page file and open segments stay cached: evicting them would slow clients down.
         if let FileName::Closed(..) | FileName::SnapshotData(_) | FileName::SnapshotMeta(_) =
             FileName::parse(name)
         {

@@ -29,7 +29,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs a task at the peer with this address.
 pub type AskPeer = dyn Fn(&str, VerifyRequest) -> Receiver<TaskState> + Send;
 
-/// One attempt. Its end is reported when it is dropped, so also without a thread or after a panic.
+/// One attempt at a repair. Dropping it reports its end, which also covers a panic or a thread that could not
+/// start.
 pub struct RepairJob {
     pub order: RepairOrder,
     pub directory: RealDisk,
@@ -56,7 +57,8 @@ impl RepairJob {
         }
         let is_intact = self.link.state(&self.pace)?.damaged.is_empty();
         if is_intact && self.page_file.as_ref().is_some_and(|file| file.has_tables()) {
-            // They name the damaged slots. After a failure the next scrub finds that.
+            // The page tables still refer to the damaged slots. If replacing them fails, the next scrub
+            // reports it.
             self.replace_snapshots()?;
         }
         Ok(())
@@ -84,7 +86,7 @@ impl RepairJob {
         }
     }
 
-    /// Searches snapshots and peers, and has the images installed.
+    /// Searches snapshots and peers, and asks the event loop to install the images found.
     fn complete(&self, mut search: PageSearch<'_>, database: &Database) -> io::Result<()> {
         search.read_snapshots(&mut self.disk());
         self.order.peers.iter().for_each(|address| self.fetch(&mut search, address));
@@ -107,7 +109,7 @@ impl RepairJob {
         }
     }
 
-    /// Has snapshots written until none is left that began before this call, or one fails.
+    /// Requests new snapshots until none is left that began before this call, or one fails.
     fn replace_snapshots(&self) -> io::Result<()> {
         let state = self.link.state(&self.pace)?;
         if state.snapshot > Index(0) || state.is_taking_snapshot {

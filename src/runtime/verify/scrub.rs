@@ -81,7 +81,8 @@ impl Scrub<'_> {
         Ok(findings)
     }
 
-    /// Has a damaged database quarantined at once, and waits for the first attempt to repair it.
+    /// Checks a database's pages. On damage, asks the node to quarantine it immediately, and waits for the
+    /// first attempt to repair it.
     fn check_database(&mut self, database: &Weak<Database>) -> io::Result<Option<Finding>> {
         let Some(name) = database.upgrade().map(|it| it.name().to_vec()) else { return Ok(None) };
         let link = &self.job.link;
@@ -108,8 +109,8 @@ impl Scrub<'_> {
         }))
     }
 
-    /// The damage of all snapshots. Each counts only if a second look confirms it: the node may have been deleting the
-    /// file, or writing the header of the page file.
+    /// The damage of all snapshots. A finding counts only if a second check confirms it: the node may have
+    /// been deleting the file, or writing the header of the page file.
     fn check_snapshots(&mut self) -> io::Result<Vec<String>> {
         self.unchecked.clear();
         let mut damage = Vec::from_iter(self.missing_snapshot()?.and(self.missing_snapshot()?));

@@ -27,10 +27,10 @@ impl StartFiles {
         Self { info: text.and_then(|text| ServerInfo::decode(&text).ok()?) }
     }
 
-    /// The damage that they have now.
+    /// Returns the damage that the files have now.
     pub(super) fn check(&self, disk: &mut impl Disk) -> io::Result<Vec<Finding>> {
         let mut damage = Vec::new();
-        // The node may have been writing one of the two files at the first look.
+        // Check twice: the node may have been writing one of the two files the first time.
         damage.extend(
             check_metadata(disk)?.and(check_metadata(disk)?).map(|text| (text, FOR_METADATA.to_owned())),
         );
@@ -57,7 +57,7 @@ fn check_metadata(disk: &mut impl Disk) -> io::Result<Option<String>> {
     Ok(first.and_then(|first| metadata::newer(first, second?)).err().map(|error| error.to_string()))
 }
 
-/// A start takes a missing file for an empty one.
+/// Reads a file. A missing file counts as empty, as it does at a start.
 fn content(disk: &mut impl Disk, name: &str) -> io::Result<Vec<u8>> {
     match disk.read_all(name) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),

@@ -34,7 +34,7 @@ fn btree_damage(version: &Version, pace: &Pace) -> Option<String> {
     let count = version.n_pages();
     let size = version.page_size();
     let read = |no| {
-        // Nobody takes the result of a cancelled task.
+        // Cancellation looks like damage here, which is harmless: the result is discarded.
         pace.pause(Duration::ZERO).map_err(|error| error.to_string())?;
         let page = version.scan(PageNo(no)).map_err(|error| error.0)?;
         Ok(page.map_or_else(|| Page::zeroed(size).shared(), |page| page.shared()))

@@ -1,8 +1,8 @@
 //! Connections that a leader keeps between the rounds of role management, so that an idle cluster does not dial.
 //!
-//! They only save dials: a member counts as silent only if a new connection fails too. But an old connection does not
-//! show that a new one would work, as it does not once a certificate has expired or was revoked. So they are renewed in
-//! turn, and none is used while a member may have to be replaced.
+//! They only save dials: a member counts as silent only if a new connection fails too. But an old connection
+//! does not show that a new one would work, for example after a certificate has expired or was revoked. So
+//! they are renewed in turn, and none is used while a member may have to be replaced.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -14,14 +14,14 @@ use crate::base::{NodeId, lock};
 use crate::codec::membership::Server;
 use crate::runtime::cluster::client::{AskError, Budget, Client};
 
-/// After so long without an answer, a new connection gets the rest of the time. The member may have another IP address
-/// by now, or a firewall may have forgotten the connection.
+/// Timeout for a request on a kept connection. The remaining time is used to retry on a new one. The member
+/// may have another IP address by now, or a firewall may have forgotten the connection.
 const KEPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One round in so many replaces the oldest connection, whatever the number of members.
+/// The oldest connection is replaced once in this many rounds, regardless of the number of members.
 const RENEWAL_ROUNDS: u64 = 15;
 
-/// The connections close with the last clone.
+/// The pool of kept connections. They are closed when the last clone is dropped.
 #[derive(Clone, Default)]
 pub struct KeptConnections(Arc<Mutex<State>>);
 
@@ -65,7 +65,7 @@ impl KeptConnections {
         self.put_back(id, Kept { client, opened });
     }
 
-    /// These connections are optional, so they give way once the process uses half of its descriptors.
+    /// These connections are optional, so they are closed once the process uses half of its descriptors.
     fn put_back(&self, id: NodeId, kept: Kept) {
         let mut state = lock(&self.0);
         let has_room = kept.client.lowest_free_descriptor().is_some_and(|it| it < state.descriptor_limit / 2);

@@ -12,9 +12,11 @@ use crate::runtime::cluster::client::{AskError, Budget, Client};
 /// The addresses with which a search begins.
 #[derive(Clone, Copy, Debug)]
 pub enum Known<'a> {
-    /// Members from this server's own list. The list of a spare may be years old, and name what belongs to another cluster by now.
+    /// Members from this server's own list. The list of a spare may be years old, and contain addresses that
+    /// belong to another cluster by now.
     All(&'a [Vec<u8>]),
-    /// Servers that a user has named. Stand-bys and spares name no leader, so their lists of voters count.
+    /// Servers that a user has named. Stand-bys and spares do not know the leader, so the voters that they
+    /// list are asked too.
     Some(&'a [Vec<u8>]),
 }
 

@@ -12,7 +12,7 @@ impl DescribeClient {
     /// Probes the leader with this id and address on a new thread, which calls `report` at its end.
     ///
     /// # Errors
-    /// There is no thread, too many requests to the address are unanswered, or the node stops.
+    /// No thread can be started, too many requests to the address are unanswered, or the node stops.
     pub fn probe_leader(
         &self,
         (id, address): (NodeId, String),

@@ -84,7 +84,7 @@ fn a_connect_function_that_hangs_is_called_for_one_server_only_so_often() {
     assert!(describe.ask(&[moved], Duration::from_millis(50)).is_empty());
     entered.recv_timeout(TIMEOUT).unwrap();
 
-    // `stop` waits, but not for ever.
+    // `stop` waits, but not forever.
     describe.stop(Duration::from_millis(1));
     drop(release);
     describe.stop(TIMEOUT);

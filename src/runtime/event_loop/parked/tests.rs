@@ -6,7 +6,7 @@ use crate::base::limits;
 
 type Numbers = ParkedLoop<i32, &'static str>;
 
-/// Waits, without a clock, until so many threads are idle.
+/// Waits, without a clock, until this many threads are idle.
 fn until_standing_by(parked: &Numbers, count: usize) {
     while parked.lock().idle_threads != count {
         thread::yield_now();
