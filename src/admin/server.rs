@@ -31,7 +31,6 @@ mod own_cluster;
 
 pub use cluster::RoleTargets;
 use cluster::{Cluster, Refresh, join};
-
 use loading::LoadingNotices;
 use own_cluster::OwnCluster;
 

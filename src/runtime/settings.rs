@@ -310,7 +310,9 @@ mod tests {
     fn the_variable_for_memory_goes_before_disk_mode() {
         let in_disk_mode = |value: Option<&str>| {
             let mut settings =
-                Settings::read(|name| value.filter(|_| name.ends_with("MEMORY_MIB")).map(str::to_owned))?;
+                Settings::read(
+                    |name| if name.ends_with("MEMORY_MIB") { value.map(str::to_owned) } else { None },
+                )?;
             settings.memory.enable_disk_mode();
             Ok::<_, String>(settings.memory)
         };

@@ -3,8 +3,8 @@
 //!
 //! Sans-io: each dial is added, polled until it may begin, and removed.
 //!
-//! - The node's own dials begin at once. Only a peer's redial to a silent address yields to commands, for a limited time:
-//!   it would hold the lock nearly always.
+//! - The node's own dials begin at once. Only a peer's redial to a silent address yields to commands, for a
+//!   limited time: it would hold the lock nearly always.
 //! - Commands dial one at a time: first addresses that have answered, then voters and stand-bys, then spares.
 //! - A command's dial to a possibly silent address begins only while no call runs. One to a silent address is refused.
 //!
