@@ -70,7 +70,8 @@ pub fn cancel(id: i64) -> Result<bool, Failure> {
 
 /// A forked child does not have the threads of its parent's calls.
 fn own_calls() -> MutexGuard<'static, BTreeMap<i64, Arc<Call>>> {
-    let (mut calls, process) = (CALLS.lock(), process::id());
+    let mut calls = CALLS.lock();
+    let process = process::id();
     calls.retain(|_, call| call.process == process);
     calls
 }

@@ -76,7 +76,10 @@ pub unsafe extern "C" fn sqlite3_dqliteembed_load_next(library: *mut c_void) -> 
 }
 
 unsafe extern "C" fn handle_open(db: *mut sqlite3, _error: *mut *mut c_char, _table: *const c_void) -> c_int {
-    let Some(api) = api::get().filter(|_| LOADS_NEXT.take()) else { return ffi::SQLITE_OK };
+    let Some(api) = api::get() else { return ffi::SQLITE_OK };
+    if !LOADS_NEXT.take() {
+        return ffi::SQLITE_OK;
+    }
     // SAFETY: SQLite is opening this connection.
     catch_unwind(|| unsafe { add_functions(api, db) }).unwrap_or(ffi::SQLITE_ERROR)
 }

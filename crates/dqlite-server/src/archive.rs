@@ -51,9 +51,13 @@ pub fn parse_keep_for(text: &str) -> anyhow::Result<Duration> {
 
 /// A duration with a unit, as for all other options, or one of jiff's further forms, such as `P7D` and `01:30:00`.
 fn parse_duration(text: &str) -> Option<Duration> {
-    let common = Unit::Seconds.duration(text).ok().filter(|_| text.contains(char::is_alphabetic));
-    let span = || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
-    common.or_else(|| span()?.try_into().ok())
+    if text.contains(char::is_alphabetic)
+        && let Ok(duration) = Unit::Seconds.duration(text)
+    {
+        return Some(duration);
+    }
+    let span: Span = text.parse().ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -126,8 +126,9 @@ impl Status {
                     .iter()
                     .find_map(|address| cluster.connect(address).ok()?.servers().ok());
                 let mut survey = Survey::ask(cluster, options, None, &known.unwrap_or_default());
-                let hidden = (!options.is_brief).then(|| witness::hidden_leader(&mut survey.members, begun));
-                let Some(leader) = hidden.flatten() else {
+                let hidden =
+                    if options.is_brief { None } else { witness::hidden_leader(&mut survey.members, begun) };
+                let Some(leader) = hidden else {
                     return Self::of(survey, Some(format!("{:#}", connect::explain_search(error, patience))));
                 };
                 let mut status = Self::of(survey, None);

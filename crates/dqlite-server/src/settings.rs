@@ -162,7 +162,8 @@ impl Settings {
 
     /// The settings of one source, without spaces around addresses.
     pub fn checked(mut self) -> anyhow::Result<Self> {
-        (self.join, self.peers) = (addresses::split(&self.join), addresses::split(&self.peers));
+        self.join = addresses::split(&self.join);
+        self.peers = addresses::split(&self.peers);
         ensure!(self.join.is_empty() || self.peers.is_empty(), "join or peers expected, found both");
         for address in [&mut self.address, &mut self.bind].into_iter().flatten() {
             *address = address.trim().to_owned();

@@ -45,8 +45,14 @@ pub struct Builder {
 
 impl Builder {
     pub(super) fn new(directory: PathBuf) -> Self {
-        let (options, cancellation) = Default::default();
-        Self { directory, options, config: None, timeout: None, only_attaches: false, cancellation }
+        Self {
+            directory,
+            options: NamedOptions::default(),
+            config: None,
+            timeout: None,
+            only_attaches: false,
+            cancellation: Cancellation::new(),
+        }
     }
 
     /// The `HOST:PORT` at which other nodes and clients reach this node. Unless it is a loopback address, it needs
@@ -135,7 +141,9 @@ impl Builder {
                     format_args!("the start was cancelled: {reason}"),
                 ));
             }
-            if let Some(limit) = self.timeout.filter(|limit| begun.elapsed() >= *limit) {
+            if let Some(limit) = self.timeout
+                && begun.elapsed() >= limit
+            {
                 let text = format!("the node has not started within {limit:?}: {reason}");
                 return Err(Error::new(ErrorKind::TimedOut, text));
             }

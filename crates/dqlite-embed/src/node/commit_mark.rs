@@ -3,7 +3,7 @@
 //! Raft stores no commit index, so a node that starts without a leader has only its snapshot. With the mark it replays
 //! its log too. That costs syncs, so the file is kept only once a program has asked for `stale=forever`.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,17 +29,29 @@ impl MarkKeeper {
     /// Replays the log up to the mark of the last run. A damaged mark counts as none.
     pub fn start(data: &Path, replica: Arc<LocalReplica>) -> Self {
         let text = File::open(path(data)).and_then(|file| io::read_to_string(file.take(BYTES_MAX)));
-        let stored = text.ok().and_then(|text| decode(&text)).inspect(|mark| replica.replay(*mark));
+        let stored = text.ok().and_then(|text| decode(&text));
+        if let Some(mark) = stored {
+            replica.replay(mark);
+        }
         Self { path: path(data), replica, stored, has_failed: false }
     }
 
     pub fn store(&mut self) {
-        let mark = fs::metadata(&self.path).ok().and_then(|_| self.replica.mark());
-        let Some(mark) = mark.filter(|mark| self.stored != Some(*mark)) else { return };
+        if !self.path.exists() {
+            return;
+        }
+        let Some(mark) = self.replica.mark() else { return };
+        if self.stored == Some(mark) {
+            return;
+        }
         match files::replace(&self.path, encode(mark).as_bytes(), 0o600) {
-            Ok(()) => (self.stored, self.has_failed) = (Some(mark), false),
-            Err(_) if std::mem::replace(&mut self.has_failed, true) => {}
+            Ok(()) => {
+                self.stored = Some(mark);
+                self.has_failed = false;
+            }
+            Err(_) if self.has_failed => {}
             Err(error) => {
+                self.has_failed = true;
                 log::warn(format_args!("stale=forever may read older data after a restart: {error:#}"))
             }
         }

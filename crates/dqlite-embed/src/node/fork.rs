@@ -85,7 +85,9 @@ impl Registration {
             .iter_mut()
             .find(|it| it.id == self.0)
             .and_then(|it| std::mem::replace(&mut it.node, node));
-        before.iter().for_each(|node| node.close());
+        if let Some(node) = before {
+            node.close();
+        }
     }
 
     /// Sets the `HOST:PORT`s that the node listens on.

@@ -72,7 +72,11 @@ impl Supervisor {
 
     /// Fails if this handle will never run the node again.
     pub fn check(&self) -> Result<(), Error> {
-        self.shared().filter(|it| it.lock().has_ended()).and_then(|_| self.failure()).map_or(Ok(()), Err)
+        let has_ended = self.shared().is_some_and(|it| it.lock().has_ended());
+        if has_ended && let Some(error) = self.failure() {
+            return Err(error);
+        }
+        Ok(())
     }
 
     pub fn stop(&mut self) -> Result<(), Error> {
@@ -105,7 +109,9 @@ fn join(directory: &Path, options: Option<&Arc<Options>>) -> Result<Option<(Arc<
         let mut all = SUPERVISORS.lock();
         all.retain(|it| it.upgrade().is_some_and(|it| it.is_of_this_process() && !it.lock().has_ended()));
         let known = all.iter().filter_map(Weak::upgrade).find(|it| it.directory() == directory);
-        all.extend(known.is_none().then(|| Arc::downgrade(&new)));
+        if known.is_none() {
+            all.push(Arc::downgrade(&new));
+        }
         known.unwrap_or_else(|| Arc::clone(&new))
     };
     shared.check_directory();

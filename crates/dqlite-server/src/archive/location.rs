@@ -51,7 +51,8 @@ impl<'a> Location<'a> {
     /// Why a directory that does not exist should not be created.
     pub fn mistake(text: &str) -> Option<&'static str> {
         let path = Path::new(text);
-        doubt(as_typed(path)).filter(|_| !text.contains("://") && !path.is_dir())
+        let reason = doubt(as_typed(path))?;
+        if text.contains("://") || path.is_dir() { None } else { Some(reason) }
     }
 
     /// The store for an archiver. It is not touched yet.

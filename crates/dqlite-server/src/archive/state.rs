@@ -37,10 +37,9 @@ impl ArchiveState {
             reports.retain(has_names);
         }
         let mut locations = BTreeMap::<_, Vec<_>>::new();
-        reports
-            .into_iter()
-            .flatten()
-            .for_each(|it| locations.entry(it.location.clone()).or_default().push(it));
+        for summary in reports.into_iter().flatten() {
+            locations.entry(summary.location.clone()).or_default().push(summary);
+        }
         let mut states: Vec<_> =
             locations.into_iter().map(|(name, all)| Self::merge(name, &all, now)).collect();
         states.sort_by_key(|state| !state.is_stuck);
@@ -108,11 +107,14 @@ impl ArchiveState {
                 "see the archiver's log, or start one; if archiving has ended on purpose, run dqlite-node archive --forget{which}{arguments}"
             ),
         };
+        if !self.is_stuck {
+            return Vec::new();
+        }
         let label = self.label();
-        Vec::from_iter(self.is_stuck.then(|| match self.complete {
+        vec![match self.complete {
             0 => format!("the archive is stuck, or its first copy is not complete{label}: {advice}"),
             time => format!("the archive is stuck since {}{label}: {advice}", date(time)),
-        }))
+        }]
     }
 
     /// The problem that a sound archive also has for a moment after a start or a takeover.

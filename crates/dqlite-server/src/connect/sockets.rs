@@ -12,7 +12,9 @@ const DESCRIPTORS_MAX: usize = 1 << 16;
 static INODES: [AtomicU64; DESCRIPTORS_MAX] = [const { AtomicU64::new(0) }; DESCRIPTORS_MAX];
 
 pub fn record(socket: impl AsFd) {
-    entry(socket.as_fd()).into_iter().for_each(|(slot, inode)| slot.store(inode, Ordering::Release));
+    if let Some((slot, inode)) = entry(socket.as_fd()) {
+        slot.store(inode, Ordering::Release);
+    }
 }
 
 /// This allocates nothing, so a forked child may call it.

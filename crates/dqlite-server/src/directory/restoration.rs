@@ -97,8 +97,8 @@ impl Restoration {
             bail!("{place}: an empty directory expected, found one that is in use");
         }
         check_owner(directory)?;
-        let (directory, unfinished) = (directory.to_owned(), directory.join(UNFINISHED));
-        let restoration = Self { directory, unfinished, made, _lock: lock };
+        let unfinished = directory.join(UNFINISHED);
+        let restoration = Self { directory: directory.to_owned(), unfinished, made, _lock: lock };
         restoration.remove().with_context(|| format!("cannot delete an unfinished restore in {place}"))?;
         Ok(restoration)
     }

@@ -38,7 +38,10 @@ pub fn is_unused(directory: &Path, id: u64) -> bool {
 fn is_blank(directory: &Path, name: &str) -> Option<bool> {
     let place = tempfile::tempdir_in(directory.join(EMBED)).ok()?;
     let target = &place.path().join("export");
-    Export { directory, database: name.as_bytes(), position: None, target }.run(|_, _| {}).then_some(())?;
+    let export = Export { directory, database: name.as_bytes(), position: None, target };
+    if !export.run(|_, _| {}) {
+        return None;
+    }
     let file = fs::read(target).ok()?;
     Some(file.len() == header::page_size(&file)? as usize && !header::has_schema(&file))
 }
@@ -67,10 +70,12 @@ pub fn discard(directory: &Path) -> anyhow::Result<()> {
 
 /// Completes a [`discard`] that was interrupted after the identity had moved.
 pub fn finish_discard(directory: &Path) -> anyhow::Result<()> {
-    match folder(directory).exists().then(|| Content::of(directory)).transpose()? {
-        None => Ok(()),
-        Some(Content::Nothing) => discard(directory),
-        Some(_) => Ok(files::remove(&folder(directory))?),
+    if !folder(directory).exists() {
+        return Ok(());
+    }
+    match Content::of(directory)? {
+        Content::Nothing => discard(directory),
+        Content::Node { .. } | Content::App { .. } => Ok(files::remove(&folder(directory))?),
     }
 }
 

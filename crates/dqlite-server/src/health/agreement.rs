@@ -34,9 +34,13 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
     let own = members.iter().find_map(Member::cluster);
     let listed: Vec<&Server> = members.iter().map(|member| &member.server).collect();
     let disagreement = |member: &Member| {
-        let view = member.view.as_ref().filter(|_| member.foreign.is_none())?;
-        if let Some((theirs, own)) =
-            member.cluster().zip(own.as_ref()).filter(|(theirs, own)| theirs.id != own.id)
+        if member.foreign.is_some() {
+            return None;
+        }
+        let view = member.view.as_ref()?;
+        if let Some(theirs) = member.cluster()
+            && let Some(own) = &own
+            && theirs.id != own.id
         {
             return Some(format!("has the cluster identity {}, not {}", theirs.id, own.id));
         }

@@ -24,7 +24,10 @@ pub fn missing_pages(members: &[Member], leader: Option<&str>) -> Vec<String> {
     let level = |member: &Member| ACCESS.iter().position(|it| member.get(item::PAGES).as_deref() == Some(it));
     let is_embedded = members.iter().any(|it| it.foreign.is_none() && it.get(item::EMBEDDED) == Some(true));
     let needed = if is_embedded { ACCESS.len() - 1 } else { voters().filter_map(level).max().unwrap_or(0) };
-    let Some(wanted) = ACCESS.get(needed).filter(|_| needed > 0) else { return Vec::new() };
+    if needed == 0 {
+        return Vec::new();
+    }
+    let Some(wanted) = ACCESS.get(needed) else { return Vec::new() };
     let problem = |member: &Member| {
         let address = &member.server.address;
         let who = if leader == Some(address) { "the leader" } else { address };

@@ -48,8 +48,17 @@ pub struct View {
 
 impl Member {
     pub fn new(server: Server, answer: Result<Report, String>) -> Self {
-        let (view, foreign, connections, lag, judged, connection) = Default::default();
-        Self { server, answer, view, foreign, connections, lag, judged, connection, is_brief: false }
+        Self {
+            server,
+            answer,
+            view: None,
+            foreign: None,
+            connections: Vec::new(),
+            lag: None,
+            judged: Vec::new(),
+            connection: None,
+            is_brief: false,
+        }
     }
 
     /// Asks the member over its connection, and has it check its disk.
@@ -75,7 +84,9 @@ impl Member {
 
     /// Replaces the report by one after these checks.
     pub fn ask_again(&mut self, checks: u64) {
-        if let Some(connection) = self.connection.as_mut().filter(|_| self.answer.is_ok()) {
+        if self.answer.is_ok()
+            && let Some(connection) = &mut self.connection
+        {
             self.answer = checked_report(connection, checks, self.is_brief);
         }
     }
@@ -140,7 +151,10 @@ impl Member {
 
     /// Its first problem of the kinds that also follow a start or an election, unless another problem explains it.
     pub fn passing_problem(&self) -> Option<String> {
-        let problem = self.findings().into_iter().find(may_pass).filter(|_| self.problems().is_empty())?;
+        let problem = self.findings().into_iter().find(may_pass)?;
+        if !self.problems().is_empty() {
+            return None;
+        }
         Some(format!("{} {problem}", self.server.address))
     }
 
@@ -230,9 +244,10 @@ fn json_value(name: &str, text: &str) -> Value {
         return Vec::<u64>::from_text(text).into();
     }
     // An identity or a database's name may happen to have no letters.
-    let number =
-        u64::from_text(text).filter(|_| ![item::CLUSTER.name(), item::DATABASES.name()].contains(&name));
-    number.map_or_else(|| text.into(), Value::from)
+    if [item::CLUSTER.name(), item::DATABASES.name()].contains(&name) {
+        return text.into();
+    }
+    u64::from_text(text).map_or_else(|| text.into(), Value::from)
 }
 
 #[cfg(test)]

@@ -53,7 +53,9 @@ fn lines(members: &[Member], describe: impl Fn(&ActiveConnection) -> Option<Stri
     let mut all = connections.filter_map(|it| Some(format!("connection {} {}", it.id, describe(it)?)));
     let mut lines: Vec<_> = all.by_ref().take(LINES_MAX).collect();
     let more = all.count();
-    lines.extend((more > 0).then(|| format!("and {more} more: see dqlite-node top")));
+    if more > 0 {
+        lines.push(format!("and {more} more: see dqlite-node top"));
+    }
     lines
 }
 

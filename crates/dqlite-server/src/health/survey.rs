@@ -107,7 +107,11 @@ impl Survey {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }
         // A given server that is no member may be what is left of an earlier cluster.
-        problems.extend(self.stranger.clone().filter(|_| members.iter().all(|it| it.foreign.is_none())));
+        if let Some(stranger) = &self.stranger
+            && members.iter().all(|it| it.foreign.is_none())
+        {
+            problems.push(stranger.clone());
+        }
         problems
     }
 

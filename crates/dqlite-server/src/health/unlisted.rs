@@ -34,7 +34,7 @@ impl Unlisted {
         let name = |report: &Report| (report.get(item::ID), report.get(item::CLUSTER));
         let is_clone =
             name(&self.report) == name(other) && self.report.get(item::INSTANCE) != other.get(item::INSTANCE);
-        other.get(item::ID).filter(|_| is_clone)
+        if is_clone { other.get(item::ID) } else { None }
     }
 }
 

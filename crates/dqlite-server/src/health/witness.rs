@@ -54,7 +54,9 @@ fn holds(
     let end = begun + timeouts * Duration::from_millis(ms.min(TIMEOUT_MAX_MS)) + POLL;
     loop {
         let is_last = Instant::now() >= end;
-        members.get_mut(at).into_iter().for_each(|witness| witness.ask_again(0));
+        if let Some(witness) = members.get_mut(at) {
+            witness.ask_again(0);
+        }
         let passes = members.get(at).is_some_and(|witness| test(members, witness));
         if is_last || !passes {
             return passes;

@@ -38,8 +38,13 @@ impl Options {
     pub fn check_listening(&self) -> anyhow::Result<()> {
         let attempt = Attempt::to_attach(self)?;
         let plan = attempt.plan();
-        let listener = (plan.address != NO_ADDRESS).then(|| plan.listen()).transpose()?;
-        let Some(listener) = listener.filter(|_| plan.bind != plan.address) else { return Ok(()) };
+        if plan.address == NO_ADDRESS {
+            return Ok(());
+        }
+        let listener = plan.listen()?;
+        if plan.bind == plan.address {
+            return Ok(());
+        }
         let nonce = getrandom::u64().map_err(std::io::Error::other)?.to_le_bytes();
         let dial = |place| TcpStream::connect_timeout(&place, LOCAL_TIMEOUT)?.write_all(&nonce);
         let has_nonce = |mut caller: TcpStream| {

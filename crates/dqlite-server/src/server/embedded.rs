@@ -100,7 +100,10 @@ impl EarlyOptions {
         // A node must start on a full disk. It reports this failure then, and tries again.
         let is_stored =
             plan.is_embedded && !plan.start.is_first() && plan.settings.keep(&plan.directory).is_ok();
-        Self(before.filter(|_| is_stored).map(|before| (path, before)))
+        match before {
+            Some(before) if is_stored => Self(Some((path, before))),
+            _ => Self(None),
+        }
     }
 
     pub(super) fn confirm(mut self) {

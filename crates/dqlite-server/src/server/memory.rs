@@ -19,8 +19,11 @@ pub fn apply(values: &mut SettingValues, given: Option<u64>) -> anyhow::Result<(
     if let Some(mib) = given {
         return variables::set_memory(values, mib);
     }
-    if let Some(limit) = platform::memory_limit().filter(|_| !variables::sets_for_library(&MEMORY_MIB)) {
-        let (limit, budget) = (limit >> 20, budget_within(limit >> 20));
+    if let Some(limit) = platform::memory_limit()
+        && !variables::sets_for_library(&MEMORY_MIB)
+    {
+        let limit = limit >> 20;
+        let budget = budget_within(limit);
         log::info(format_args!(
             "the cgroup limits memory to {limit} MiB, so the memory budget is {budget} MiB; --memory sets another"
         ));

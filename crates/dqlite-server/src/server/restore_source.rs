@@ -14,8 +14,13 @@ use crate::settings::Options;
 
 /// The name of the option that asks for a restore, if one does.
 pub fn option(options: &Options) -> Option<&'static str> {
-    let from = is_foreign(options).then_some("restore-from");
-    from.or(options.is_on(&RESTORE_IF_EMPTY).then_some("restore-if-empty"))
+    if is_foreign(options) {
+        Some("restore-from")
+    } else if options.is_on(&RESTORE_IF_EMPTY) {
+        Some("restore-if-empty")
+    } else {
+        None
+    }
 }
 
 /// Whether another cluster's archive is named.
@@ -35,7 +40,7 @@ pub fn archive(options: &Options) -> Option<&str> {
 
 /// The cluster's own archive, if that is to be restored.
 pub fn own(options: &Options) -> Option<&str> {
-    unless_off(options, &ARCHIVE).filter(|_| options.is_on(&RESTORE_IF_EMPTY))
+    if options.is_on(&RESTORE_IF_EMPTY) { archive(options) } else { None }
 }
 
 /// The file of `--restore-identity`, as a command in any directory finds it.
@@ -82,7 +87,7 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
 fn check_identity(options: &Options, file: &Path) -> anyhow::Result<()> {
     let keys = optional::read_identities(file)?;
     let is_for_own = options.is_on(&RESTORE_IF_EMPTY) || !is_foreign(options);
-    if let Some(recipients) = unless_off(options, &ARCHIVE_RECIPIENT).filter(|_| is_for_own) {
+    if is_for_own && let Some(recipients) = unless_off(options, &ARCHIVE_RECIPIENT) {
         let sample = optional::parse_recipients(recipients)?.encrypt(&[])?;
         ensure!(keys.decrypt(&sample).is_ok(), "{} does not match --archive-recipient", file.display());
     }

@@ -123,8 +123,11 @@ pub fn run(
     let ended = serve(&plan, &network, &mut server, host, kept.is_ok());
     host.handle_stopping();
     log::info("the node stops");
+    let hand_over = ended.is_ok();
     // Before the end, which may not come.
-    let hand_over = ended.map_err(|error| host.handle_failure(error)).is_ok();
+    if let Err(error) = ended {
+        host.handle_failure(error);
+    }
     end(&plan, server, archiver, &network, &runtime, host, hand_over);
     // The next node may want the port at once.
     runtime.block_on(accepting.shutdown());
@@ -167,7 +170,7 @@ fn inside(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result<Inside>
 
 /// Returns the server that runs.
 fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow::Result<ManagedServer> {
-    let first = plan.start.is_first().then(|| FirstStart::begin(&plan.directory)).transpose()?;
+    let first = if plan.start.is_first() { Some(FirstStart::begin(&plan.directory)?) } else { None };
     if first.is_some() {
         // Before the node joins: after a crash the directory must say how to start it again.
         plan.settings.keep(&plan.directory)?;
@@ -201,7 +204,9 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
     server.set_connector(Some(Connector::concurrent(move |address| connect(address).ok_or(NO_CONNECTION))));
     match (server.start_logged(), first) {
         (Ok(()), first) => {
-            first.into_iter().for_each(FirstStart::keep);
+            if let Some(first) = first {
+                first.keep();
+            }
             Ok(server)
         }
         (Err(error), first) => {
@@ -209,7 +214,9 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
             drop(server);
             // The cluster may have taken the node although the answer was lost.
             if matches!(plan.start, Start::Join) && cluster::knows(plan) != Some(false) {
-                first.into_iter().for_each(FirstStart::keep);
+                if let Some(first) = first {
+                    first.keep();
+                }
                 return Err(error).context(NotStarted::MayBeMember);
             }
             Err(error).context(NotStarted::Failed)

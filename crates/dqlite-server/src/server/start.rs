@@ -129,7 +129,7 @@ impl Attempt {
                     return Ok(Outcome::GaveWay);
                 }
                 Step::Listen { warnings } => {
-                    listener = (self.plan.address != NO_ADDRESS).then(|| self.plan.listen()).transpose()?;
+                    listener = if self.plan.address == NO_ADDRESS { None } else { Some(self.plan.listen()?) };
                     if !is_repeated {
                         self.warn_at_start(warnings, listener.as_ref())?;
                     }

@@ -57,7 +57,9 @@ pub fn stop(
             }
         }
         // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
-        let _ = hands_over.then(|| server.handover());
+        if hands_over {
+            let _ = server.handover();
+        }
         drain(&server.write_gate(), begun);
         drop(handing_over);
     });

@@ -67,7 +67,9 @@ impl Options {
     pub fn check(&self) -> anyhow::Result<()> {
         for setting in ALL {
             let found = self.text(setting).map(|text| text.len() as u64).or(self.given(setting));
-            found.map(|found| setting.check_option(found)).transpose().map_err(anyhow::Error::msg)?;
+            if let Some(found) = found {
+                setting.check_option(found).map_err(anyhow::Error::msg)?;
+            }
         }
         Ok(())
     }
@@ -90,7 +92,10 @@ impl Options {
         let mut lines = String::new();
         for (setting, flag) in rows() {
             let is_stored = flag.stored == Stored::Always || self.given(setting) != Some(setting.default);
-            let Some(value) = self.0.get(flag.name).filter(|_| is_stored) else { continue };
+            if !is_stored {
+                continue;
+            }
+            let Some(value) = self.0.get(flag.name) else { continue };
             let entry = toml::to_string(&Table::from_iter([(flag.name.to_owned(), value.clone())]))?;
             lines.extend(
                 entry
@@ -153,7 +158,10 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
 /// The next start may have another working directory.
 fn absolute_paths<'a>(given: impl Iterator<Item = &'a str>) -> Result<Value, toml::de::Error> {
     let given: Vec<_> = given.map(str::trim).filter(|path| !path.is_empty()).collect();
-    let paths = given.iter().filter(|_| given != ["off"]).map(std::path::absolute);
+    if given == ["off"] {
+        return Ok(Value::Array(Vec::new()));
+    }
+    let paths = given.iter().map(std::path::absolute);
     let paths = paths.collect::<Result<Vec<_>, _>>().map_err(toml::de::Error::custom)?;
     Value::try_from(paths).map_err(toml::de::Error::custom)
 }

@@ -95,7 +95,9 @@ impl Sources<'_> {
             match kept.origins.0.get(&key) {
                 Some(origin) if is_read(*origin) => {
                     let note = format!("{key} is no longer in {}, so {key} = {value} ends", origin.name());
-                    notes.extend((!NOT_TOLD.contains(&key.as_str())).then_some(note));
+                    if !NOT_TOLD.contains(&key.as_str()) {
+                        notes.push(note);
+                    }
                 }
                 _ => drop(inherited.insert(key, value)),
             }

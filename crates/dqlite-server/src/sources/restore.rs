@@ -58,7 +58,11 @@ pub fn write_node(
     progress.stage("writing the node's data", None);
     node.restore(&databases).map_err(offline::reason)?;
     copies.close()?;
-    replayed.iter().filter(|it| it.is_plain).try_for_each(|it| it.write_lineage(target))?;
+    if let Some(replayed) = &replayed
+        && replayed.is_plain
+    {
+        replayed.write_lineage(target)?;
+    }
     keep_only_member(target, id.0, address)?;
     let state = replayed.map(|it| format!(" as of {}", it.moment)).unwrap_or_default();
     Ok(format!("{} databases{state}", databases.len()))

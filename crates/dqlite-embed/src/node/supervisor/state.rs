@@ -24,8 +24,13 @@ pub struct Shared {
 impl Shared {
     pub fn new(directory: &Path) -> anyhow::Result<Self> {
         let anchor = Anchor::open(directory)?;
-        let (state, changed) = Default::default();
-        Ok(Self { directory: directory.to_owned(), anchor, process: std::process::id(), state, changed })
+        Ok(Self {
+            directory: directory.to_owned(),
+            anchor,
+            process: std::process::id(),
+            state: Mutex::default(),
+            changed: Condvar::new(),
+        })
     }
 
     pub fn directory(&self) -> &Path {
@@ -151,11 +156,12 @@ impl Handle {
 impl State {
     /// `None` if the thread is ending.
     pub fn add(&mut self, options: Option<Arc<Options>>) -> Option<u64> {
-        (!self.is_closing).then(|| {
-            self.last_id += 1;
-            self.handles.insert(self.last_id, Handle { options, ..Handle::default() });
-            self.last_id
-        })
+        if self.is_closing {
+            return None;
+        }
+        self.last_id += 1;
+        self.handles.insert(self.last_id, Handle { options, ..Handle::default() });
+        Some(self.last_id)
     }
 
     /// The oldest handle that can run the node now.
@@ -174,13 +180,18 @@ impl State {
     }
 
     pub fn enter(&mut self, phase: Phase) {
-        (self.phase, self.awaited) = (phase, None);
+        self.phase = phase;
+        self.awaited = None;
         if matches!(phase, Phase::Elsewhere | Phase::Serving(_)) && !self.is_closing {
             for (id, handle) in &mut self.handles {
                 handle.has_started |= phase == Phase::Serving(*id);
                 // One that leaves has yet to return the result of its stop.
-                handle.failure.take_if(|_| handle.has_started && !handle.is_leaving);
-                handle.retry.take_if(|_| handle.has_started && phase == Phase::Elsewhere);
+                if handle.has_started && !handle.is_leaving {
+                    handle.failure = None;
+                }
+                if handle.has_started && phase == Phase::Elsewhere {
+                    handle.retry = None;
+                }
             }
         }
     }
@@ -205,10 +216,13 @@ impl State {
 
     pub fn result_of_start(&self, id: u64) -> Option<Result<(), Error>> {
         let handle = self.handles.get(&id)?;
-        handle
-            .has_started
-            .then_some(Ok(()))
-            .or_else(|| handle.failure.clone().filter(|_| self.runner() != Some(id)).map(Err))
+        if handle.has_started {
+            return Some(Ok(()));
+        }
+        if self.runner() == Some(id) {
+            return None;
+        }
+        handle.failure.clone().map(Err)
     }
 
     /// Whether the options of the running node are stored, or do not matter to this handle.

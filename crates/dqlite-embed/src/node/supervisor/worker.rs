@@ -81,15 +81,22 @@ impl Worker {
         if is_remote && (self.lock_if_free()?.is_none() || !self.can_listen(options)) {
             return Ok(());
         }
-        let Some(lock) = self.lock_if_free()?.filter(|_| self.shared.change(|it| it.claim(id))) else {
+        let Some(lock) = self.lock_if_free()? else { return Ok(()) };
+        if !self.shared.change(|it| it.claim(id)) {
             return Ok(());
-        };
+        }
         let shared = &*self.shared;
         let registration = &self.registration;
-        let (marks, has_failed) = Default::default();
         let turns = TurnService::new(shared.directory());
-        let run =
-            Run { shared, registration, id, transition: Cell::new(Some(lock)), marks, has_failed, turns };
+        let run = Run {
+            shared,
+            registration,
+            id,
+            transition: Cell::new(Some(lock)),
+            marks: RefCell::new(None),
+            has_failed: Cell::new(false),
+            turns,
+        };
         server::run(options, &run).unwrap_or_else(|error| run.handle_failure(error));
         run.turns.close();
         registration.set_places(&[]);
@@ -183,7 +190,9 @@ impl Host for Run<'_> {
         if !self.shared.check_directory() {
             return true;
         }
-        self.marks.borrow_mut().iter_mut().for_each(MarkKeeper::store);
+        if let Some(marks) = self.marks.borrow_mut().as_mut() {
+            marks.store();
+        }
         stops
     }
 

@@ -111,7 +111,9 @@ impl Survey {
             match answer {
                 Answer::Node { leads } => {
                     nodes.push(peer.clone());
-                    leaders.extend(leads.then_some(peer.as_str()));
+                    if *leads {
+                        leaders.push(peer.as_str());
+                    }
                 }
                 Answer::Silent(reason) | Answer::Unusable(reason) => reasons.push(reason.clone()),
                 Answer::Empty(other) if other.address != *peer => {

@@ -62,9 +62,12 @@ impl PeerWatch {
             ));
         }
         self.foreign = views.into_iter().map(|view| view.place).chain(silent).collect();
-        let reason = self.foreign.first().filter(|_| is_minority(plan, &strangers));
-        let reason =
-            reason.map(|peer| format!("its peer {} belongs to another cluster", peer.escape_debug()));
+        let reason = match self.foreign.first() {
+            Some(peer) if is_minority(plan, &strangers) => {
+                Some(format!("its peer {} belongs to another cluster", peer.escape_debug()))
+            }
+            _ => None,
+        };
         server.set_not_ready(reason);
     }
 }

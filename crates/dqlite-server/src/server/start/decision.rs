@@ -145,7 +145,7 @@ pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
     }
     settings.address = Some(address.clone());
     // An empty directory is a copy of nothing, whatever options are left in it.
-    let original = facts.directory.original.as_ref().filter(|_| !is_empty);
+    let original = if is_empty { None } else { facts.directory.original.as_ref() };
     settings.original = original.map(|it| it.record.clone());
     // With its original's address, a member can only take that one's place in the same cluster.
     let is_same_member =
