@@ -28,6 +28,7 @@ use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -45,6 +46,9 @@ use network::{Inside, Network};
 use start::Choice;
 pub use start::run;
 pub use stopping::TIMEOUT as STOP_TIMEOUT;
+
+/// Timeout for connecting to a process on this machine, and for each of its responses.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 #[group(skip)]

@@ -86,11 +86,25 @@ pub struct Settings {
 impl Settings {
     /// Reads a file; an empty result where there is none and `optional`.
     pub fn read(path: &Path, optional: bool) -> anyhow::Result<Self> {
+        Ok(Self::read_file(path, optional)?.0)
+    }
+
+    /// Reads the settings in a node's directory, if any. Also returns whether a start wrote them, as
+    /// [`Self::are_kept`] does.
+    pub(crate) fn read_kept(directory: &Path) -> anyhow::Result<(Self, bool)> {
+        Self::read_file(&directory.join(KEPT), true)
+    }
+
+    /// Also returns whether the file begins with [`HEAD`].
+    fn read_file(path: &Path, optional: bool) -> anyhow::Result<(Self, bool)> {
         let text = match text_file::read(path) {
-            Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            Err(error) if optional && error.kind() == ErrorKind::NotFound => {
+                return Ok((Self::default(), false));
+            }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        Self::parse(&text).with_context(|| path.display().to_string())
+        let settings = Self::parse(&text).with_context(|| path.display().to_string())?;
+        Ok((settings, text.starts_with(HEAD)))
     }
 
     /// Reads a configuration file. A relative file of TLS or `restore-identity` that the current directory lacks is looked

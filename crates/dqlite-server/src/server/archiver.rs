@@ -28,14 +28,22 @@ const JOURNAL: &str = "archive-upkeep";
 /// An archiver whose options are checked.
 #[derive(Clone)]
 pub struct ArchivePlan {
-    /// `None` if it must not be touched.
-    location: Option<String>,
+    destination: Destination,
     store: Arc<dyn Store>,
     options: ArchiverOptions,
     /// The file with the secret keys for a restore.
     identity: Option<String>,
-    /// The directory is a copy, and leaves the archive to its original.
-    is_withheld: bool,
+}
+
+/// Where the archiver writes, or why it must not.
+#[derive(Clone)]
+enum Destination {
+    /// The archiver may create this location and write to it.
+    Writable(String),
+    /// The location is a missing directory whose name looks like a mistake.
+    Mistyped,
+    /// The data directory is a copy, and the archive belongs to its original.
+    OwnedByOriginal,
 }
 
 impl ArchivePlan {
@@ -76,11 +84,10 @@ impl ArchivePlan {
                 "'{location}' does not exist and {mistake}: restart the node with another --archive, or with --archive off"
             );
             return Ok(Some(Self {
-                location: None,
+                destination: Destination::Mistyped,
                 store: Arc::new(Forbidden { location, reason }),
                 options,
                 identity,
-                is_withheld: false,
             }));
         }
         if let Location::Directory(path) = Location::parse(location.as_ref()).context("--archive")? {
@@ -96,7 +103,7 @@ impl ArchivePlan {
         let store = Location::parse(location.as_ref())?
             .store()
             .context("--archive, which `--archive off` takes back")?;
-        Ok(Some(Self { location: Some(location), store, options, identity, is_withheld: false }))
+        Ok(Some(Self { destination: Destination::Writable(location), store, options, identity }))
     }
 
     /// Keeps the node of a copied directory from writing to the archive of its original.
@@ -109,8 +116,7 @@ impl ArchivePlan {
         notes.push(format!("--archive: this node archives nothing, since {reason}"));
         let reason = format!("this node archives nothing, since {reason}");
         self.store = Arc::new(Forbidden { location: self.options.location.clone(), reason });
-        self.location = None;
-        self.is_withheld = true;
+        self.destination = Destination::OwnedByOriginal;
     }
 
     /// A relative location changes with the current directory, which the operator may not expect.
@@ -126,7 +132,7 @@ impl ArchivePlan {
     /// Starts the archiver. `own` is the cluster with this node as its only known server.
     pub fn start(&self, own: Cluster, id: u64) -> anyhow::Result<HostedArchiver> {
         // A store that is down must not keep the node from serving.
-        if let Some(location) = &self.location
+        if let Destination::Writable(location) = &self.destination
             && let Err(error) = Location::parse(location.as_ref())?.prepare()
         {
             log::warn(format_args!("--archive: {error:#}"));
@@ -140,7 +146,7 @@ impl ArchivePlan {
         };
         let archiver =
             Archiver::start(Arc::clone(&self.store), own, options, Host::Node(id), archive::write_log)?;
-        Ok(HostedArchiver { archiver, is_withheld: self.is_withheld })
+        Ok(HostedArchiver { archiver, destination: self.destination.clone() })
     }
 }
 
@@ -208,13 +214,13 @@ pub fn forget(own: Cluster, location: String) -> std::io::Result<()> {
 
 pub struct HostedArchiver {
     archiver: Archiver,
-    is_withheld: bool,
+    destination: Destination,
 }
 
 impl HostedArchiver {
     /// Succeeds once the archive has all entries up to this index.
     pub fn finish(self, index: u64, limit: Duration) -> anyhow::Result<()> {
-        if self.is_withheld {
+        if matches!(self.destination, Destination::OwnedByOriginal) {
             // It cannot succeed. The start has warned, and programs that run on a copy do not expect their stop to fail.
             let _ = self.archiver.finish(index, Duration::ZERO);
             return Ok(());

@@ -3,22 +3,18 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use dqlite_formats::settings::{EXTENSION, METRICS};
 use dqlite_wire::with_port;
 
 use super::start::Attempt;
-use super::{Options, restore_source};
+use super::{LOCAL_TIMEOUT, Options, restore_source};
 use crate::error::{Classify, ErrorKind};
 use crate::messages::log;
 use crate::refusal::Wait;
 use crate::settings::Settings;
 use crate::settings::addresses::{self, NO_ADDRESS};
-
-/// Limit for each step of a connection to the own machine.
-const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Options {
     /// Refuses options with which a takeover would fail. Returns the reason to wait, if the node must not be used yet.

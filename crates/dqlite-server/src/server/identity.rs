@@ -18,6 +18,11 @@ const ASKED_MAX: usize = 64;
 /// What the stopped node in this directory knows of its cluster.
 pub fn read_view(directory: &Path) -> Option<NodeView> {
     let content = Content::of(directory).ok()?;
+    view_of(directory, &content, &content.members(directory))
+}
+
+/// As [`read_view`], for a caller that has already read the directory's content and members.
+pub fn view_of(directory: &Path, content: &Content, members: &[Member]) -> Option<NodeView> {
     // The identity of a recovery counts first.
     let text = [CLUSTER_ID_AFTER_RECOVER, CLUSTER_ID]
         .iter()
@@ -25,7 +30,7 @@ pub fn read_view(directory: &Path) -> Option<NodeView> {
     let view = ClusterView {
         id: NodeId(content.identity()?.0),
         identity: text.and_then(|text| ClusterIdentity::of_file(&text)),
-        members: content.members(directory).iter().map(Member::stored).collect(),
+        members: members.iter().map(Member::stored).collect(),
     };
     Some(NodeView::new(directory.display().to_string(), view))
 }

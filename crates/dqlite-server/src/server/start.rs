@@ -16,7 +16,8 @@ use self::facts::{Answers, Caller, Facts, Stage};
 use super::identity::{self, ask_all, read_view};
 use super::running::{self, NotStarted};
 use super::{
-    Host, Options, Plan, Start, cluster, embedded, extensions, founding, names, peers, restore_source,
+    Host, LOCAL_TIMEOUT, Options, Plan, Start, cluster, embedded, extensions, founding, names, peers,
+    restore_source,
 };
 use crate::connect::local;
 use crate::directory::journal::Journal;
@@ -34,9 +35,6 @@ const RESTART_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The same before a join or a move, which happen once.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Limit for an answer of the node in another process of this machine.
-const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time before a start begins again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -125,6 +123,11 @@ impl Attempt {
             match next_step(&mut self.facts, &self.plan)? {
                 Step::ExpectData => self.expect_data()?,
                 Step::GiveWay => {
+                    debug_assert_eq!(
+                        self.facts.answers.is_unused,
+                        Some(true),
+                        "only a node that is proven unused is deleted"
+                    );
                     give_way(&self.plan.directory).classify(ErrorKind::Directory)?;
                     return Ok(Outcome::GaveWay);
                 }
@@ -175,6 +178,10 @@ impl Attempt {
         host: &dyn Host,
     ) -> anyhow::Result<Outcome> {
         let Self { mut facts, mut plan } = self;
+        debug_assert!(
+            way == Way::Restart || facts.directory.content.identity().is_none(),
+            "only an empty directory founds or joins a cluster"
+        );
         Journal::close(&plan.directory).classify(ErrorKind::InvalidOption)?;
         match (way, &listener) {
             (Way::Restart, _) => {}

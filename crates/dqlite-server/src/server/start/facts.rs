@@ -9,10 +9,10 @@ use dqlite_wire::NodeView;
 
 use crate::archive::Location;
 use crate::directory::journal::Journal;
-use crate::directory::{self, Content, renumbering};
+use crate::directory::{self, Content, Member, renumbering};
 use crate::error::{Classify, ErrorKind};
 use crate::files;
-use crate::server::identity::read_view;
+use crate::server::identity::view_of;
 use crate::server::{embedded, restore_source};
 use crate::settings::addresses::NO_ADDRESS;
 use crate::settings::{Home, KEPT, Original, Settings, Sources};
@@ -110,21 +110,27 @@ impl Facts {
     /// Also returns lines for the log, about stored options.
     pub fn gather(caller: Caller, sources: &Sources<'_>, path: &Path) -> anyhow::Result<(Self, Vec<String>)> {
         let content = read_content(caller, path).classify(ErrorKind::Directory)?;
-        let kept = Settings::read(&path.join(KEPT), true)?;
+        let (kept, has_options) = Settings::read_kept(path)?;
         let (merged, notes) = sources.merge(&kept)?;
         if let Some(journal) = Journal::read(path)? {
             journal.check_finished(path)?;
         }
         let size = |name| fs::metadata(path.join(name)).ok().map(|found| found.len());
         let home = Home::of(path);
+        let members = content.members(path);
+        let stored_members = match content {
+            Content::Node { .. } => members.len(),
+            // Here `members` does not come from the library's list, which may exist nevertheless.
+            Content::App { .. } | Content::Nothing => directory::known_addresses(path).len(),
+        };
         let directory = Directory {
             path: path.to_owned(),
             original: home.as_ref().and_then(|own| find_original(own, &kept, &merged)),
             home,
-            view: read_view(path),
-            stored_members: directory::known_addresses(path).len(),
-            may_move: may_move(caller, path, &content, merged.address.as_deref()),
-            has_options: Settings::are_kept(path),
+            view: view_of(path, &content, &members),
+            stored_members,
+            may_move: may_move(caller, path, &content, &members, merged.address.as_deref()),
+            has_options,
             expects_data: caller.is_embedded() && embedded::marker(path).try_exists()?,
             has_log_without_identity: size(FIRST_SEGMENT).is_some()
                 && size(SERVER_INFO) == Some(0)
@@ -154,14 +160,20 @@ fn read_content(caller: Caller, path: &Path) -> anyhow::Result<Content> {
     Ok(content)
 }
 
-fn may_move(caller: Caller, path: &Path, content: &Content, address: Option<&str>) -> bool {
+fn may_move(
+    caller: Caller,
+    path: &Path,
+    content: &Content,
+    listed: &[Member],
+    address: Option<&str>,
+) -> bool {
     let Some((id, known)) = content.identity() else { return false };
     if address.is_none_or(|address| address == known || (address == "off" && known == NO_ADDRESS)) {
         return false;
     }
     // Only the log is sure, but that of a running node cannot be read. The list beside it may be some seconds old.
     if caller == Caller::Attaching {
-        return content.members(path).len() <= 1;
+        return listed.len() <= 1;
     }
     let members = renumbering::findings(path, id).map(|found| renumbering::logged_members(&found));
     members.is_ok_and(|members| matches!(members[..], [(only, _)] if only == id))
@@ -202,10 +214,11 @@ fn find_original(own: &Home, kept: &Settings, merged: &Settings) -> Option<Found
 fn node_above(child: &Path) -> Option<NodeAbove> {
     let path = files::parent(&std::path::absolute(child).ok()?).to_owned();
     let content = Content::of(&path).ok()?;
+    let view = view_of(&path, &content, &content.members(&path));
     Some(NodeAbove {
         child: child.to_owned(),
         address: content.identity()?.1.to_owned(),
-        origin: read_view(&path).and_then(|it| it.view.identity).map(|it| it.origin),
+        origin: view.and_then(|it| it.view.identity).map(|it| it.origin),
         // A first start replaces the files of go-dqlite's `app` package.
         has_started: matches!(content, Content::Node { .. }),
         path,
