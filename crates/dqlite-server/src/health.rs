@@ -1,15 +1,13 @@
 //! The verdict on a cluster, from the answers of all members. `dqlite-node status` and embedded nodes both report it.
 
 mod agreement;
-mod embedded;
+mod checks;
 pub mod expiry;
-mod extensions;
 mod member;
 mod silent;
 pub mod statements;
 mod survey;
 mod unlisted;
-mod verification;
 mod witness;
 
 use std::path::PathBuf;

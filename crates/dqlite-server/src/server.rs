@@ -10,10 +10,7 @@ mod cluster;
 mod embedded;
 mod extensions;
 mod founding;
-mod host;
 mod identity;
-mod join_names;
-mod memory;
 mod names;
 mod network;
 mod peers;
@@ -28,12 +25,15 @@ use std::fs;
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use dqlite::admin::{ManagedServer, NodeId};
 use dqlite_wire::tls::Identity;
 use dqlite_wire::with_port;
+use tokio::sync::Notify;
 
 use crate::directory::{FirstStart, Member};
 use crate::error::{Classify, ErrorKind};
@@ -41,7 +41,6 @@ use crate::refusal::Refusal;
 use crate::settings::addresses::NO_ADDRESS;
 use crate::settings::{KEPT, Settings, Sources, variables};
 use archiver::ArchivePlan;
-pub use host::Host;
 use network::{Inside, Network};
 use start::Choice;
 pub use start::run;
@@ -207,7 +206,7 @@ impl Plan {
     /// The servers of `--join`, reached with this node's certificate.
     fn cluster_to_join(&self) -> dqlite_wire::Cluster {
         let servers =
-            if self.start == Start::Join { &join_names::servers(self) } else { &self.settings.join };
+            if self.start == Start::Join { &names::join_servers(self) } else { &self.settings.join };
         dqlite_wire::Cluster::new(crate::settings::tls::connector(self.identity.clone()), servers)
     }
 
@@ -229,4 +228,37 @@ fn is_local(address: &str) -> bool {
         .to_socket_addrs()
         .map(|found| found.map(|place| place.ip()).collect::<Vec<IpAddr>>());
     found.is_ok_and(|found| !found.is_empty() && found.iter().all(IpAddr::is_loopback))
+}
+
+/// What a running node needs from the program around it, which owns the process, its signals and its exit.
+///
+/// The node calls these methods on the thread that runs it, in this order.
+pub trait Host {
+    /// The options are valid, and nothing has waited yet. The node will listen on these `HOST:PORT`s.
+    fn prepare(&self, places: &[&str]) -> anyhow::Result<()>;
+
+    /// Lets the time pass while the start waits for `reason`. An error ends the start.
+    fn pause(&self, time: Duration, reason: &str) -> anyhow::Result<()>;
+
+    /// Requests to read the certificate again at once.
+    fn reloads(&self) -> Arc<Notify> {
+        Arc::default()
+    }
+
+    /// The library runs, and the program may read its databases directly.
+    fn handle_started(&self, _server: &ManagedServer) {}
+
+    fn handle_serving(&self, id: NodeId, address: &str);
+
+    /// Waits at most this long, and returns whether the node is to stop.
+    fn wait_for_stop(&self, time: Duration) -> bool;
+
+    fn handle_stopping(&self);
+
+    /// The node stops because it cannot go on.
+    fn handle_failure(&self, error: anyhow::Error);
+
+    /// Waits for the result of the stop, whose errors are logged already. The node is as safe from an earlier exit as
+    /// from a power cut; `report_timeout` logs what that risks.
+    fn wait_for_end(&self, ended: &Receiver<anyhow::Result<()>>, report_timeout: &dyn Fn());
 }

@@ -2,9 +2,8 @@
 //! option that one source lacks is taken from the next.
 
 pub mod addresses;
-mod durations;
+mod compatibility;
 mod home;
-mod later;
 mod named;
 mod options;
 mod origins;
@@ -23,8 +22,8 @@ use toml::{Spanned, Table, Value};
 
 use crate::files;
 use crate::files::text_file;
+use compatibility::LaterOptions;
 pub use home::{Home, Original};
-use later::LaterOptions;
 pub use named::NamedOptions;
 pub use options::Options;
 use origins::Origins;
@@ -137,7 +136,7 @@ impl Settings {
     fn parse(text: &str) -> anyhow::Result<Self> {
         let known = Self::keys();
         let (text, later) = if text.starts_with(HEAD) {
-            (&*later::uncomment(text), LaterOptions::find(text, &known))
+            (&*compatibility::uncomment(text), LaterOptions::find(text, &known))
         } else {
             (text, LaterOptions::default())
         };

@@ -8,7 +8,7 @@ use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
 use super::member::Member;
 use super::unlisted::{self, Unlisted};
-use super::{Options, agreement, embedded, expiry, extensions, silent, statements, verification};
+use super::{Options, agreement, checks, expiry, silent, statements};
 use crate::archive::ArchiveState;
 use crate::connect;
 
@@ -69,7 +69,7 @@ impl Survey {
             unlisted,
             stranger: stranger.map(|it| it.to_string()),
             arguments: options.arguments.clone(),
-            local_files: options.directory.as_deref().map(embedded::local_files).unwrap_or_default(),
+            local_files: options.directory.as_deref().map(checks::local_files).unwrap_or_default(),
         }
     }
 
@@ -94,12 +94,12 @@ impl Survey {
         let mut sorted: Vec<_> = members.iter().collect();
         sorted.sort_by_key(|it| (it.server.role, &it.server.address));
         let mut problems: Vec<String> = sorted.into_iter().flat_map(Member::problems).collect();
-        problems.extend(verification::problems(members));
+        problems.extend(checks::failed_verifications(members));
         problems.extend(statements::problems(members));
-        problems.extend(embedded::missing_pages(members, self.leader.as_deref()));
+        problems.extend(checks::missing_pages(members, self.leader.as_deref()));
         problems.extend(self.local_files.iter().cloned());
         problems.extend(expiry::problems(members));
-        problems.extend(extensions::problems(members, self.leader.as_deref()));
+        problems.extend(checks::different_extensions(members, self.leader.as_deref()));
         problems.extend(
             self.archives().iter().flat_map(|it| it.problems(&self.arguments)).collect::<BTreeSet<_>>(),
         );

@@ -2,9 +2,8 @@
 //! use; this module listens on the address that others know, and copies bytes between the two. Likewise it connects the
 //! library to other nodes. Both with TLS, or, where there is no certificate, without this detour.
 
+pub mod certificates;
 mod front_end;
-pub mod renewal;
-mod revocation;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -33,8 +32,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::connect::sockets;
 use crate::messages::log;
 use crate::platform;
+use certificates::Revocations;
 pub use front_end::Refusals;
-use revocation::Revocations;
 
 /// How long a connection to another node may take, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

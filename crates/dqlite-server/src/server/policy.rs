@@ -8,19 +8,25 @@ use anyhow::Context;
 use dqlite::admin::SettingValues;
 use dqlite_formats::protocol::report::{Item, item};
 use dqlite_formats::settings::{
-    FAILURE_DOMAIN, FAILURE_DOMAIN_NAME, LOG_LEVEL, MEMORY_MIB, METRICS, ROLE_GRACE, ROLE_GRACE_MS,
-    ROLES_MAX, SERVER_REFRESH_MS, STANDBYS, VOTERS,
+    FAILURE_DOMAIN, FAILURE_DOMAIN_NAME, LOG_LEVEL, MEMORY_MIB, MEMORY_MIB_MIN, METRICS, ROLE_GRACE,
+    ROLE_GRACE_MS, ROLES_MAX, SERVER_REFRESH_MS, STANDBYS, VOTERS,
 };
 use dqlite_wire::{Cluster, Error, Role, with_port};
 
-use super::memory;
 use crate::error::{Classify, ErrorKind};
 use crate::messages::log;
+use crate::platform;
 use crate::settings::Options;
-use crate::settings::variables::sets_for_library;
+use crate::settings::variables::{set_memory, sets_for_library};
 
 /// How long a new node looks for the leader that tells it the numbers.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a node needs beside its budget, without transactions.
+const FIXED_MIB: u64 = 64;
+
+/// The largest default; on 32 bits that of the library.
+const MOST_MIB: u64 = if usize::BITS == 32 { 256 } else { 1 << 20 };
 
 impl Options {
     /// Checks the values, starts the log, and returns the library's settings.
@@ -35,7 +41,7 @@ impl Options {
                 .classify(ErrorKind::Listen)?;
         }
         let mut values = self.for_library();
-        memory::apply(&mut values, self.given(&MEMORY_MIB))?;
+        apply_memory(&mut values, self.given(&MEMORY_MIB))?;
         if metrics == Some("off") {
             values.set_text(&METRICS, "");
         }
@@ -93,6 +99,30 @@ impl Options {
     }
 }
 
+/// Sets the memory budget to `--memory`. The default derives from the cgroup's limit, because exceeding that limit does
+/// not fail an allocation: the kernel kills the process.
+fn apply_memory(values: &mut SettingValues, given: Option<u64>) -> anyhow::Result<()> {
+    if let Some(mib) = given {
+        return set_memory(values, mib);
+    }
+    if let Some(limit) = platform::memory_limit()
+        && !sets_for_library(&MEMORY_MIB)
+    {
+        let limit = limit >> 20;
+        let budget = budget_within(limit);
+        log::info(format_args!(
+            "the cgroup limits memory to {limit} MiB, so the memory budget is {budget} MiB; --memory sets another"
+        ));
+        values.set_number(&MEMORY_MIB, budget);
+    }
+    Ok(())
+}
+
+/// Half is left to transactions, connections, and the system's cache of the page file.
+fn budget_within(limit_mib: u64) -> u64 {
+    (limit_mib.saturating_sub(FIXED_MIB) / 2).clamp(MEMORY_MIB_MIN, MOST_MIB)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,5 +135,10 @@ mod tests {
             options.adopt_roles(&vec![Role::Voter; voters]);
             assert_eq!(options.counts(), (wanted, 3), "{given}, {voters}");
         }
+    }
+
+    #[test]
+    fn the_default_is_within_the_limit_and_one_that_the_library_takes() {
+        assert_eq!([0, 64, 128, 512, u64::MAX].map(budget_within), [16, 16, 32, 224, MOST_MIB]);
     }
 }

@@ -112,7 +112,7 @@ pub fn run(
             "the options are not saved yet, so the next start needs them again: {error:#}"
         ));
     });
-    super::network::renewal::watch(&network, host.reloads());
+    super::network::certificates::watch_renewals(&network, host.reloads());
     let own = || cluster::through_own_network(&network, &plan.address);
     let archiver = plan.archive.as_ref().map(|archive| archive.start(own(), server.id().0)).transpose()?;
     if let Some(location) = plan.ended_archive.clone() {
@@ -192,7 +192,7 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
         server.set_auto_bootstrap(true);
     } else {
         // The names too: their addresses change while the node runs.
-        let mut servers = super::join_names::servers(plan);
+        let mut servers = super::names::join_servers(plan);
         servers.retain(|it| !plan.settings.join.contains(it));
         server.add_auto_join(
             &plan.settings.join.iter().chain(&servers).map(String::as_bytes).collect::<Vec<_>>(),

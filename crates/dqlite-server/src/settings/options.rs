@@ -98,9 +98,9 @@ impl Options {
             let Some(value) = self.0.get(flag.name) else { continue };
             let entry = toml::to_string(&Table::from_iter([(flag.name.to_owned(), value.clone())]))?;
             lines.extend(
-                entry
-                    .lines()
-                    .flat_map(|line| [flag.stored.prefix(), super::later::hide_new_value(line), "\n"]),
+                entry.lines().flat_map(|line| {
+                    [flag.stored.prefix(), super::compatibility::hide_new_value(line), "\n"]
+                }),
             );
         }
         Ok(lines)
@@ -241,7 +241,7 @@ mod tests {
     use dqlite_formats::settings::{FAILURE_DOMAIN_NAME, LOG_LEVEL};
 
     use super::*;
-    use crate::settings::later::uncomment;
+    use crate::settings::compatibility::uncomment;
 
     fn parse(text: &str) -> Options {
         toml::from_str(text).unwrap()

@@ -103,7 +103,7 @@ impl Sources<'_> {
             }
         }
         let mut settings = self.given();
-        super::durations::make_portable(&mut settings.options);
+        super::compatibility::make_portable(&mut settings.options);
         let mut settings = settings.or(inherited.try_into()?);
         if self.given().options.is_on(&dqlite_formats::settings::INSECURE) && self.given().tls.is_empty() {
             settings.tls = crate::settings::tls::Options::default();

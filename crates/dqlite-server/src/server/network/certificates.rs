@@ -1,0 +1,90 @@
+//! Changes to certificates while the node runs: reloads on SIGHUP, passes the expiry dates to the library, and closes
+//! connections whose certificate is revoked after the handshake.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dqlite_wire::tls::front_end::Exchange;
+use dqlite_wire::tls::{Configs, Expiry, Identity};
+use rustls::pki_types::UnixTime;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::sync::watch::{self, Receiver};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::server::TlsStream;
+
+use super::front_end::is_confirmed;
+use super::{Inside, Network, reach};
+use crate::messages::{log, remark};
+
+/// How often the files are checked for changes.
+const CHECK: Duration = Duration::from_secs(2);
+
+/// From now on each of `hangups` reloads the certificate, and the library, which must run, knows its expiry.
+pub fn watch_renewals(network: &Arc<Network>, hangups: Arc<Notify>) {
+    let mut told = network.runtime.block_on(timeout_or_none(tell(network, None)));
+    let watched = Arc::clone(network);
+    network.runtime.spawn(async move {
+        loop {
+            match (timeout(CHECK, hangups.notified()).await, &watched.identity) {
+                (Ok(()), Some(identity)) => identity.reload(),
+                (Ok(()), None) => remark("SIGHUP: there is no certificate to reload"),
+                (Err(_), _) => {}
+            }
+            told = timeout_or_none(tell(&watched, told)).await;
+        }
+    });
+}
+
+/// A busy library is told the next time.
+async fn timeout_or_none(told: impl Future<Output = Option<Expiry>>) -> Option<Expiry> {
+    timeout(CHECK, told).await.ok()?
+}
+
+/// Tells the library the dates, unless they are those that it was `told`. Returns what it has been told now.
+async fn tell(network: &Network, told: Option<Expiry>) -> Option<Expiry> {
+    let (Some(identity), Inside::Private(name)) = (&network.identity, &network.inside) else { return None };
+    let expiry = identity.current().expiry;
+    if told != Some(expiry) {
+        // An older library refuses, and would do so again.
+        is_confirmed(&mut reach(name).await.ok()?, &Exchange::expiry(expiry)).await.ok()?;
+    }
+    Some(expiry)
+}
+
+/// The revocation lists of the node's files, as they change.
+#[derive(Clone)]
+pub struct Revocations(Receiver<Arc<Configs>>);
+
+impl Revocations {
+    /// Begins to check the files, on the current runtime.
+    pub fn watch(identity: Arc<Identity>) -> Self {
+        let (sender, receiver) = watch::channel(identity.current());
+        tokio::spawn(async move {
+            loop {
+                sleep(CHECK).await;
+                let configs = identity.current();
+                if !Arc::ptr_eq(&configs, &sender.borrow()) {
+                    sender.send_replace(configs);
+                }
+            }
+        });
+        Self(receiver)
+    }
+
+    /// A future that completes when the certificate of this client is revoked, or its CA.
+    pub fn of(mut self, client: &TlsStream<TcpStream>) -> impl Future<Output = ()> + use<> {
+        let (tcp, tls) = client.get_ref();
+        let chain = tls.peer_certificates().unwrap_or_default().to_vec();
+        let admitted = UnixTime::now();
+        let from = tcp.peer_addr().map(|address| address.ip());
+        async move {
+            // The lists end only with the process.
+            if self.0.wait_for(|configs| configs.revokes(&chain, admitted)).await.is_ok()
+                && let Ok(from) = from
+            {
+                log::info(format_args!("a connection from {from} is closed: its certificate is revoked"));
+            }
+        }
+    }
+}
