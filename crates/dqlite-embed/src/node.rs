@@ -24,7 +24,7 @@ use crate::server::Options;
 pub use builder::{Builder, Cancellation};
 pub use database_options::DatabaseOptions;
 pub use status::{Health, Member, Role};
-use supervisor::{Patience, Supervisor};
+use supervisor::{Supervisor, WaitCallback};
 
 /// How often a node that is not ready is asked again.
 const READY_POLL: Duration = Duration::from_millis(20);
@@ -162,8 +162,8 @@ impl Node {
         self.supervisor.stop()
     }
 
-    fn start(directory: PathBuf, options: Option<Options>, patience: Patience<'_>) -> Result<Self, Error> {
-        let supervisor = Supervisor::start(&directory, options.map(Arc::new), patience)?;
+    fn start(directory: PathBuf, options: Option<Options>, on_wait: WaitCallback<'_>) -> Result<Self, Error> {
+        let supervisor = Supervisor::start(&directory, options.map(Arc::new), on_wait)?;
         // Not before: the library configures SQLite if nothing has used that yet.
         route::register().map_err(|text| Error::new(ErrorKind::Failed, text))?;
         Ok(Self { directory, supervisor })

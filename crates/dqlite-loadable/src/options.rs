@@ -10,9 +10,9 @@ use serde_json::{Map, Value};
 use crate::value::{Argument, Failure, duration};
 
 /// The options whose value is a path, an address or a key. `false` means `off` for the first, and is refused for the others.
-const SWITCHED_OFF: [&str; 5] = ["address", "archive", "extension", "metrics", "restore-from"];
+const FALSE_MEANS_OFF: [&str; 5] = ["address", "archive", "extension", "metrics", "restore-from"];
 /// A stray `false` must not turn encryption off, or found a second cluster.
-const NAMED: [&str; 8] =
+const FALSE_IS_REFUSED: [&str; 8] =
     ["archive-recipient", "bind", "ca", "cert", "join", "key", "peers", "restore-identity"];
 
 pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Builder, Failure> {
@@ -32,8 +32,8 @@ pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Build
             ),
             "config" => builder.config(name_text(&name, &value)?),
             "restore-identity" if value == false => builder,
-            key if SWITCHED_OFF.contains(&key) && value == false => builder.option(&name, "off"),
-            key if SWITCHED_OFF.contains(&key) || NAMED.contains(&key) => {
+            key if FALSE_MEANS_OFF.contains(&key) && value == false => builder.option(&name, "off"),
+            key if FALSE_MEANS_OFF.contains(&key) || FALSE_IS_REFUSED.contains(&key) => {
                 builder.option(&name, name_text(&name, &value)?)
             }
             _ => builder.option(&name, text(&name, &value)?),

@@ -63,7 +63,7 @@ pub struct Status {
     pub archives: Vec<ArchiveState>,
     pub problems: Vec<String>,
     /// All problems may be gone in a moment.
-    may_pass: bool,
+    is_transient: bool,
     /// False if a path, a permission or a certificate kept the command from asking any node.
     pub was_asked: bool,
 }
@@ -74,11 +74,11 @@ impl Status {
         loop {
             let status = Self::ask_once(cluster, options);
             // A health check never waits for the archive's store.
-            if options.is_brief && status.archives.iter().any(|it| it.passing_problem().is_some()) {
+            if options.is_brief && status.archives.iter().any(|it| it.transient_problem().is_some()) {
                 return status;
             }
             let limit = options.limit(AGREEMENT_TIMEOUT);
-            if !status.may_pass || first_answer.get_or_insert_with(Instant::now).elapsed() >= limit {
+            if !status.is_transient || first_answer.get_or_insert_with(Instant::now).elapsed() >= limit {
                 return status;
             }
             dqlite_wire::pause(AGREEMENT_POLL);
@@ -93,7 +93,7 @@ impl Status {
             members: Vec::new(),
             archives: Vec::new(),
             problems: vec![format!("{error:#}")],
-            may_pass: false,
+            is_transient: false,
             was_asked: false,
         }
     }
@@ -106,7 +106,7 @@ impl Status {
             Ok((servers, leader)) => {
                 let mut survey = Survey::ask(cluster, options, Some(leader), &servers);
                 // Only then: a dial to a machine that is off can delay a node's other dials.
-                if survey.problems().is_empty() && survey.passing_problems().is_empty() {
+                if survey.problems().is_empty() && survey.transient_problems().is_empty() {
                     survey.check_links();
                 }
                 let outage = if options.is_brief {
@@ -139,18 +139,18 @@ impl Status {
     /// `outage` says why the cluster is down, if it is.
     fn of(survey: Survey, outage: Option<String>) -> Self {
         let lasting = survey.problems();
-        let passing = survey.passing_problems();
+        let transient = survey.transient_problems();
         let archives = survey.archives();
-        let state = match (&outage, lasting.is_empty() && passing.is_empty()) {
+        let state = match (&outage, lasting.is_empty() && transient.is_empty()) {
             (Some(_), _) => State::Down,
             (None, false) => State::Degraded,
             (None, true) => State::Healthy,
         };
-        let may_pass = state == State::Degraded && lasting.is_empty();
+        let is_transient = state == State::Degraded && lasting.is_empty();
         let Survey { leader, mut members, .. } = survey;
         let cluster = members.iter().find_map(Member::cluster).map(|cluster| cluster.id.to_string());
         members.sort_by(|a, b| (a.server.role, &a.server.address).cmp(&(b.server.role, &b.server.address)));
-        let problems = outage.into_iter().chain(lasting).chain(passing).collect();
-        Self { state, cluster, leader, members, archives, problems, may_pass, was_asked: true }
+        let problems = outage.into_iter().chain(lasting).chain(transient).collect();
+        Self { state, cluster, leader, members, archives, problems, is_transient, was_asked: true }
     }
 }

@@ -41,7 +41,7 @@ use crate::refusal::Refusal;
 use crate::settings::addresses::NO_ADDRESS;
 use crate::settings::{KEPT, Settings, Sources, variables};
 use archiver::ArchivePlan;
-use network::{Inside, Network};
+use network::{LibrarySocket, Network};
 use start::Choice;
 pub use start::run;
 pub use stopping::TIMEOUT as STOP_TIMEOUT;
@@ -119,7 +119,7 @@ enum Start {
         id: u64,
         from: String,
     },
-    Again,
+    Restart,
 }
 
 impl Start {
@@ -217,7 +217,7 @@ impl Plan {
             Start::Move { id, .. } => {
                 Some((*id, vec![Member { id: *id, address: self.address.clone(), role: 0 }]))
             }
-            Start::NewCluster | Start::Join | Start::Again => None,
+            Start::NewCluster | Start::Join | Start::Restart => None,
         }
     }
 }

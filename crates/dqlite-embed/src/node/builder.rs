@@ -12,7 +12,7 @@ use dqlite::admin::LocalNode;
 
 use super::Node;
 use super::folder::{self, TransitionLock};
-use super::supervisor::{ATTACH_TIMEOUT, POLL, Patience};
+use super::supervisor::{ATTACH_TIMEOUT, POLL, WaitCallback};
 use crate::connect::containers::{SOCKET_FILE_TIMEOUT, request_socket_file};
 use crate::error::{Error, ErrorKind};
 use crate::messages::log;
@@ -133,8 +133,8 @@ impl Builder {
     pub fn start(self) -> Result<Node, Error> {
         let begun = Instant::now();
         let notice = Cell::new(FIRST_NOTICE);
-        let started = self.start_with(&|awaited| {
-            let reason = awaited.unwrap_or("it is still starting");
+        let started = self.start_with(&|wait_reason| {
+            let reason = wait_reason.unwrap_or("it is still starting");
             if self.cancellation.is_cancelled() {
                 return Err(Error::new(
                     ErrorKind::Cancelled,
@@ -147,7 +147,7 @@ impl Builder {
                 let text = format!("the node has not started within {limit:?}: {reason}");
                 return Err(Error::new(ErrorKind::TimedOut, text));
             }
-            if awaited.is_some() && begun.elapsed() >= notice.get() {
+            if wait_reason.is_some() && begun.elapsed() >= notice.get() {
                 notice.set(begun.elapsed() + NOTICE_INTERVAL);
                 log::warn(format_args!("the start in {} is waiting: {reason}", self.directory.display()));
             }
@@ -161,17 +161,17 @@ impl Builder {
         self
     }
 
-    fn start_with(&self, patience: Patience<'_>) -> Result<Node, Error> {
+    fn start_with(&self, on_wait: WaitCallback<'_>) -> Result<Node, Error> {
         let mut options = self.parse().map_err(|error| Error::of(&error, ErrorKind::InvalidOption))?;
-        patience(Some("it had not begun"))?;
+        on_wait(Some("it had not begun"))?;
         dqlite::admin::leave_log_to_program();
         if self.only_attaches {
-            self.wait_for_other_process(patience)?;
+            self.wait_for_other_process(on_wait)?;
         }
         let directory =
             folder::prepare(&self.directory).map_err(|error| Error::of(&error, ErrorKind::Directory))?;
         options.set_directory(directory.clone());
-        Node::start(directory, (!self.only_attaches).then_some(options), patience)
+        Node::start(directory, (!self.only_attaches).then_some(options), on_wait)
     }
 
     fn parse(&self) -> anyhow::Result<Options> {
@@ -187,7 +187,7 @@ impl Builder {
     }
 
     /// Creates nothing meanwhile, not even the directory.
-    fn wait_for_other_process(&self, patience: Patience<'_>) -> Result<(), Error> {
+    fn wait_for_other_process(&self, on_wait: WaitCallback<'_>) -> Result<(), Error> {
         let mut last_seen = Instant::now();
         let mut grace = TAKEOVER_GRACE;
         while let Err(error) = LocalNode::find(&self.directory, ATTACH_TIMEOUT) {
@@ -201,7 +201,7 @@ impl Builder {
             } else if self.timeout.is_none() && last_seen.elapsed() >= grace {
                 return Err(Error::new(ErrorKind::Unavailable, reason));
             }
-            patience(Some(&reason))?;
+            on_wait(Some(&reason))?;
             dqlite_wire::pause(POLL);
         }
         Ok(())

@@ -44,12 +44,14 @@ fn with_leader<T>(
     request: impl Fn(Connection) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let begun = Instant::now();
-    let passes =
+    let is_transient =
         |error: &Error| error.is_in_doubt() || matches!(error, Error::Refused { code: code::NOT_LEADER, .. });
     loop {
         let mut leader = route.cluster().leader(LEADER_TIMEOUT.saturating_sub(begun.elapsed()))?;
         match leader.open(database).and_then(|()| request(leader)) {
-            Err(error) if passes(&error) && begun.elapsed() < LEADER_TIMEOUT => dqlite_wire::pause(POLL),
+            Err(error) if is_transient(&error) && begun.elapsed() < LEADER_TIMEOUT => {
+                dqlite_wire::pause(POLL)
+            }
             result => return result,
         }
     }

@@ -91,7 +91,7 @@ impl Registration {
     }
 
     /// Sets the `HOST:PORT`s that the node listens on.
-    pub fn set_places(&self, places: &[&str]) {
+    pub fn set_listen_addresses(&self, places: &[&str]) {
         let found = places.iter().filter_map(|it| dqlite_wire::with_port(it).to_socket_addrs().ok());
         let listening = found.flatten().filter(|it| it.port() != 0).collect();
         if let Some(entry) = handles().iter_mut().find(|it| it.id == self.0) {
@@ -155,14 +155,14 @@ extern "C" fn in_child() {
             // SAFETY: the child has no other thread that could close it.
             let fd = unsafe { BorrowedFd::borrow_raw(number) };
             // A child has no way to report a failure.
-            let _ = give_up(fd, &handles);
+            let _ = replace_node_descriptor(fd, &handles);
         }
     }
     handles.iter_mut().for_each(|it| it.listening.clear());
 }
 
 /// Replaces a descriptor of a node. Its number stays in use, since objects in the child's memory still own it.
-fn give_up(fd: BorrowedFd<'_>, handles: &[Entry]) -> rustix::io::Result<()> {
+fn replace_node_descriptor(fd: BorrowedFd<'_>, handles: &[Entry]) -> rustix::io::Result<()> {
     let found = fstat(fd)?;
     let substitute = if FileType::from_raw_mode(found.st_mode) == FileType::Socket {
         (sockets::is_recorded(fd) || is_of_node(fd, handles)?).then_some(c"/dev/null")

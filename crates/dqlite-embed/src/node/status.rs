@@ -59,7 +59,7 @@ pub enum Role {
 
 /// Why the node is not ready.
 pub(super) fn unready(route: &Route, limit: Duration) -> Result<Option<String>, Error> {
-    Ok(unready_by(&route.own(limit.clamp(ANSWER_TIMEOUTS.0, ANSWER_TIMEOUTS.1))?.node_report()?))
+    Ok(unready_reason(&route.own(limit.clamp(ANSWER_TIMEOUTS.0, ANSWER_TIMEOUTS.1))?.node_report()?))
 }
 
 pub(super) fn health(route: &Route, directory: &Path) -> Result<Health, Error> {
@@ -108,6 +108,6 @@ fn member(Server { id, address, role }: Server) -> Member {
     Member { id, address, role }
 }
 
-fn unready_by(report: &Report) -> Option<String> {
+fn unready_reason(report: &Report) -> Option<String> {
     report.health().unready(report.get(item::LEADER) == report.get(item::ID)).map(Problem::reason)
 }

@@ -33,7 +33,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 static SUPERVISORS: ProcessMutex<Vec<Weak<Shared>>> = ProcessMutex::new(Vec::new());
 
 /// Gets the reason why a start still waits, if that is known, and fails to end it.
-pub type Patience<'a> = &'a dyn Fn(Option<&str>) -> Result<(), Error>;
+pub type WaitCallback<'a> = &'a dyn Fn(Option<&str>) -> Result<(), Error>;
 
 /// One handle's side of the thread. Dropping it stops the node, if that runs for this handle.
 pub struct Supervisor {
@@ -47,16 +47,16 @@ impl Supervisor {
     pub fn start(
         directory: &Path,
         options: Option<Arc<Options>>,
-        patience: Patience<'_>,
+        on_wait: WaitCallback<'_>,
     ) -> Result<Self, Error> {
         let (shared, id) = loop {
             match join(directory, options.as_ref())? {
                 Some(joined) => break joined,
-                None => patience(Some("an earlier node at this path is stopping"))?,
+                None => on_wait(Some("an earlier node at this path is stopping"))?,
             }
             dqlite_wire::pause(POLL);
         };
-        wait_for_node(&shared, id, options.as_deref(), patience)
+        wait_for_node(&shared, id, options.as_deref(), on_wait)
             .inspect_err(|_| drop(shared.leave(id, ABANDON_TIMEOUT)))?;
         Ok(Self { shared: Some(shared), id })
     }
@@ -126,7 +126,7 @@ fn wait_for_node(
     shared: &Shared,
     id: u64,
     options: Option<&Options>,
-    patience: Patience<'_>,
+    on_wait: WaitCallback<'_>,
 ) -> Result<(), Error> {
     loop {
         let state = shared.wait(POLL, |it| it.result_of_start(id).is_some() || it.may_attach(id));
@@ -134,19 +134,19 @@ fn wait_for_node(
             return result;
         }
         let may_attach = state.may_attach(id);
-        let mut awaited = state.awaited();
+        let mut wait_reason = state.wait_reason();
         drop(state);
         if may_attach {
-            awaited =
+            wait_reason =
                 attach(shared.directory(), options).map_err(|error| Error::of(&error, ErrorKind::Failed))?;
-            if awaited.is_none() {
+            if wait_reason.is_none() {
                 let is_remote = dqlite_os::access::caller::is_in_other_namespace(shared.directory());
                 shared.change(|it| it.handle_attached(id, is_remote));
                 return Ok(());
             }
             dqlite_wire::pause(POLL);
         }
-        patience(awaited.as_deref())?;
+        on_wait(wait_reason.as_deref())?;
     }
 }
 

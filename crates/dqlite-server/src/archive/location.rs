@@ -19,12 +19,12 @@ pub enum Location<'a> {
 impl<'a> Location<'a> {
     pub fn parse(text: &'a Path) -> anyhow::Result<Self> {
         let refusal = format!("a directory or s3://BUCKET/PREFIX expected, found '{}'", text.display());
-        match (text.to_str().and_then(|text| text.split_once("://")), doubt(text)) {
+        match (text.to_str().and_then(|text| text.split_once("://")), suspicion(text)) {
             (Some(("s3", place)), _) => Ok(Self::S3(place)),
             (Some(("http" | "https", _)), _) => bail!("{refusal}: the server belongs in AWS_ENDPOINT_URL"),
             // Release 4 made such directories, and they may have backups.
-            (None, Some(doubt)) if !text.is_dir() => {
-                bail!("{refusal}, which {doubt}: for a directory, give its absolute path")
+            (None, Some(suspicion)) if !text.is_dir() => {
+                bail!("{refusal}, which {suspicion}: for a directory, give its absolute path")
             }
             (None, _) if !text.as_os_str().is_empty() => Ok(Self::Directory(text)),
             _ => bail!(refusal),
@@ -51,7 +51,7 @@ impl<'a> Location<'a> {
     /// Why a directory that does not exist should not be created.
     pub fn mistake(text: &str) -> Option<&'static str> {
         let path = Path::new(text);
-        let reason = doubt(as_typed(path))?;
+        let reason = suspicion(as_typed(path))?;
         if text.contains("://") || path.is_dir() { None } else { Some(reason) }
     }
 
@@ -73,9 +73,9 @@ impl<'a> Location<'a> {
             "{}: a directory without a node's data expected",
             path.display()
         );
-        if let Some(doubt) = doubt(as_typed(path)) {
+        if let Some(suspicion) = suspicion(as_typed(path)) {
             log::warn(format_args!(
-                "the archive {} is a local directory, although it {doubt}",
+                "the archive {} is a local directory, although it {suspicion}",
                 path.display()
             ));
         }
@@ -96,7 +96,7 @@ fn as_typed(path: &Path) -> &Path {
 }
 
 /// Why the path was probably meant as something else.
-fn doubt(path: &Path) -> Option<&'static str> {
+fn suspicion(path: &Path) -> Option<&'static str> {
     let text = path.to_string_lossy();
     let first = text.split('/').next()?;
     if first.starts_with(['~', '$', '"', '\'']) {

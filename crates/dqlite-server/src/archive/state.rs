@@ -118,7 +118,7 @@ impl ArchiveState {
     }
 
     /// The problem that a sound archive also has for a moment after a start or a takeover.
-    pub fn passing_problem(&self) -> Option<String> {
+    pub fn transient_problem(&self) -> Option<String> {
         (self.is_unchecked && !self.is_stuck).then(|| {
             format!("the archive is not checked yet, or its first copy is not complete{}", self.label())
         })

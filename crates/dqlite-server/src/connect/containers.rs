@@ -13,7 +13,7 @@ use crate::directory::transition::TransitionLock;
 pub const SOCKET_FILE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A process that is being killed may keep its lock a moment longer than its socket.
-const SECOND_LOOK: Duration = Duration::from_millis(100);
+const RECHECK_DELAY: Duration = Duration::from_millis(100);
 
 /// Asks for the socket file if the node runs out of reach. Returns whether the caller now waits for that file.
 pub fn request_socket_file(data: &Path) -> bool {
@@ -22,7 +22,7 @@ pub fn request_socket_file(data: &Path) -> bool {
     if request.exists() {
         return true;
     }
-    dqlite_wire::pause(SECOND_LOOK);
+    dqlite_wire::pause(RECHECK_DELAY);
     unreachable_socket(data) == Some(name) && (File::create_new(&request).is_ok() || request.exists())
 }
 
@@ -38,7 +38,7 @@ fn take_lock(data: &Path) -> Option<TransitionLock> {
     let begun = Instant::now();
     loop {
         let lock = TransitionLock::try_take(data).ok()?;
-        if lock.is_some() || begun.elapsed() >= SECOND_LOOK {
+        if lock.is_some() || begun.elapsed() >= RECHECK_DELAY {
             return lock;
         }
         dqlite_wire::pause(Duration::from_millis(1));

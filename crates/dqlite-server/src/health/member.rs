@@ -32,7 +32,7 @@ pub struct Member {
     /// Committed entries that it has not applied.
     lag: Option<u64>,
     /// The problems that the leader finds in it.
-    judged: Vec<Problem>,
+    leader_findings: Vec<Problem>,
     /// Kept for further questions, since a dial through a node can take seconds.
     connection: Option<Connection>,
     /// Whether a report counts although its checks have not ended.
@@ -55,7 +55,7 @@ impl Member {
             foreign: None,
             connections: Vec::new(),
             lag: None,
-            judged: Vec::new(),
+            leader_findings: Vec::new(),
             connection: None,
             is_brief: false,
         }
@@ -102,7 +102,7 @@ impl Member {
 
     /// Whether it or the leader finds such a problem in it.
     pub fn has(&self, kind: ProblemKind) -> bool {
-        self.health().has(kind) || self.judged.iter().any(|problem| problem.kind() == kind)
+        self.health().has(kind) || self.leader_findings.iter().any(|problem| problem.kind() == kind)
     }
 
     /// Whether its vote can count.
@@ -116,19 +116,20 @@ impl Member {
     /// Takes the leader's findings, and sets the lag. A spare gets no entries, and cannot lag.
     pub fn compare(&mut self, leader: &Report) {
         let findings = leader.health().members.into_iter();
-        self.judged = findings.filter(|(id, _)| *id == self.server.id).map(|(_, problem)| problem).collect();
+        self.leader_findings =
+            findings.filter(|(id, _)| *id == self.server.id).map(|(_, problem)| problem).collect();
         if self.server.role == Role::Spare || self.foreign.is_some() {
             return;
         }
         // Leaders of earlier releases report only this.
         if leader.get(item::IN_CONTACT).is_some_and(|ids| !ids.contains(&self.server.id)) {
-            self.judged.push(ProblemKind::Silent.into());
+            self.leader_findings.push(ProblemKind::Silent.into());
         }
         let indexes = leader.get(item::COMMIT_INDEX).zip(self.get(item::APPLIED_INDEX));
         self.lag = indexes.map(|(all, has)| all.saturating_sub(has));
     }
 
-    /// What needs care, apart from [`Self::passing_problem`].
+    /// What needs care, apart from [`Self::transient_problem`].
     pub fn problems(&self) -> Vec<String> {
         let address = &self.server.address;
         if let Some(foreign) = &self.foreign {
@@ -141,8 +142,9 @@ impl Member {
                 error.trim_start_matches(&format!("{address}: "))
             ));
         }
-        problems
-            .extend(self.findings().iter().filter(|it| !may_pass(it)).map(|it| format!("{address} {it}")));
+        problems.extend(
+            self.findings().iter().filter(|it| !is_transient(it)).map(|it| format!("{address} {it}")),
+        );
         if let Some(lag) = self.lag.filter(|lag| *lag > LAG_MAX && !self.has(ProblemKind::CatchingUp)) {
             problems.push(format!("{address} is {lag} entries behind the leader"));
         }
@@ -150,8 +152,8 @@ impl Member {
     }
 
     /// Its first problem of the kinds that also follow a start or an election, unless another problem explains it.
-    pub fn passing_problem(&self) -> Option<String> {
-        let problem = self.findings().into_iter().find(may_pass)?;
+    pub fn transient_problem(&self) -> Option<String> {
+        let problem = self.findings().into_iter().find(is_transient)?;
         if !self.problems().is_empty() {
             return None;
         }
@@ -165,8 +167,13 @@ impl Member {
     /// Its own findings and the leader's, as far as they matter in the role that the leader has given it.
     fn findings(&self) -> Vec<Problem> {
         let health = self.health();
-        let mut all: Vec<_> =
-            self.judged.iter().filter(|it| !health.has(it.kind())).chain(&health.own).cloned().collect();
+        let mut all: Vec<_> = self
+            .leader_findings
+            .iter()
+            .filter(|it| !health.has(it.kind()))
+            .chain(&health.own)
+            .cloned()
+            .collect();
         all.retain(|problem| match problem.kind() {
             ProblemKind::AwaitsRole => false,
             ProblemKind::CatchingUp => self.answer.is_ok(),
@@ -235,7 +242,7 @@ fn checked_report(connection: &mut Connection, mut checks: u64, is_brief: bool) 
     Err(format!("its health checks have not ended in {} s", CHECK_TIMEOUT.as_secs()))
 }
 
-fn may_pass(problem: &Problem) -> bool {
+fn is_transient(problem: &Problem) -> bool {
     problem.kind().concerns_replication() || matches!(problem.kind(), ProblemKind::Held | ProblemKind::CutOff)
 }
 
@@ -266,7 +273,7 @@ mod tests {
                 Member { lag: None, ..member(&[("applied_index", "3"), ("problems", "behind")], 0) };
             member.server.role = role;
             member.compare(&Report::from_iter([("commit_index", "10")]));
-            assert_eq!((member.lag, member.passing_problem().is_some()), (lag, lag.is_some()), "{role:?}");
+            assert_eq!((member.lag, member.transient_problem().is_some()), (lag, lag.is_some()), "{role:?}");
         }
     }
 
@@ -283,7 +290,7 @@ mod tests {
         ] {
             let mut member = member(&[], 0);
             member.compare(&Report::from_iter([("problems", ""), item]));
-            let found: Vec<_> = member.problems().into_iter().chain(member.passing_problem()).collect();
+            let found: Vec<_> = member.problems().into_iter().chain(member.transient_problem()).collect();
             assert!(found.len() == 1 && found[0].ends_with(expected), "{found:?}");
             assert_eq!(member.serves(), serves);
         }

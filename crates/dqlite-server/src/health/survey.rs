@@ -18,7 +18,7 @@ pub struct Survey {
     pub members: Vec<Member>,
     unlisted: Vec<Unlisted>,
     /// The error that names a given server of another cluster.
-    stranger: Option<String>,
+    foreign_server: Option<String>,
     /// The options with which a remedy reaches the cluster.
     arguments: String,
     local_files: Vec<String>,
@@ -32,7 +32,7 @@ impl Survey {
         leader: Option<FoundLeader>,
         servers: &[Server],
     ) -> Self {
-        let (leader, stranger) = leader.map_or((None, None), |it| (Some(it.connection), it.foreign));
+        let (leader, foreign_server) = leader.map_or((None, None), |it| (Some(it.connection), it.foreign));
         let address = leader.as_ref().map(|leader| leader.member_address().to_owned());
         let is_leader = |server: &Server| Some(&server.address) == address.as_ref();
         let (first, others): (Vec<Server>, Vec<Server>) = servers.iter().cloned().partition(is_leader);
@@ -67,7 +67,7 @@ impl Survey {
             leader: address,
             members,
             unlisted,
-            stranger: stranger.map(|it| it.to_string()),
+            foreign_server: foreign_server.map(|it| it.to_string()),
             arguments: options.arguments.clone(),
             local_files: options.directory.as_deref().map(checks::local_files).unwrap_or_default(),
         }
@@ -107,22 +107,22 @@ impl Survey {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }
         // A given server that is no member may be what is left of an earlier cluster.
-        if let Some(stranger) = &self.stranger
+        if let Some(foreign_server) = &self.foreign_server
             && members.iter().all(|it| it.foreign.is_none())
         {
-            problems.push(stranger.clone());
+            problems.push(foreign_server.clone());
         }
         problems
     }
 
     /// The problems that a sound cluster also shows for a moment after a start, an election or a change of members.
-    pub fn passing_problems(&self) -> Vec<String> {
+    pub fn transient_problems(&self) -> Vec<String> {
         if self.leader.is_none() {
             return Vec::new();
         }
         let mut problems = agreement::disagreements(&self.members);
-        problems.extend(self.archives().iter().filter_map(ArchiveState::passing_problem));
-        let found = self.members.iter().filter_map(Member::passing_problem);
+        problems.extend(self.archives().iter().filter_map(ArchiveState::transient_problem));
+        let found = self.members.iter().filter_map(Member::transient_problem);
         for problem in found.chain(unlisted::problems(&self.unlisted, &self.members)) {
             if !problems.contains(&problem) {
                 problems.push(problem);

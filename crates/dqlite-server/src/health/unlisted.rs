@@ -22,7 +22,7 @@ impl Unlisted {
         Some(Self { address: address.to_owned(), report, leader })
     }
 
-    fn leads_beside(&self, leader: &Member) -> bool {
+    fn is_rival_of(&self, leader: &Member) -> bool {
         self.leader.as_ref().is_some_and(|(id, address)| {
             let leads = self.report.get(item::ID).map_or(*address == self.address, |own| own == *id);
             leads && (*id, address) != (leader.server.id, &leader.server.address)
@@ -49,7 +49,7 @@ pub fn problems(servers: &[Unlisted], members: &[Member]) -> Vec<String> {
                 "{address} and {other} are both node {id}: one runs on a copy of the other's directory"
             )),
             None => {
-                server.leads_beside(members.first()?).then(|| format!("{address} says that it leads, too"))
+                server.is_rival_of(members.first()?).then(|| format!("{address} says that it leads, too"))
             }
         }
     };

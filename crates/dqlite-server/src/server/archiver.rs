@@ -75,7 +75,7 @@ impl ArchivePlan {
         let identity = text(&RESTORE_IDENTITY);
         let Some(mut location) = text(&ARCHIVE).filter(|it| it != OFF) else { return Ok(None) };
         // Release 4 served with such a location, so it must not stop an upgrade.
-        if let (Start::Again, Some(mistake)) = (start, Location::mistake(&location)) {
+        if let (Start::Restart, Some(mistake)) = (start, Location::mistake(&location)) {
             notes.push(format!(
                 "--archive: this node archives nothing, since '{location}' does not exist and {mistake}: give \
                  s3://BUCKET/PREFIX or an existing directory"

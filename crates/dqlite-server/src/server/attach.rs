@@ -19,10 +19,10 @@ use crate::settings::addresses::{self, NO_ADDRESS};
 impl Options {
     /// Refuses options with which a takeover would fail. Returns the reason to wait, if the node must not be used yet.
     pub fn check_attachment(&self) -> anyhow::Result<Option<Wait>> {
-        match self.rehearse() {
+        match self.dry_run() {
             Ok(attempt) => attempt.attach(),
             // The stored options are the cause, as in a script without the credentials for the archive.
-            Err(error) if self.with_only_directory().rehearse().is_err() => {
+            Err(error) if self.with_only_directory().dry_run().is_err() => {
                 log::warn(format_args!("this process cannot take the node over: {error:#}"));
                 Ok(None)
             }
@@ -60,7 +60,7 @@ impl Options {
         Ok(())
     }
 
-    fn rehearse(&self) -> anyhow::Result<Attempt> {
+    fn dry_run(&self) -> anyhow::Result<Attempt> {
         let attempt = Attempt::to_attach(self)?;
         let plan = attempt.plan();
         restore_source::check(plan)?;

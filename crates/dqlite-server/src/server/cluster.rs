@@ -32,7 +32,7 @@ pub fn check_join(plan: &Plan, host: &dyn Host) -> anyhow::Result<()> {
         match members(plan) {
             Ok(Some(members)) => {
                 let is_taken = members.iter().any(|member| member.address == plan.address);
-                if is_taken && !replacement::outlast(plan, host)? {
+                if is_taken && !replacement::replace_silent_member(plan, host)? {
                     bail!(Refusal::AddressTaken { own: plan.address.clone() });
                 }
                 return Ok(());
@@ -88,9 +88,9 @@ fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
 }
 
 /// Connects to this process's own node.
-struct Inward(Arc<Network>);
+struct OwnNetworkConnector(Arc<Network>);
 
-impl Connector for Inward {
+impl Connector for OwnNetworkConnector {
     fn connect(&self, address: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
         let stream = TcpStream::from(self.0.connect(address)?);
         stream.set_nonblocking(false)?;
@@ -100,19 +100,19 @@ impl Connector for Inward {
 
 /// The cluster as this process's own node reaches it, beginning with that node.
 pub fn through_own_network(network: &Arc<Network>, own: &str) -> Cluster {
-    Cluster::new(Arc::new(Inward(Arc::clone(network))), &[own.to_owned()])
+    Cluster::new(Arc::new(OwnNetworkConnector(Arc::clone(network))), &[own.to_owned()])
 }
 
 /// What this process's own node knows of its cluster; `None` if it does not answer.
 pub fn own_view(network: &Arc<Network>, own: &str) -> Option<NodeView> {
-    let inward: Arc<dyn Connector> = Arc::new(Inward(Arc::clone(network)));
+    let inward: Arc<dyn Connector> = Arc::new(OwnNetworkConnector(Arc::clone(network)));
     let mut connection = Connection::connect(&inward, own, Instant::now() + LEADER_TIMEOUT).ok()?;
     NodeView::ask(&mut connection).ok()?
 }
 
 /// Whether another member accepts connections: only then can one take over.
 pub async fn others_answer(network: &Arc<Network>, own: &str) -> bool {
-    let inward: Arc<dyn Connector> = Arc::new(Inward(Arc::clone(network)));
+    let inward: Arc<dyn Connector> = Arc::new(OwnNetworkConnector(Arc::clone(network)));
     let own = own.to_owned();
     let known = tokio::task::spawn_blocking(move || {
         let connection = Connection::connect(&inward, &own, Instant::now() + REACH_TIMEOUT);

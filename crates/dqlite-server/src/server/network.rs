@@ -73,7 +73,7 @@ const BACKLOG_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Where the library listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Inside {
+pub enum LibrarySocket {
     /// The Unix socket `@NAME` with this name.
     Private(String),
     /// The address of a TCP socket.
@@ -87,22 +87,27 @@ pub struct Network {
     identity: Option<Arc<Identity>>,
     /// The address that the cluster has for this node. From here it need not be reachable.
     own: String,
-    inside: Inside,
+    library_socket: LibrarySocket,
     closing: watch::Sender<bool>,
     /// The last failure for each address that cannot be reached.
     failures: Mutex<BTreeMap<String, String>>,
 }
 
 impl Network {
-    pub fn new(runtime: Handle, identity: Option<Arc<Identity>>, own: String, inside: Inside) -> Self {
+    pub fn new(
+        runtime: Handle,
+        identity: Option<Arc<Identity>>,
+        own: String,
+        library_socket: LibrarySocket,
+    ) -> Self {
         let closing = watch::Sender::new(false);
         let failures = Mutex::default();
-        Self { runtime, identity, own, inside, closing, failures }
+        Self { runtime, identity, own, library_socket, closing, failures }
     }
 
     /// Where the library listens.
-    pub fn inside(&self) -> &Inside {
-        &self.inside
+    pub fn library_socket(&self) -> &LibrarySocket {
+        &self.library_socket
     }
 
     /// Connects to the node at `address`. Blocks; it is called on threads of the library.
@@ -151,11 +156,11 @@ impl Network {
     }
 
     async fn dial(&self, address: &str) -> io::Result<OwnedFd> {
-        let place = match &self.inside {
-            Inside::Private(name) if address == self.own => {
+        let place = match &self.library_socket {
+            LibrarySocket::Private(name) if address == self.own => {
                 return Ok(connect_private(name).await?.into_std()?.into());
             }
-            Inside::Tcp(inside) if address == self.own => inside.clone(),
+            LibrarySocket::Tcp(library_socket) if address == self.own => library_socket.clone(),
             _ => with_port(address),
         };
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer within 5 seconds");
@@ -215,7 +220,11 @@ async fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<
 }
 
 /// Accepts clients and other nodes with TLS, and connects them to the library's private socket. Never ends.
-pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: String) -> io::Result<()> {
+pub async fn accept(
+    listener: TcpListener,
+    identity: Arc<Identity>,
+    library_socket: String,
+) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
@@ -236,7 +245,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             continue;
         };
         let acceptor = TlsAcceptor::from(Arc::clone(&identity.current().server));
-        let inside = inside.clone();
+        let library_socket = library_socket.clone();
         let refusals = Arc::clone(&refusals);
         let revocations = revocations.clone();
         let handshake = tokio::spawn(async move {
@@ -248,7 +257,7 @@ pub async fn accept(listener: TcpListener, identity: Arc<Identity>, inside: Stri
             // A task of its own: the handshake may be aborted, the connection not.
             let revoked = revocations.of(&tls);
             let served = async move {
-                if let Some(library) = front_end::admit(&mut tls, &inside, &refusals).await {
+                if let Some(library) = front_end::admit(&mut tls, &library_socket, &refusals).await {
                     relay(tls, library, CLOSE_TIMEOUT, |_| {}).await;
                 }
             };
@@ -301,10 +310,10 @@ async fn connect_private(name: &str) -> io::Result<UnixStream> {
 }
 
 /// Connects to the library, which may have more clients than it can accept at once.
-async fn reach(inside: &str) -> io::Result<UnixStream> {
+async fn connect_library(library_socket: &str) -> io::Result<UnixStream> {
     let patient = async {
         loop {
-            match connect_private(inside).await {
+            match connect_private(library_socket).await {
                 Err(error) if error.kind() == platform::BACKLOG_FULL => sleep(RETRY).await,
                 found => return found,
             }
@@ -390,7 +399,9 @@ mod tests {
     use tokio::runtime::Builder;
     use tokio::time::timeout;
 
-    use super::{CONNECT_TIMEOUT, FAILURES_MAX, Inside, Network, SockRef, TcpListener, connect_any, relay};
+    use super::{
+        CONNECT_TIMEOUT, FAILURES_MAX, LibrarySocket, Network, SockRef, TcpListener, connect_any, relay,
+    };
 
     #[test]
     fn silent_clients_do_not_take_the_descriptors_that_the_library_reserves() {
@@ -430,8 +441,8 @@ mod tests {
     #[test]
     fn addresses_that_nobody_needs_any_more_do_not_fill_the_memory() {
         let runtime = Builder::new_current_thread().build().unwrap();
-        let inside = Inside::Tcp("127.0.0.1:1".to_owned());
-        let network = Network::new(runtime.handle().clone(), None, "own:1".to_owned(), inside);
+        let library_socket = LibrarySocket::Tcp("127.0.0.1:1".to_owned());
+        let network = Network::new(runtime.handle().clone(), None, "own:1".to_owned(), library_socket);
         for number in 0..1000 {
             network.note(&format!("node{number}:1"), Some(&std::io::ErrorKind::ConnectionRefused.into()));
         }

@@ -36,7 +36,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time between two rounds: the least, and the longest. In between it is a part of the time that has passed.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
-const PAUSE_PART: u32 = 32;
+const PAUSE_DIVISOR: u32 = 32;
 
 /// How often an unchanged reason to wait is logged again.
 const REMINDER: Duration = Duration::from_secs(60);
@@ -59,7 +59,7 @@ pub fn wait(
     )?;
     let connector = tls::connector(plan.identity.clone());
     let begun = Instant::now();
-    let mut told = (String::new(), Instant::now());
+    let mut logged = (String::new(), Instant::now());
     let mut founding = Founding::new(plan);
     let mut replacement = Replacement::new(&plan.address, Duration::ZERO);
     loop {
@@ -85,14 +85,14 @@ pub fn wait(
             Step::Wait(reason) => reason,
         };
         if matches!(reason, Wait::AddressInUse(_)) {
-            replacement.handle_doubt();
+            replacement.reset_silence();
         }
         let reason = reason.to_string();
-        if reason != told.0 || told.1.elapsed() >= REMINDER {
+        if reason != logged.0 || logged.1.elapsed() >= REMINDER {
             log::info(format_args!("waiting: {reason}"));
-            told = (reason, Instant::now());
+            logged = (reason, Instant::now());
         }
-        host.pause((begun.elapsed() / PAUSE_PART).clamp(PAUSES.0, PAUSES.1), &told.0)?;
+        host.pause((begun.elapsed() / PAUSE_DIVISOR).clamp(PAUSES.0, PAUSES.1), &logged.0)?;
     }
 }
 

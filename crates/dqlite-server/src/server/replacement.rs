@@ -69,7 +69,7 @@ impl Replacement {
     }
 
     /// The member may have been alive just now, so its silence counts anew.
-    pub fn handle_doubt(&mut self) {
+    pub fn reset_silence(&mut self) {
         self.silence = None;
     }
 
@@ -103,7 +103,7 @@ impl Replacement {
 
 /// Waits until no member has the address of this node, which has `--join`. Returns false if that member is not to be
 /// forgotten.
-pub fn outlast(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
+pub fn replace_silent_member(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
     let limit = Duration::from_secs(plan.settings.options.number(&FORGET_AFTER));
     let cluster = plan.cluster_to_join();
     let address = &plan.address;
@@ -121,7 +121,7 @@ pub fn outlast(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
     let mut replacement = Replacement::new(address, limit);
     loop {
         match cluster.leader(LEADER_TIMEOUT).and_then(|mut it| Ok((Leader::ask(&mut it)?, it))) {
-            Err(_) => replacement.handle_doubt(),
+            Err(_) => replacement.reset_silence(),
             Ok((leader, mut connection)) => match replacement.handle_leader(&leader, begun.elapsed()) {
                 Ok(None) => return Ok(true),
                 _ if leader.in_contact.is_none() => return Ok(false),

@@ -18,14 +18,14 @@ use tokio::task::JoinSet;
 use super::archiver::HostedArchiver;
 use super::network::accept;
 use super::peers::PeerWatch;
-use super::{FirstStart, Host, Inside, Network, Plan, Start, cluster, stopping};
+use super::{FirstStart, Host, LibrarySocket, Network, Plan, Start, cluster, stopping};
 use crate::directory::{Member, REMOVED, Removed};
 use crate::files;
 use crate::messages::log;
 use crate::platform;
 
 /// How often the library is asked whether it still serves.
-const CHECK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Certificates that expire within this time are reported, in seconds.
 const EXPIRES_SOON: i64 = 30 * 24 * 3600;
@@ -77,13 +77,13 @@ pub fn run(
         .enable_all()
         .build()
         .context("cannot start the network thread")?;
-    let inside = inside(&plan, listener.as_ref())?;
+    let library_socket = library_socket(&plan, listener.as_ref())?;
     let own = plan.address.clone();
     let network =
-        Arc::new(Network::new(runtime.handle().clone(), plan.identity.clone(), own, inside.clone()));
+        Arc::new(Network::new(runtime.handle().clone(), plan.identity.clone(), own, library_socket.clone()));
     let mut accepting = JoinSet::new();
-    match (&plan.identity, inside, listener) {
-        (Some(identity), Inside::Private(name), Some(listener)) => {
+    match (&plan.identity, library_socket, listener) {
+        (Some(identity), LibrarySocket::Private(name), Some(listener)) => {
             let accept = accept(listener, Arc::clone(identity), name);
             let accept = async move {
                 if let Err(error) = accept.await {
@@ -153,10 +153,12 @@ fn adopt_targets(plan: &mut Plan) {
 }
 
 /// Where the library is to listen: a socket of its own, or the address itself.
-fn inside(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result<Inside> {
-    let Some(listener) = listener else { return Ok(Inside::Private(platform::random_private_name()?)) };
+fn library_socket(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result<LibrarySocket> {
+    let Some(listener) = listener else {
+        return Ok(LibrarySocket::Private(platform::random_private_name()?));
+    };
     if plan.identity.is_some() {
-        return Ok(Inside::Private(platform::private_name(listener.local_addr()?)?));
+        return Ok(LibrarySocket::Private(platform::private_name(listener.local_addr()?)?));
     }
     let mut place = listener.local_addr()?;
     if place.ip().is_unspecified() {
@@ -165,7 +167,7 @@ fn inside(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result<Inside>
             SocketAddr::V6(_) => (std::net::Ipv6Addr::LOCALHOST, place.port()).into(),
         };
     }
-    Ok(Inside::Tcp(place.to_string()))
+    Ok(LibrarySocket::Tcp(place.to_string()))
 }
 
 /// Returns the server that runs.
@@ -178,9 +180,9 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
     let mut server = ManagedServer::new(plan.directory.as_os_str().as_bytes());
     server.set_settings(values.clone());
     server.set_address(plan.address.as_bytes());
-    match network.inside() {
-        Inside::Private(name) => server.set_bind_address(format!("@{name}").as_bytes()),
-        Inside::Tcp(_) => server.set_bind_address(plan.bind.as_bytes()),
+    match network.library_socket() {
+        LibrarySocket::Private(name) => server.set_bind_address(format!("@{name}").as_bytes()),
+        LibrarySocket::Tcp(_) => server.set_bind_address(plan.bind.as_bytes()),
     }
     let (voters, standbys) = plan.settings.options.counts();
     server.set_role_targets(RoleTargets { voters: voters.try_into()?, standbys: standbys.try_into()? });
@@ -241,7 +243,7 @@ fn serve(
     let mut peers = PeerWatch::default();
     loop {
         peers.check(plan, server, || cluster::own_view(network, &plan.address));
-        if host.wait_for_stop(CHECK) {
+        if host.wait_for_stop(CHECK_INTERVAL) {
             return Ok(());
         }
         if let Err(error) = server.check() {

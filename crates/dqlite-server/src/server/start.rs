@@ -191,7 +191,7 @@ impl Attempt {
             (Way::Join | Way::AwaitPeers, _) => cluster::check_join(&plan, host)?,
         }
         // After an interrupted join the node may have a vote, so it has to run while it looks for the leader.
-        let is_interrupted = plan.start == Start::Again && facts.directory.stored_members == 0;
+        let is_interrupted = plan.start == Start::Restart && facts.directory.stored_members == 0;
         let persists = !plan.settings.peers.is_empty() && (is_interrupted || plan.start == Start::Join);
         let mut confirm = |plan: &Plan| {
             facts.stage = Stage::Running;

@@ -10,7 +10,7 @@ use toml::Table;
 use super::Settings;
 
 /// Keys that are no choice of a restart: the directory has the address, and a member does not join.
-const NOT_TOLD: [&str; 3] = ["address", "join", "peers"];
+const UNLOGGED_KEYS: [&str; 3] = ["address", "join", "peers"];
 
 /// A source that states all its options anew at each start, unlike the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl Sources<'_> {
             match kept.origins.0.get(&key) {
                 Some(origin) if is_read(*origin) => {
                     let note = format!("{key} is no longer in {}, so {key} = {value} ends", origin.name());
-                    if !NOT_TOLD.contains(&key.as_str()) {
+                    if !UNLOGGED_KEYS.contains(&key.as_str()) {
                         notes.push(note);
                     }
                 }
@@ -112,7 +112,7 @@ impl Sources<'_> {
             let origin = if !given.contains_key(&key) {
                 let origin = kept.origins.0.get(&key).copied();
                 if (origin.is_some() || self.file.is_some() || has_environment)
-                    && !NOT_TOLD.contains(&key.as_str())
+                    && !UNLOGGED_KEYS.contains(&key.as_str())
                     && defaults.get(&key) != Some(&value)
                 {
                     notes.push(format!("{key} = {value} is kept from an earlier start"));

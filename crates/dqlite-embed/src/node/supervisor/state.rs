@@ -119,7 +119,7 @@ pub struct State {
     last_id: u64,
     phase: Phase,
     /// What the starts wait for.
-    awaited: Option<String>,
+    wait_reason: Option<String>,
     /// A handle has found the node in another network namespace.
     is_remote: bool,
     /// The thread ends, and takes no more handles.
@@ -181,7 +181,7 @@ impl State {
 
     pub fn enter(&mut self, phase: Phase) {
         self.phase = phase;
-        self.awaited = None;
+        self.wait_reason = None;
         if matches!(phase, Phase::Elsewhere | Phase::Serving(_)) && !self.is_closing {
             for (id, handle) in &mut self.handles {
                 handle.has_started |= phase == Phase::Serving(*id);
@@ -206,12 +206,12 @@ impl State {
         self.handles.entry(id).and_modify(|it| _ = it.failure.get_or_insert(error));
     }
 
-    pub fn set_awaited(&mut self, reason: &str) {
-        self.awaited = Some(reason.to_owned());
+    pub fn set_wait_reason(&mut self, reason: &str) {
+        self.wait_reason = Some(reason.to_owned());
     }
 
-    pub fn awaited(&self) -> Option<String> {
-        self.awaited.clone()
+    pub fn wait_reason(&self) -> Option<String> {
+        self.wait_reason.clone()
     }
 
     pub fn result_of_start(&self, id: u64) -> Option<Result<(), Error>> {

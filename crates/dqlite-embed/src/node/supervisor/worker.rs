@@ -99,7 +99,7 @@ impl Worker {
         };
         server::run(options, &run).unwrap_or_else(|error| run.handle_failure(error));
         run.turns.close();
-        registration.set_places(&[]);
+        registration.set_listen_addresses(&[]);
         registration.set_node(None);
         drop(run);
         shared.change(|it| it.enter(Phase::Unknown));
@@ -114,7 +114,7 @@ impl Worker {
         else {
             let mut state = self.shared.lock();
             state.enter(Phase::Unknown);
-            state.set_awaited("another process or handle is starting or stopping it");
+            state.set_wait_reason("another process or handle is starting or stopping it");
             return Ok(None);
         };
         let is_in_use = lock.is_directory_in_use(data).with_context(place).classify(ErrorKind::Directory)?;
@@ -126,7 +126,7 @@ impl Worker {
     fn can_listen(&mut self, options: &Options) -> bool {
         let checked = options.check_listening();
         if let Err(error) = &checked {
-            self.shared.lock().set_awaited(&format!("{error:#}"));
+            self.shared.lock().set_wait_reason(&format!("{error:#}"));
             if !self.has_declined {
                 log::warn(format_args!("this process cannot take the node over: {error:#}"));
             }
@@ -156,12 +156,12 @@ struct Run<'a> {
 
 impl Host for Run<'_> {
     fn prepare(&self, places: &[&str]) -> anyhow::Result<()> {
-        self.registration.set_places(places);
+        self.registration.set_listen_addresses(places);
         Ok(())
     }
 
     fn pause(&self, time: Duration, reason: &str) -> anyhow::Result<()> {
-        self.shared.lock().set_awaited(reason);
+        self.shared.lock().set_wait_reason(reason);
         ensure!(!self.wait_for_stop(time), Error::new(ErrorKind::Cancelled, reason));
         Ok(())
     }

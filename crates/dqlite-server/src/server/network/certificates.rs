@@ -14,40 +14,42 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 
 use super::front_end::is_confirmed;
-use super::{Inside, Network, reach};
+use super::{LibrarySocket, Network, connect_library};
 use crate::messages::{log, remark};
 
 /// How often the files are checked for changes.
-const CHECK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// From now on each of `hangups` reloads the certificate, and the library, which must run, knows its expiry.
 pub fn watch_renewals(network: &Arc<Network>, hangups: Arc<Notify>) {
-    let mut told = network.runtime.block_on(timeout_or_none(tell(network, None)));
+    let mut sent = network.runtime.block_on(timeout_or_none(send_expiry(network, None)));
     let watched = Arc::clone(network);
     network.runtime.spawn(async move {
         loop {
-            match (timeout(CHECK, hangups.notified()).await, &watched.identity) {
+            match (timeout(CHECK_INTERVAL, hangups.notified()).await, &watched.identity) {
                 (Ok(()), Some(identity)) => identity.reload(),
                 (Ok(()), None) => remark("SIGHUP: there is no certificate to reload"),
                 (Err(_), _) => {}
             }
-            told = timeout_or_none(tell(&watched, told)).await;
+            sent = timeout_or_none(send_expiry(&watched, sent)).await;
         }
     });
 }
 
 /// A busy library is told the next time.
-async fn timeout_or_none(told: impl Future<Output = Option<Expiry>>) -> Option<Expiry> {
-    timeout(CHECK, told).await.ok()?
+async fn timeout_or_none(sent: impl Future<Output = Option<Expiry>>) -> Option<Expiry> {
+    timeout(CHECK_INTERVAL, sent).await.ok()?
 }
 
-/// Tells the library the dates, unless they are those that it was `told`. Returns what it has been told now.
-async fn tell(network: &Network, told: Option<Expiry>) -> Option<Expiry> {
-    let (Some(identity), Inside::Private(name)) = (&network.identity, &network.inside) else { return None };
+/// Tells the library the dates, unless they are those that it was `sent`. Returns what it has been told now.
+async fn send_expiry(network: &Network, sent: Option<Expiry>) -> Option<Expiry> {
+    let (Some(identity), LibrarySocket::Private(name)) = (&network.identity, &network.library_socket) else {
+        return None;
+    };
     let expiry = identity.current().expiry;
-    if told != Some(expiry) {
+    if sent != Some(expiry) {
         // An older library refuses, and would do so again.
-        is_confirmed(&mut reach(name).await.ok()?, &Exchange::expiry(expiry)).await.ok()?;
+        is_confirmed(&mut connect_library(name).await.ok()?, &Exchange::expiry(expiry)).await.ok()?;
     }
     Some(expiry)
 }
@@ -62,7 +64,7 @@ impl Revocations {
         let (sender, receiver) = watch::channel(identity.current());
         tokio::spawn(async move {
             loop {
-                sleep(CHECK).await;
+                sleep(CHECK_INTERVAL).await;
                 let configs = identity.current();
                 if !Arc::ptr_eq(&configs, &sender.borrow()) {
                     sender.send_replace(configs);

@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 
-use super::{CLOSE_TIMEOUT, reach};
+use super::{CLOSE_TIMEOUT, connect_library};
 use crate::settings::tls::log;
 
 /// How long the library may take to confirm. It listens while it still loads its databases, and C 1.11 never answers.
@@ -46,17 +46,17 @@ impl Refusals {
 /// A connection to the library with the rights of the client's certificate; `None` if there can be none.
 pub async fn admit(
     client: &mut TlsStream<TcpStream>,
-    inside: &str,
+    library_socket: &str,
     refusals: &Refusals,
 ) -> Option<UnixStream> {
     let limits = Limits::of(client.get_ref().1.peer_certificates()?.first()?).ok()?;
-    let mut library = reach(inside).await.ok()?;
+    let mut library = connect_library(library_socket).await.ok()?;
     if let Some(limits) = limits
         && !restrict(client, &mut library, &limits).await.ok()?
     {
         refusals.log(client.get_ref().0, NOT_ENFORCED);
         // The client may be gone.
-        let _ = timeout(CLOSE_TIMEOUT, turn_away(client)).await;
+        let _ = timeout(CLOSE_TIMEOUT, refuse_client(client)).await;
         return None;
     }
     Some(library)
@@ -90,7 +90,7 @@ pub async fn is_confirmed(library: &mut UnixStream, exchange: &Exchange) -> io::
 }
 
 /// Answers the client's first request. It reads on, since a reset could overtake the answer.
-async fn turn_away(client: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<u64> {
+async fn refuse_client(client: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<u64> {
     client.write_all(&refusal(NOT_ENFORCED)).await?;
     client.shutdown().await?;
     copy(client, &mut sink()).await

@@ -29,19 +29,19 @@ pub struct PeerWatch {
 impl PeerWatch {
     /// Keeps a node from being ready before its first round, if that round could find it in the minority.
     pub fn prepare(plan: &Plan, server: &mut ManagedServer) {
-        let waits = !plan.start.is_first() && is_minority(plan, &strangers(plan));
+        let waits = !plan.start.is_first() && is_minority(plan, &non_members(plan));
         server.set_not_ready(waits.then(|| "it has not asked its peers for their cluster yet".to_owned()));
     }
 
     /// Asks the peers that are no members, logs the newly foreign ones, and sets the readiness.
     pub fn check(&mut self, plan: &Plan, server: &mut ManagedServer, own: impl FnOnce() -> Option<NodeView>) {
-        let strangers = strangers(plan);
-        let cluster = Cluster::new(tls::connector(plan.identity.clone()), &strangers);
-        let mut views = ask_all(&cluster, &strangers, ANSWER_TIMEOUT);
+        let non_members = non_members(plan);
+        let cluster = Cluster::new(tls::connector(plan.identity.clone()), &non_members);
+        let mut views = ask_all(&cluster, &non_members, ANSWER_TIMEOUT);
         // After the peers: one of them may have joined meanwhile.
         let own = if views.is_empty() { None } else { own() };
         let is_silent = |peer: &String| own.is_none() || views.iter().all(|view| view.place != *peer);
-        let silent: Vec<String> = strangers
+        let silent: Vec<String> = non_members
             .iter()
             .filter(|peer| self.foreign.contains(*peer) && is_silent(peer))
             .cloned()
@@ -63,7 +63,7 @@ impl PeerWatch {
         }
         self.foreign = views.into_iter().map(|view| view.place).chain(silent).collect();
         let reason = match self.foreign.first() {
-            Some(peer) if is_minority(plan, &strangers) => {
+            Some(peer) if is_minority(plan, &non_members) => {
                 Some(format!("its peer {} belongs to another cluster", peer.escape_debug()))
             }
             _ => None,
@@ -73,7 +73,7 @@ impl PeerWatch {
 }
 
 /// The other peers that are no members, by the node's directory.
-fn strangers(plan: &Plan) -> Vec<String> {
+fn non_members(plan: &Plan) -> Vec<String> {
     if plan.settings.peers.is_empty() {
         return Vec::new();
     }
@@ -84,7 +84,7 @@ fn strangers(plan: &Plan) -> Vec<String> {
 }
 
 /// Whether no more than half of the peers are members.
-fn is_minority(plan: &Plan, strangers: &[String]) -> bool {
+fn is_minority(plan: &Plan, non_members: &[String]) -> bool {
     let peers: BTreeSet<String> = plan.settings.peers.iter().map(|peer| canonical(peer)).collect();
-    !strangers.is_empty() && 2 * strangers.len() >= peers.len()
+    !non_members.is_empty() && 2 * non_members.len() >= peers.len()
 }

@@ -89,11 +89,13 @@ pub enum Question {
 pub fn decide(facts: &Facts) -> Result<Step, Refusal> {
     let choice = choose(facts)?;
     let rules: &[Rule] = match facts.stage {
-        Stage::Begun if facts.caller == Caller::Attaching => &[await_empty_node, meet_peers],
-        Stage::Begun => &[guard_empty_directory, give_way, meet_peers, find_original, expect_peers, listen],
+        Stage::Begun if facts.caller == Caller::Attaching => &[await_empty_node, check_peer_clusters],
+        Stage::Begun => {
+            &[guard_empty_directory, give_way, check_peer_clusters, find_original, expect_peers, listen]
+        }
         Stage::Listening => &[enter],
         // Of two nodes that start together, at least one finds the other now.
-        Stage::Running => &[meet_peers],
+        Stage::Running => &[check_peer_clusters],
     };
     for rule in rules {
         if let Some(step) = rule(facts, &choice)? {
@@ -224,7 +226,7 @@ fn choose_for_node(
     let Some(given) = given.filter(|given| *given != known).map(str::to_owned) else {
         let start = match &facts.directory.content {
             Content::App { own, members } => Start::Adopt { id: own.id, members: members.clone() },
-            Content::Node { .. } | Content::Nothing => Start::Again,
+            Content::Node { .. } | Content::Nothing => Start::Restart,
         };
         return Ok((start, known));
     };
@@ -311,7 +313,7 @@ fn give_way(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
 }
 
 /// A solitary node serves only if no peer has another cluster.
-fn meet_peers(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
+fn check_peer_clusters(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
     let Some(own) = solitary(facts, choice) else { return Ok(None) };
     let Some(peers) = &facts.answers.peers else { return Ok(Some(Step::Learn(Question::Peers))) };
     // The rest of the cluster from before a recovery or a restore may still run.
@@ -421,7 +423,7 @@ fn enter(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
             });
         }
         Start::Join => Way::AwaitPeers,
-        Start::Again | Start::Adopt { .. } | Start::Move { .. } => Way::Restart,
+        Start::Restart | Start::Adopt { .. } | Start::Move { .. } => Way::Restart,
     };
     Ok(Some(Step::Enter { way, warnings }))
 }

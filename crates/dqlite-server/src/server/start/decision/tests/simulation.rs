@@ -178,7 +178,7 @@ impl World {
 
     fn launch(&mut self, at: usize, has_options: bool) {
         self.has_scripts |= !has_options;
-        self.replacements[at].handle_doubt();
+        self.replacements[at].reset_silence();
         let mut given = Settings::default();
         if has_options {
             given.address = Some(ADDRESSES[at].to_owned());
