@@ -1,6 +1,6 @@
 //! A dqlite node inside a Rust program: SQLite, replicated with Raft, for rusqlite, sqlx and Diesel.
 //!
-//! [`Node::database`] gives a path that the program's SQLite binding opens like any file.
+//! [`Node::database`] returns a path that the program's SQLite binding opens like any file.
 //!
 //! ```
 //! # let folder = tempfile::tempdir()?;
@@ -34,8 +34,8 @@
 //!
 //! # Failed transactions
 //!
-//! Connections follow a new leader by themselves. If a transaction fails all the same, [`Outcome`] tells whether it can
-//! be run again, or may have committed.
+//! Connections follow a new leader by themselves. If a transaction still fails, [`Outcome`] says whether it can be run
+//! again, or may have committed.
 //!
 //! ```
 //! use dqlite_embed::Outcome;
@@ -66,8 +66,8 @@
 //! # Several processes
 //!
 //! A second start on a directory attaches to the node that runs there, and warns if its options differ. When that node
-//! ends, even if it is a `dqlite-node`, an attached handle takes over with its own options, and open connections go on.
-//! The processes may be in different containers. One with [`Builder::attach_only`] never runs the node.
+//! ends, even if it is a `dqlite-node`, an attached handle takes over with its own options, and open connections keep
+//! working. The processes may be in different containers. One with [`Builder::attach_only`] never runs the node.
 //!
 //! ```
 //! # use dqlite_embed::Node;
@@ -113,6 +113,6 @@ pub use dqlite_vfs_core::Outcome;
 pub use error::{Error, ErrorKind};
 pub use node::{Builder, Cancellation, DatabaseOptions, Health, Member, Node, Role};
 
-// Paths that release 6 has. What is in these modules changes in any release.
+// These paths exist for compatibility with release 6. The contents of the modules may change in any release.
 #[doc(hidden)]
 pub use dqlite_server::{archive, connect, directory, files, messages, platform, server, settings, sources};

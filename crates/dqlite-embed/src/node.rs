@@ -26,7 +26,7 @@ pub use database_options::DatabaseOptions;
 pub use status::{Health, Member, Role};
 use supervisor::{Supervisor, WaitCallback};
 
-/// How often a node that is not ready is asked again.
+/// The interval for polling a node that is not ready.
 const READY_POLL: Duration = Duration::from_millis(20);
 
 /// A node of a cluster, which runs until this is dropped. Threads share it by reference or in an `Arc`.
@@ -114,7 +114,8 @@ impl Node {
         ))
     }
 
-    /// The same wait, which returns the bare reason: `dqlite-loadable` waits in steps.
+    /// Waits like `wait_until_ready`, but returns the reason instead of a timeout error, so that `dqlite-loadable` can
+    /// wait in short steps.
     #[doc(hidden)]
     pub fn unready_after(&self, timeout: Duration) -> Result<Option<String>, Error> {
         let begun = Instant::now();
@@ -164,12 +165,13 @@ impl Node {
 
     fn start(directory: PathBuf, options: Option<Options>, on_wait: WaitCallback<'_>) -> Result<Self, Error> {
         let supervisor = Supervisor::start(&directory, options.map(Arc::new), on_wait)?;
-        // Not before: the library configures SQLite if nothing has used that yet.
+        // Register the VFS after the node has started: the library configures SQLite only if nothing has used SQLite
+        // yet.
         route::register().map_err(|text| Error::new(ErrorKind::Failed, text))?;
         Ok(Self { directory, supervisor })
     }
 
-    /// If the node does not answer, the supervisor may know why.
+    /// Runs a request against the node. If it fails, the supervisor's error is preferred, since that names the cause.
     fn ask<T>(
         &self,
         question: impl FnOnce(&route::Route) -> Result<T, dqlite_wire::Error>,

@@ -41,7 +41,7 @@ impl Source {
         found.ok_or_else(|| format!("the program's SQLite does not offer {}", name.to_string_lossy()))
     }
 
-    /// A copy of the text that this SQLite can free, or null.
+    /// Copies the text into memory that this SQLite can free. Returns null on failure.
     ///
     /// # Safety
     /// The source is valid.
@@ -94,7 +94,8 @@ pub fn get() -> Option<&'static Api> {
     API.get()
 }
 
-/// Makes this SQLite the program's, also for the VFS. The first call decides.
+/// Registers this SQLite as the program's, for the SQL functions and the VFS. A later call with a different SQLite
+/// fails.
 ///
 /// # Safety
 /// The source is valid.

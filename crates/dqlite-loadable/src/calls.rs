@@ -14,12 +14,12 @@ use dqlite_embed::{Cancellation, ErrorKind};
 use crate::nodes;
 use crate::value::{Answer, Failure, guarded};
 
-/// Limit for calls whose result was not taken, and so for threads.
+/// The maximum number of calls whose result has not been collected, which also bounds the number of threads.
 const CALLS_MAX: usize = 1024;
 
 static CALLS: ProcessMutex<BTreeMap<i64, Arc<Call>>> = ProcessMutex::new(BTreeMap::new());
 
-/// What a function that may block does once its arguments are checked.
+/// The blocking part of a SQL function, which runs after its arguments are validated.
 pub type Work = Box<dyn FnOnce(&Cancellation) -> Result<Answer, Failure> + Send>;
 
 #[derive(Default)]
@@ -50,13 +50,13 @@ pub fn wait(id: i64, limit: Duration) -> Result<Answer, Failure> {
     let waited = call.ended.wait_timeout_while(call.result(), limit, |result| result.is_none());
     let (mut slot, _) = waited.unwrap_or_else(PoisonError::into_inner);
     let Some(result) = slot.take() else { return Ok(Answer::Null) };
-    // For other threads that wait for the same call.
+    // Leave an error for other threads that wait for the same call.
     *slot = Some(Err(unknown()));
     own_calls().remove(&id);
     result
 }
 
-/// Returns at once; false if the result was taken.
+/// Cancels a call without waiting for it. Returns false if its result was already collected.
 pub fn cancel(id: i64) -> Result<bool, Failure> {
     let Some(call) = own_calls().get(&id).cloned() else { return Ok(false) };
     let mut slot = call.result();
@@ -68,7 +68,7 @@ pub fn cancel(id: i64) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// A forked child does not have the threads of its parent's calls.
+/// Locks the table of calls and drops inherited ones, whose threads do not exist in a forked child.
 fn own_calls() -> MutexGuard<'static, BTreeMap<i64, Arc<Call>>> {
     let mut calls = CALLS.lock();
     let process = process::id();

@@ -1,4 +1,5 @@
-//! The entry points and the callback of the SQL functions. Pointers and panics stop here.
+//! The entry points and the callback of the SQL functions. Raw pointers are converted here, and panics are caught
+//! before they reach C.
 #![expect(unsafe_code, reason = "SQLite calls these functions with raw pointers")]
 
 use std::cell::{Cell, RefCell};
@@ -14,7 +15,7 @@ use crate::functions::{self, FUNCTIONS};
 use crate::nodes;
 use crate::value::{Answer, Argument, Failure, guarded};
 
-/// Limit for one argument.
+/// The maximum size of one argument.
 const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
@@ -36,7 +37,7 @@ pub unsafe extern "C" fn sqlite3_dqliteembed_init(
     if table.is_null() {
         return ffi::SQLITE_ERROR;
     }
-    // SAFETY: SQLite gives an open connection, a place for a message, and its table.
+    // SAFETY: SQLite passes an open connection, a slot for an error message, and its function table.
     let load = || unsafe {
         match api::adopt(Source::Table(table)).map(|api| add_functions(api, db)) {
             Ok(ffi::SQLITE_OK) => ffi::SQLITE_OK_LOAD_PERMANENTLY,
@@ -95,7 +96,7 @@ extern "C" fn handle_exit() {
 /// `db` is an open connection of the program's SQLite.
 unsafe fn add_functions(api: &Api, db: *mut sqlite3) -> c_int {
     static AT_EXIT: Once = Once::new();
-    // SAFETY: this library is never unloaded. If this fails, the cluster takes the exit for a crash.
+    // SAFETY: this library is never unloaded. If this fails, the cluster treats the exit as a crash.
     AT_EXIT.call_once(|| _ = unsafe { libc::atexit(handle_exit) });
     let flags = ffi::SQLITE_UTF8 | ffi::SQLITE_DIRECTONLY;
     let mut codes = FUNCTIONS.iter().enumerate().map(|(index, (name, _))| {
@@ -124,7 +125,7 @@ unsafe extern "C" fn handle_call(
     values: *mut *mut sqlite3_value,
 ) {
     let Some(api) = api::get() else { return };
-    // SAFETY: SQLite gives a context, and so many values.
+    // SAFETY: SQLite passes a valid context and `count` values.
     let result = guarded(|| unsafe {
         // SQLITE_DIRECTONLY misses temporary triggers, and in some releases CHECK constraints and the options of
         // virtual tables. All those run inside a transaction.

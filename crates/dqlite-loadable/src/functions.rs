@@ -10,7 +10,7 @@ use crate::calls::{self, Work};
 use crate::value::{Answer, Argument, Failure};
 use crate::{messages, nodes, options};
 
-/// How often a wait for readiness looks whether it is cancelled, or its node stopped.
+/// How often a wait for readiness checks whether it was cancelled or its node was stopped.
 const READY_STEP: Duration = Duration::from_millis(100);
 
 /// The names after `dqlite_`, with their parameters.
@@ -58,7 +58,7 @@ pub fn call(name: &str, arguments: &[Argument]) -> Result<Answer, Failure> {
     }
 }
 
-/// `None` if no function that blocks has this name and so many arguments.
+/// Prepares a call of a blocking function. Returns `None` if none has this name and number of arguments.
 fn blocking(name: &str, arguments: &[Argument]) -> Result<Option<Work>, Failure> {
     let work: Work = match (name, arguments) {
         ("start", [directory] | [directory, _]) => {

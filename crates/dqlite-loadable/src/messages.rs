@@ -1,4 +1,4 @@
-//! The log, on the standard error: the program cannot reach this library's `log` crate.
+//! Logs to standard error, because the program cannot reach this library's `log` crate.
 
 use std::fmt::Display;
 use std::sync::Once;
@@ -12,7 +12,7 @@ use log::{Level, LevelFilter};
 /// The default level, numbered as in `LIBDQLITE_TRACE`.
 const WARN: u64 = 3;
 
-/// The first call decides.
+/// Installs the logger and the panic hook. Only the first call has an effect.
 pub fn install() {
     install_log(std::env::var_os("LIBDQLITE_TRACE").is_none().then_some(WARN), LogFormat::Plain);
     dqlite_embed::messages::install(&LibraryLog);
@@ -20,8 +20,8 @@ pub fn install() {
     HOOK.call_once(explain_closed_descriptors);
 }
 
-/// uWSGI closes all descriptors before it executes itself again, and tokio panics if its poll is among them. The hook
-/// belongs to this library's own copy of the standard library.
+/// uWSGI closes all descriptors before it executes itself again, and tokio panics if its polling descriptor is among
+/// them. The hook belongs to this library's own copy of the standard library.
 fn explain_closed_descriptors() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -1,6 +1,6 @@
 //! The nodes of the process, by number.
 //!
-//! Invariant: a node is listed from before its start until after its stop, so the exit can wait for both.
+//! Invariant: a node is listed from before its start until after its stop, so the exit handler can wait for both.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use dqlite_embed::{Builder, Cancellation, Node};
 
 use crate::value::{Failure, guarded};
 
-/// How often a stop looks whether other threads are done with its node.
+/// How often a stop checks whether other threads are done with its node.
 const POLL: Duration = Duration::from_millis(5);
 
 static NODES: ProcessMutex<Nodes> = ProcessMutex::new(Nodes { last: 0, entries: BTreeMap::new() });
@@ -24,7 +24,7 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// `None` after the stop.
+    /// Returns `None` if the node has been stopped.
     fn find(&mut self, id: i64) -> Result<Option<&mut Entry>, Failure> {
         if !(1..=self.last).contains(&id) {
             return Err(Failure::Misuse(format!("node: a result of dqlite_start expected, found {id}")));
@@ -36,7 +36,7 @@ impl Nodes {
 struct Entry {
     process: u32,
     start: Cancellation,
-    /// `None` while it starts or stops.
+    /// `None` while the node is starting or stopping.
     node: Option<Arc<Node>>,
 }
 
@@ -52,12 +52,12 @@ pub fn start(builder: Builder, cancellation: &Cancellation) -> Result<i64, Failu
     Ok(id)
 }
 
-/// The node's stop waits until the result is dropped.
+/// Returns a running node. Stopping it blocks until the returned reference is dropped.
 pub fn get(id: i64) -> Result<Arc<Node>, Failure> {
     NODES.lock().find(id)?.and_then(|entry| entry.node.clone()).ok_or(Failure::Stopped)
 }
 
-/// Returns when the node has stopped, and whether this call stopped it.
+/// Blocks until the node has stopped. Returns whether this call stopped it.
 pub fn stop(id: i64) -> Result<bool, Failure> {
     let node = loop {
         let mut nodes = NODES.lock();
@@ -81,7 +81,7 @@ pub fn stop(id: i64) -> Result<bool, Failure> {
     stopped
 }
 
-/// The newest first: it may be attached to an older one, and would take over.
+/// Stops the newest handle first, because it may be attached to an older one and would otherwise take over.
 pub fn stop_all() {
     let ids: Vec<i64> = NODES.lock().entries.keys().rev().copied().collect();
     for id in ids {

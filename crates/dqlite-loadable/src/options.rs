@@ -9,9 +9,10 @@ use serde_json::{Map, Value};
 
 use crate::value::{Argument, Failure, duration};
 
-/// The options whose value is a path, an address or a key. `false` means `off` for the first, and is refused for the others.
+/// The options that take a path or an address, and for which `false` means `off`.
 const FALSE_MEANS_OFF: [&str; 5] = ["address", "archive", "extension", "metrics", "restore-from"];
-/// A stray `false` must not turn encryption off, or found a second cluster.
+/// The other options that take a path, an address or a key. A stray `false` must not turn encryption off, or found a
+/// second cluster.
 const FALSE_IS_REFUSED: [&str; 8] =
     ["archive-recipient", "bind", "ca", "cert", "join", "key", "peers", "restore-identity"];
 
@@ -41,7 +42,8 @@ pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Build
     })
 }
 
-/// The options of a database as a stub's URL has them. Numbers are seconds here, and milliseconds there.
+/// Converts a database's options to the query of a stub's URL. Numbers are seconds in JSON, and milliseconds in the
+/// URL.
 pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
     let pair = |(name, value): (String, Value)| match value.as_f64().and_then(duration) {
         Some(time) => Ok(format!("{name}={}", time.as_millis())),
@@ -50,7 +52,8 @@ pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
     Ok(entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?.join("&"))
 }
 
-/// Those that have a value. An empty list of peers stays, since it gets a warning.
+/// The options that are neither null nor an empty list. An empty list of peers is kept, so that the start can warn of
+/// it.
 fn entries(options: Option<&Argument>) -> Result<impl Iterator<Item = (String, Value)>, Failure> {
     let object = match options {
         None | Some(Argument::Null) => Map::new(),
@@ -69,13 +72,13 @@ fn text(name: &str, value: &Value) -> Result<String, Failure> {
             Ok(items.iter().map(|it| text(name, it)).collect::<Result<Vec<_>, _>>()?.join(","))
         }
         Value::Null | Value::Object(_) => {
-            // It is not shown: Node.js turns a buffer with a key into an object.
+            // Do not print the value: Node.js serialises a buffer as an object, and the buffer may hold a key.
             Err(invalid(format!("{name}: text, a number, a boolean or a list of those expected")))
         }
     }
 }
 
-/// As [`text`], but no boolean or number becomes the name of a file or a host.
+/// As [`text`], but rejects booleans and numbers, so that they do not become file or host names.
 fn name_text(name: &str, value: &Value) -> Result<String, Failure> {
     let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     match items.iter().find(|item| item.is_boolean() || item.is_number()) {

@@ -26,7 +26,7 @@ impl Argument {
         str::from_utf8(self.bytes(name)?).map_err(|_| self.unexpected(name, "UTF-8"))
     }
 
-    /// The number of a node or a call.
+    /// Parses the ID of a node or a call.
     pub fn id(&self, name: &str) -> Result<i64, Failure> {
         let id = self.number().and_then(|number| number.to_string().parse().ok());
         id.ok_or_else(|| self.unexpected(name, "a whole number"))

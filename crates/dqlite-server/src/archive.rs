@@ -34,7 +34,7 @@ pub fn parse_recipients(list: Option<&str>) -> anyhow::Result<Option<Arc<dyn Enc
     list.map(optional::parse_recipients).transpose()
 }
 
-/// A number alone is seconds.
+/// Parses the archive's interval. A number without a unit means seconds.
 pub fn parse_interval(text: &str) -> anyhow::Result<Duration> {
     let duration =
         text.parse().ok().and_then(|it| Duration::try_from_secs_f64(it).ok()).or(parse_duration(text));
@@ -42,7 +42,7 @@ pub fn parse_interval(text: &str) -> anyhow::Result<Duration> {
     duration.filter(|it| limits.contains(it)).context("a duration from 10ms to 1h expected")
 }
 
-/// A number alone is refused: in the wrong unit it would delete backups.
+/// Parses the retention period. A number without a unit is refused: in the wrong unit it would delete backups.
 pub fn parse_keep_for(text: &str) -> anyhow::Result<Duration> {
     let duration = parse_duration(text).filter(|it| it.as_secs() > 0);
     ensure!(duration.is_none_or(|it| it <= KEEP_FOR_MAX), "a duration of at most 100,000 years expected");

@@ -10,7 +10,7 @@ use anyhow::anyhow;
 use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Server};
 
-/// The nodes that this leader promotes, or sends a snapshot. One of the C library does not tell.
+/// The nodes that this leader is promoting or sending a snapshot. A leader on the C library reports none.
 pub fn catching_up(leader: &mut Connection) -> Result<Vec<u64>, Error> {
     Ok(leader.node_report()?.get(item::CATCHING_UP).unwrap_or_default())
 }
@@ -45,7 +45,7 @@ fn member_behind(cluster: &Cluster, alias: &str, wanted: &Server, dials: usize) 
     None
 }
 
-/// The failure of a search for the leader, for users.
+/// Turns a failed search for the leader into a message for users.
 pub fn explain_search(error: Error, patience: Duration) -> anyhow::Error {
     match error {
         Error::NoLeader(reports) => anyhow!(

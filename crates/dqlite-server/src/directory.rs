@@ -1,6 +1,6 @@
-//! What is in the node's directory before a start, and what a failed first start leaves there: nothing.
+//! Inspects the node's directory before a start, and cleans up after a failed first start.
 //!
-//! `restore` and `recover` leave a node as a program with go-dqlite's `app` package would, for the next start to take over.
+//! `restore` and `recover` leave a node as a program with go-dqlite's `app` package would, for the next start to adopt.
 
 pub mod app_files;
 pub mod journal;
@@ -60,7 +60,7 @@ impl Display for Removed {
 
 impl Error for Removed {}
 
-/// A member of a cluster, as a program with go-dqlite's `app` package writes it down.
+/// A member of a cluster, as a program with go-dqlite's `app` package stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: u64,
@@ -87,10 +87,10 @@ impl Member {
     }
 }
 
-/// What a directory has.
+/// The kind of node that a directory contains, if any.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Content {
-    /// The directory is empty, or missing, or has what a first start left that was interrupted.
+    /// The directory is empty, or missing, or has only the leftovers of an interrupted first start.
     Nothing,
     /// A node that the library started.
     Node { id: u64, address: String },
@@ -99,7 +99,7 @@ pub enum Content {
 }
 
 impl Content {
-    /// Looks at the directory, and changes nothing.
+    /// Inspects the directory without changing it.
     pub fn of(directory: &Path) -> anyhow::Result<Self> {
         restoration::check_finished(directory)?;
         let names = names(directory)?;
@@ -111,7 +111,8 @@ impl Content {
         if has(REMOVED) {
             bail!(Removed(read(REMOVED)?.trim_end().to_owned()));
         }
-        // The library writes the members last. Until they are there, a node that it was taking over is as it was.
+        // The library writes the members last. Until then the adoption of a go-dqlite node is incomplete, and its `app`
+        // files remain authoritative.
         let has_members = fs::metadata(directory.join(NODE_STORE)).is_ok_and(|found| found.len() > 0);
         let is_started = has(SERVER_INFO) && (has_members || !has(APP[0]));
         let info = if is_started { read(SERVER_INFO)? } else { String::new() };
@@ -150,7 +151,7 @@ impl Content {
         }
     }
 
-    /// Writes down new addresses, in the files that have the old ones.
+    /// Stores new addresses, in the files that have the old ones.
     pub fn keep_addresses(&self, directory: &Path, address: &str, members: &[Member]) -> anyhow::Result<()> {
         match self {
             Self::Nothing => Ok(()),
@@ -182,8 +183,8 @@ fn stored_members(directory: &Path) -> Vec<Member> {
 /// Refuses to change the directory of another user's node, which could not open the new files. A user other than root
 /// who may read and write all its files could run the node, and only gets a warning.
 pub fn check_owner(directory: &Path) -> anyhow::Result<()> {
-    // The node writes one of them itself. A mounted directory may belong to somebody else, so that says less: root is
-    // refused, who could write there all the same.
+    // The node writes these files itself, so their owner is the node's user. Without them only the directory's owner is
+    // known, who may be somebody else if it is mounted. Then only root is refused, since permissions would not stop it.
     let found =
         [SERVER_INFO, APP[0], "metadata1"].iter().find_map(|name| fs::metadata(directory.join(name)).ok());
     let user = rustix::process::geteuid().as_raw();
@@ -207,7 +208,7 @@ pub fn check_owner(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes down that the directory's node is the only member of its cluster.
+/// Records that the directory's node is the only member of its cluster.
 pub fn keep_only_member(directory: &Path, id: u64, address: &str) -> anyhow::Result<()> {
     let own = Member { id, address: address.to_owned(), role: 0 };
     keep_app(directory, &own, std::slice::from_ref(&own))
@@ -223,7 +224,7 @@ fn keep_app(directory: &Path, own: &Member, members: &[Member]) -> anyhow::Resul
     let members: Vec<String> = members.iter().map(|member| format!("- {}", yaml(member, "  "))).collect();
     files::replace(&directory.join(APP[1]), members.concat().as_bytes(), 0o600)?;
     files::replace(&directory.join(APP[0]), yaml(own, "").as_bytes(), 0o600)?;
-    // The members are the first: without them the other file does not count.
+    // Delete the member list first: without it, `SERVER_INFO` is ignored.
     for name in [NODE_STORE, SERVER_INFO] {
         let path = directory.join(name);
         match fs::remove_file(&path) {
@@ -233,11 +234,11 @@ fn keep_app(directory: &Path, own: &Member, members: &[Member]) -> anyhow::Resul
             _ => {}
         }
     }
-    // Before this is reported: else a power cut brings the old members back.
+    // Sync before reporting success, or a power cut could bring the old members back.
     Ok(files::sync_names(directory)?)
 }
 
-/// The names in the directory; none where it is missing.
+/// The names in the directory, except system files, placeholders and [`EMBED`]. Empty if the directory is missing.
 pub fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
     let place = || format!("cannot use the directory {}", directory.display());
     let entries = match fs::read_dir(directory) {
@@ -254,11 +255,11 @@ pub fn names(directory: &Path) -> anyhow::Result<Vec<OsString>> {
         .collect())
 }
 
-/// Makes the directory if it is missing, and returns whether it was. Only the node's user may look into it.
+/// Creates the directory if it is missing, accessible only to the node's user. Returns whether it was created.
 pub fn make(directory: &Path) -> anyhow::Result<bool> {
     match DirBuilder::new().mode(0o700).create(directory) {
         Ok(()) => {
-            // Before the node is a member: else a power cut can take all that it has promised.
+            // Sync before the node becomes a member, or a power cut could lose everything that it has acknowledged.
             files::sync_names(files::parent(directory))?;
             Ok(true)
         }
@@ -269,7 +270,8 @@ pub fn make(directory: &Path) -> anyhow::Result<bool> {
     }
 }
 
-/// The directory of a first start. If it was empty, dropping this removes what came into it, unless the start succeeds.
+/// The directory of a first start. If it was empty, dropping this removes the files created since, unless the start
+/// succeeds.
 pub struct FirstStart {
     directory: PathBuf,
     made: bool,
@@ -283,7 +285,7 @@ impl FirstStart {
         Ok(Self { directory: directory.to_owned(), made, keep: !names(directory)?.is_empty() })
     }
 
-    /// The node is a member of a cluster, or may be one.
+    /// Keeps the files, because the node is or may be a member of a cluster.
     pub fn keep(mut self) {
         self.keep = true;
     }

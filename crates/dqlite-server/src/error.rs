@@ -1,4 +1,4 @@
-//! The errors of the API of `dqlite-embed`. The server gives them their kinds.
+//! The errors of the API of `dqlite-embed`. The server assigns their kinds.
 
 use std::fmt::{self, Display, Formatter};
 use std::io;
@@ -29,20 +29,20 @@ pub enum ErrorKind {
     Cancelled,
     /// The node does not answer now, as during a takeover.
     Unavailable,
-    /// The node could not load its data, join its cluster, go on or stop cleanly.
+    /// The node could not load its data, join its cluster, keep running or stop cleanly.
     Failed,
 }
 
 /// A failure of a node. Its message is for people, and includes the cause.
 ///
-/// [`source`](std::error::Error::source) gives that cause alone, where it is known. If the operating system has
+/// [`source`](std::error::Error::source) returns that cause alone, where it is known. If the operating system has
 /// reported it, it is an [`io::Error`].
 #[derive(Clone, Debug)]
 pub struct Error {
     kind: ErrorKind,
     message: String,
     source: Option<Source>,
-    /// What the message says, if it is that of a refused start.
+    /// The refusal behind the message, if the start was refused.
     refusal: Option<Arc<Refusal>>,
 }
 
@@ -53,7 +53,7 @@ impl UnwindSafe for Error {}
 impl RefUnwindSafe for Error {}
 
 impl Error {
-    /// What has failed.
+    /// The category of this error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
@@ -63,7 +63,7 @@ impl Error {
         Self { kind, message: format!("{message:#}"), source: None, refusal: None }
     }
 
-    /// An error of the server. `kind` applies unless it has one already.
+    /// Converts an error of the server. `kind` applies unless it has one already.
     #[doc(hidden)]
     pub fn of(error: &anyhow::Error, kind: ErrorKind) -> Self {
         Self {
@@ -125,7 +125,7 @@ impl<T> Classify for anyhow::Result<T> {
     fn classify(self, kind: ErrorKind) -> Self {
         self.map_err(|error| match kind_of(&error) {
             Some(_) => error,
-            // As a message it has no source, which `{:#}` would print a second time.
+            // Wrapping it as a message hides its source, which `{:#}` would otherwise print twice.
             None => anyhow::Error::msg(Error::of(&error, kind)),
         })
     }
@@ -138,7 +138,7 @@ fn kind_of(error: &anyhow::Error) -> Option<ErrorKind> {
     error.downcast_ref().map(Error::kind).or_else(|| error.downcast_ref().map(Refusal::kind))
 }
 
-/// `None` also if a context precedes the refusal, since the message has that too.
+/// The refusal in this error. `None` if it has added context, which a message rebuilt from the refusal would lose.
 fn refusal_of(error: &anyhow::Error) -> Option<Arc<Refusal>> {
     if error.chain().count() > 1 {
         return None;

@@ -1,4 +1,4 @@
-//! Files that are replaced at once, so that neither a crash nor a reader finds half of one.
+//! Atomic replacement of files, so that neither a crash nor a reader sees a partial one.
 
 pub mod text_file;
 
@@ -12,10 +12,11 @@ use anyhow::Context;
 
 use crate::platform;
 
-/// How often to remove a directory into which new files come: work that was cancelled goes on until the process ends.
+/// How often to retry removing a directory in which new files appear. Cancelled work keeps writing until the process
+/// exits.
 const REMOVE_TRIES: usize = 10;
 
-/// What Linux, FreeBSD and macOS put where a disk is mounted, and the Finder into any directory.
+/// Files that Linux, FreeBSD and macOS create at the root of a volume, or the Finder in any directory.
 const SYSTEM_NAMES: [&str; 8] = [
     "lost+found",
     ".snap",
@@ -32,17 +33,17 @@ pub fn is_of_system(name: &OsStr) -> bool {
     SYSTEM_NAMES.iter().any(|known| name == *known)
 }
 
-/// The directory that has this name.
+/// The directory that contains `path`; `.` for a bare name.
 pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Makes the names in a directory durable: what was reported must not go with the power.
+/// Syncs a directory, so that changes to its entries survive a power cut.
 pub fn sync_names(directory: &Path) -> io::Result<()> {
     platform::sync_all(&File::open(directory)?)
 }
 
-/// Removes a directory with all that it has, if it is there.
+/// Removes a directory and its contents, if it exists.
 pub fn remove(directory: &Path) -> io::Result<()> {
     let mut tries = 0..REMOVE_TRIES;
     loop {
@@ -54,7 +55,7 @@ pub fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a file, durably. If that fails, the old one is there, and nothing else.
+/// Replaces a file, durably. A failed write leaves the old file in place, and no temporary file.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let mut name = path.file_name().context("the name of a file expected")?.to_owned();
     name.push(".tmp");
@@ -62,7 +63,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     store(path, &temporary, bytes, mode)
         .with_context(|| format!("cannot write {}", path.display()))
         .inspect_err(|_| {
-            // What was written of it is of no use.
+            // The partial file is useless.
             let _ = fs::remove_file(&temporary);
         })
 }
@@ -74,7 +75,7 @@ fn store(path: &Path, temporary: &Path, bytes: &[u8], mode: u32) -> io::Result<(
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(temporary)?;
     file.write_all(bytes)?;
-    // Before the rename: else a crash can leave the new name without its text.
+    // Sync before the rename, or a crash could leave the new name without its contents.
     platform::sync_all(&file)?;
     fs::rename(temporary, path)?;
     sync_names(parent(path))

@@ -1,4 +1,4 @@
-//! The verdict on a cluster, from the answers of all members. `dqlite-node status` and embedded nodes both report it.
+//! The health of a cluster, from the answers of all members. `dqlite-node status` and embedded nodes both report it.
 
 mod agreement;
 mod checks;
@@ -20,7 +20,7 @@ use crate::connect;
 pub use member::Member;
 use survey::Survey;
 
-/// How long members may take to agree and catch up after a change, and the time between two looks.
+/// How long members may take to agree and catch up after a change, and the interval between surveys.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(4);
 const AGREEMENT_POLL: Duration = Duration::from_millis(200);
 
@@ -31,7 +31,7 @@ const BRIEF_WAIT: Duration = Duration::from_millis(200);
 pub struct Options {
     /// How long to look for the leader.
     pub patience: Duration,
-    /// The options with which a remedy reaches the cluster, each after a space.
+    /// The connection options to append to suggested commands, each preceded by a space.
     pub arguments: String,
     /// The data directory through which the cluster is reached.
     pub directory: Option<PathBuf>,
@@ -45,11 +45,11 @@ impl Options {
     }
 }
 
-/// How the cluster is; the number is the exit status.
+/// The overall health of the cluster; the number is the exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Healthy = 0,
-    /// It serves, and something needs care.
+    /// The cluster serves requests, but something needs attention.
     Degraded = 1,
     /// No leader or no majority was found, so nothing can be read or written.
     Down = 2,
@@ -62,7 +62,7 @@ pub struct Status {
     pub members: Vec<Member>,
     pub archives: Vec<ArchiveState>,
     pub problems: Vec<String>,
-    /// All problems may be gone in a moment.
+    /// All problems are of kinds that may clear up by themselves shortly.
     is_transient: bool,
     /// False if a path, a permission or a certificate kept the command from asking any node.
     pub was_asked: bool,
@@ -105,7 +105,8 @@ impl Status {
         {
             Ok((servers, leader)) => {
                 let mut survey = Survey::ask(cluster, options, Some(leader), &servers);
-                // Only then: a dial to a machine that is off can delay a node's other dials.
+                // Check the links only if all else is healthy: a dial to a machine that is off can delay a node's other
+                // dials.
                 if survey.problems().is_empty() && survey.transient_problems().is_empty() {
                     survey.check_links();
                 }

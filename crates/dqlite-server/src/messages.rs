@@ -18,7 +18,7 @@ pub enum MessageKind {
     LogInfo,
     LogWarning,
     LogError,
-    /// This and the next come from code that commands run too, so `--log-level` does not apply.
+    /// `Warning` and `Remark` come from code that is shared with commands, so `--log-level` does not apply.
     Warning,
     Remark,
 }
@@ -33,23 +33,23 @@ impl From<MessageKind> for Level {
     }
 }
 
-/// Takes the messages of all nodes in the process.
+/// Receives the messages of all nodes in the process.
 pub trait Sink: Sync {
     /// Applies `--log-level`.
     fn configure(&self, level: Option<u64>);
 
     fn write(&self, kind: MessageKind, text: &dyn Display);
 
-    /// Begins to show long work. `what` names the first stage.
+    /// Starts showing the progress of a long operation. `what` names the first stage.
     fn progress(&self, what: &'static str) -> Box<dyn Progress>;
 }
 
-/// The first call decides.
+/// Installs the sink for the process. Only the first call has an effect.
 pub fn install(sink: &'static dyn Sink) {
     SINK.get_or_init(|| sink);
 }
 
-/// Says that the work goes on, though not quite as the user may expect.
+/// Warns that the work continues, though not quite as the user may expect.
 pub fn warn(text: impl Display) {
     sink().write(MessageKind::Warning, &text);
 }

@@ -113,7 +113,7 @@ pub enum Refusal {
     },
 }
 
-/// Why a start waits. It goes on by itself once the cause has ended.
+/// Why a start waits. It continues by itself once the cause has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wait {
     /// Not all peers are known to be empty, for these reasons.

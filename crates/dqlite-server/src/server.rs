@@ -1,8 +1,8 @@
 //! Runs a node until its [`Host`] stops it.
 //!
-//! `start` decides how the node comes to its cluster. `peers` has the wait of an empty node with `--peers`, `founding` the
-//! data of a new cluster, `cluster` the questions to other nodes, `network` the connections, and `running` the time from
-//! the start to the end.
+//! `start` decides whether the node founds, joins or restarts. `peers` coordinates empty nodes with `--peers`,
+//! `founding` prepares the data of a new cluster, `cluster` queries other nodes, `network` handles connections, and
+//! `running` starts, monitors and stops the library.
 
 mod archiver;
 mod attach;
@@ -103,11 +103,11 @@ impl Options {
     }
 }
 
-/// How the node comes to its cluster.
+/// Whether the node founds a cluster, joins one, or already belongs to one.
 #[derive(Debug, PartialEq, Eq)]
 enum Start {
     NewCluster,
-    /// With `--peers`, the wait for them may make it `NewCluster`.
+    /// With `--peers`, waiting for the peers may turn this into `NewCluster`.
     Join,
     /// The directory has a node of a program with go-dqlite's `app` package, or one that a restore or a recovery has left.
     Adopt {
@@ -129,7 +129,7 @@ impl Start {
     }
 }
 
-/// A [`Choice`] whose certificate and archive are checked. Making one changes nothing.
+/// A [`Choice`] whose certificate and archive are checked. Creating a plan has no side effects.
 struct Plan {
     directory: PathBuf,
     is_embedded: bool,
@@ -140,7 +140,7 @@ struct Plan {
     settings: Settings,
     identity: Option<Arc<Identity>>,
     archive: Option<ArchivePlan>,
-    /// The location of the last start, if this one has another or `--archive off`.
+    /// The previous start's archive, if this start has a different one or `--archive off`.
     ended_archive: Option<String>,
     /// Lines for the log, about kept options.
     notes: Vec<String>,
@@ -210,7 +210,7 @@ impl Plan {
         dqlite_wire::Cluster::new(crate::settings::tls::connector(self.identity.clone()), servers)
     }
 
-    /// The ID and the members that the library is told, since its own files do not have them.
+    /// The ID and the members to pass to the library, if its own files do not have them.
     fn adopted(&self) -> Option<(u64, Vec<Member>)> {
         match &self.start {
             Start::Adopt { id, members } => Some((*id, members.clone())),
@@ -234,18 +234,19 @@ fn is_local(address: &str) -> bool {
 ///
 /// The node calls these methods on the thread that runs it, in this order.
 pub trait Host {
-    /// The options are valid, and nothing has waited yet. The node will listen on these `HOST:PORT`s.
+    /// Called after the options are validated, and before the start first waits. The node will listen on these
+    /// `HOST:PORT`s.
     fn prepare(&self, places: &[&str]) -> anyhow::Result<()>;
 
-    /// Lets the time pass while the start waits for `reason`. An error ends the start.
+    /// Sleeps for `time` while the start waits for `reason`. An error ends the start.
     fn pause(&self, time: Duration, reason: &str) -> anyhow::Result<()>;
 
-    /// Requests to read the certificate again at once.
+    /// Returns the notifier through which the host requests an immediate reload of the certificate.
     fn reloads(&self) -> Arc<Notify> {
         Arc::default()
     }
 
-    /// The library runs, and the program may read its databases directly.
+    /// Called once the library runs. From then on the program may read its databases directly.
     fn handle_started(&self, _server: &ManagedServer) {}
 
     fn handle_serving(&self, id: NodeId, address: &str);
@@ -255,10 +256,10 @@ pub trait Host {
 
     fn handle_stopping(&self);
 
-    /// The node stops because it cannot go on.
+    /// Called when the node stops because of a fatal error.
     fn handle_failure(&self, error: anyhow::Error);
 
-    /// Waits for the result of the stop, whose errors are logged already. The node is as safe from an earlier exit as
-    /// from a power cut; `report_timeout` logs what that risks.
+    /// Waits for the result of the stop, whose errors are logged already. Exiting earlier is as safe as a power cut;
+    /// `report_timeout` logs what is at risk then.
     fn wait_for_end(&self, ended: &Receiver<anyhow::Result<()>>, report_timeout: &dyn Fn());
 }

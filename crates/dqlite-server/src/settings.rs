@@ -29,13 +29,13 @@ pub use options::Options;
 use origins::Origins;
 pub use origins::Sources;
 
-/// The file in the node's directory.
+/// The file in the node's directory that stores its options.
 pub const KEPT: &str = "dqlite-node.toml";
 
 /// The first line of that file.
 const HEAD: &str = "# Kept by dqlite-node: the options of its last start.\n";
 
-// The options that locate a node, and those of the table. Each may stand in a configuration file, under its long name.
+// The options that locate a node, and those of the table. Each may appear in a configuration file, under its long name.
 #[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Settings {
@@ -83,7 +83,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads a file; an empty result where there is none and `optional`.
+    /// Reads a file. If it is missing and `optional`, returns empty settings.
     pub fn read(path: &Path, optional: bool) -> anyhow::Result<Self> {
         Ok(Self::read_file(path, optional)?.0)
     }
@@ -106,8 +106,9 @@ impl Settings {
         Ok((settings, text.starts_with(HEAD)))
     }
 
-    /// Reads a configuration file. A relative file of TLS or `restore-identity` that the current directory lacks is looked
-    /// for beside it. If one is found there, the file was written for that directory, and so were its archives.
+    /// Reads a configuration file. A relative path of a TLS file or `restore-identity` that is not found in the current
+    /// directory is tried in the file's folder. If one is found there, the configuration was written for that folder,
+    /// so relative archive locations are resolved against it too.
     pub fn read_config(path: &Path) -> anyhow::Result<Self> {
         let written = Self::read(path, false)?;
         let mut settings = written.clone();
@@ -124,7 +125,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Replaces the option's path if `locate` has another.
+    /// Replaces the option's path if `locate` returns another.
     pub fn relocate(&mut self, setting: &Setting, locate: impl Fn(&Path) -> Option<PathBuf>) {
         // A colon may be that of a mistyped URL, which the start reports.
         let given = self.options.text(setting).filter(|it| !matches!(*it, "" | "off") && !it.contains(':'));
@@ -142,7 +143,7 @@ impl Settings {
         };
         let entries: BTreeMap<Spanned<String>, Value> =
             toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
-        // One at a time: an error of the whole does not tell the key.
+        // Check each entry separately, since an error for the whole table does not name the key.
         for (key, value) in &entries {
             let line = text_file::line_after(text.get(..key.span().start).unwrap_or_default());
             let key = key.get_ref();
@@ -152,7 +153,7 @@ impl Settings {
                 known.join(", "),
                 key.escape_debug().to_string()
             );
-            // That would be the current directory.
+            // An empty path would mean the current directory.
             ensure!(
                 key != "data" || value.as_str() != Some(""),
                 "line {line}: data: a value expected, found none"
@@ -173,7 +174,7 @@ impl Settings {
         options.get_arguments().filter_map(|argument| argument.get_long()).map(str::to_owned).collect()
     }
 
-    /// The settings of one source, without spaces around addresses.
+    /// Validates the settings of one source, and trims the spaces around addresses.
     pub fn checked(mut self) -> anyhow::Result<Self> {
         self.join = addresses::split(&self.join);
         self.peers = addresses::split(&self.peers);
@@ -184,7 +185,7 @@ impl Settings {
         Ok(self)
     }
 
-    /// These settings, and those of `other` where these say nothing.
+    /// Fills in the settings that are unset here from `other`.
     pub fn or(self, other: Self) -> Self {
         let names_nodes = !self.join.is_empty() || !self.peers.is_empty();
         let (join, peers) = if names_nodes { (self.join, self.peers) } else { (other.join, other.peers) };
@@ -210,7 +211,7 @@ impl Settings {
 
     /// Writes the settings into the node's directory.
     pub fn keep(&self, directory: &Path) -> anyhow::Result<()> {
-        // A member needs `peers` no more, since `join` has the addresses, and release 2 refuses the key.
+        // A member no longer needs `peers`, since `join` has the addresses, and release 2 refuses the key.
         let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
         let options = self.options.stored_lines()? + self.later.stored_lines();
@@ -225,7 +226,7 @@ impl Settings {
     }
 }
 
-/// The message with its line; the library's own text has several lines.
+/// Formats a TOML error as one line with its line number. The parser's own message spans several lines.
 fn in_one_line(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     let line = text_file::line_after(before);

@@ -19,7 +19,7 @@ use crate::messages::log;
 use crate::server::Options;
 use crate::settings::NamedOptions;
 
-/// When a start that waits first logs its reason, and how often it does so again.
+/// The delay before a waiting start first logs its reason, and the interval between repeats.
 const FIRST_NOTICE: Duration = Duration::from_secs(3);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -56,7 +56,7 @@ impl Builder {
     }
 
     /// The `HOST:PORT` at which other nodes and clients reach this node. Unless it is a loopback address, it needs
-    /// [`tls`](Self::tls). A node that never had an address opens no port, and `off` takes it back.
+    /// [`tls`](Self::tls). A node that never had an address opens no port, and `off` removes a stored address.
     pub fn address(self, address: impl Into<String>) -> Self {
         self.set("address", address.into())
     }
@@ -186,7 +186,7 @@ impl Builder {
         Ok(options)
     }
 
-    /// Creates nothing meanwhile, not even the directory.
+    /// Waits until another process runs the node. Creates nothing, not even the directory.
     fn wait_for_other_process(&self, on_wait: WaitCallback<'_>) -> Result<(), Error> {
         let mut last_seen = Instant::now();
         let mut grace = TAKEOVER_GRACE;
@@ -213,12 +213,12 @@ impl Builder {
 pub struct Cancellation(Arc<AtomicBool>);
 
 impl Cancellation {
-    /// One that is not cancelled yet.
+    /// Creates a token that is not cancelled yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Makes all starts with it fail, now and later. A signal handler may call this.
+    /// Makes all starts that use this token fail, now and later. A signal handler may call this.
     pub fn cancel(&self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -14,7 +14,7 @@ use twox_hash::XxHash3_64;
 use crate::files;
 use crate::messages::log;
 
-/// More than the longest mark.
+/// The read limit, which exceeds the length of any valid mark.
 const BYTES_MAX: u64 = 128;
 
 /// Stores the marks of one run of a node.
@@ -62,7 +62,7 @@ fn path(data: &Path) -> PathBuf {
     data.join(dqlite_os::access::folder::COMMIT_MARK)
 }
 
-/// With a checksum: a wrong index would commit entries that the cluster may have dropped.
+/// Includes a checksum, because a wrong index would commit entries that the cluster may have dropped.
 fn encode(CommitMark { cluster, index, term }: CommitMark) -> String {
     let fields = format!("{cluster} {index} {term}");
     format!("{fields} {}\n", XxHash3_64::oneshot(fields.as_bytes()))

@@ -16,7 +16,7 @@ pub struct DatabaseOptions {
 }
 
 impl DatabaseOptions {
-    /// Those of [`Node::database`](super::Node::database).
+    /// The default options, as used by [`Node::database`](super::Node::database).
     pub fn new() -> Self {
         Self::default()
     }

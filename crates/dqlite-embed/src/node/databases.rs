@@ -11,7 +11,7 @@ use super::supervisor::POLL;
 /// How long to look for a leader, as for a connection.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Any name will do: a read creates no database.
+/// The database that is read to confirm leadership. Any name will do, since a read creates no database.
 const PROBE: &str = "dqlite-embed";
 
 pub fn list(route: &Route) -> Result<Vec<String>, Error> {
@@ -33,11 +33,11 @@ pub fn list(route: &Route) -> Result<Vec<String>, Error> {
 pub fn delete(route: &Route, name: &str) -> Result<(), Error> {
     let mut leader =
         with_leader(route, name, |mut leader| leader.execute("BEGIN IMMEDIATE").map(|_| leader))?;
-    // Not repeated: another program may have made the database anew by then.
+    // Do not retry: another program may have recreated the database in the meantime.
     leader.execute("PRAGMA delete_database; COMMIT").map(drop)
 }
 
-/// Repeats a request that changes nothing while leaders change.
+/// Runs a request on the leader, and retries it across leader changes. The request must not change any data.
 fn with_leader<T>(
     route: &Route,
     database: &str,

@@ -14,7 +14,8 @@ use crate::error::{Error, ErrorKind};
 
 /// Creates what is missing, and returns the data directory as SQLite resolves it.
 pub fn prepare(given: &Path) -> anyhow::Result<PathBuf> {
-    // A directory with other files stays untouched. Another process makes the subdirectory before any file of a node.
+    // Leave a directory with unrelated files untouched. If the subdirectory exists, the files may be those of a node
+    // that another process is creating, since that process creates the subdirectory first.
     if let Err(error) = Content::of(given)
         && !given.join(EMBED).exists()
     {
@@ -66,12 +67,12 @@ pub struct Anchor(File);
 
 impl Anchor {
     pub fn open(data: &Path) -> anyhow::Result<Self> {
-        // For writing: overlayfs would otherwise replace the file at the first lock.
+        // Open it for writing: overlayfs would otherwise replace the file at the first lock.
         let file = File::options().write(true).open(TransitionLock::path(data));
         file.map(Self).with_context(|| format!("cannot use the directory {}", data.display()))
     }
 
-    /// Whether the path is known to lead elsewhere now.
+    /// Whether `data` is known to no longer refer to the original directory.
     pub fn is_lost(&self, data: &Path) -> bool {
         match TransitionLock::path(data).metadata() {
             Ok(found) => {

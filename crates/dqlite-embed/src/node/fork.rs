@@ -1,9 +1,9 @@
-//! The handles of this process, and what a forked child gives up of their nodes.
+//! The registry of this process's handles, and the fork handlers that release their nodes' descriptors in a child.
 //!
 //! A child has copies of all descriptors, but none of the threads. If it kept the locks and the listening sockets, no
-//! process could take over while it lives. If it kept accepted connections, clients would not see the node's end.
-//! If it kept dialled ones, the leader would not see the parent's end.
-//! A mutex that one of those threads had would stay locked, so the forking thread takes all that the child may need.
+//! process could take over while it lives. If it kept accepted connections, clients would not notice when the node
+//! exits. If it kept outgoing connections, the leader would not notice when the parent exits. A mutex held by another
+//! thread would stay locked in the child, so the forking thread first acquires every mutex that the child may need.
 #![expect(unsafe_code, reason = "the standard library has no fork handlers")]
 
 use std::any::Any;
@@ -30,10 +30,11 @@ use crate::platform;
 /// One of these is in the name of each Unix socket that a node listens on.
 const SOCKET_NAMES: [&[u8]; 2] = [b"dqlite-node-", b"dqlite-access-"];
 
-/// Limit for the descriptors that are tried where the system does not list them.
+/// The highest descriptor to check on systems that cannot list the open ones.
 const DESCRIPTORS_MAX: RawFd = 1 << 16;
 
-/// How long a fork tries to get the process's locks. Then it goes on: the forking thread may have one itself.
+/// How long a fork tries to get the process's locks. After that it proceeds without them, since the forking thread
+/// itself may hold one.
 const LOCKS_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCKS_PAUSE: Duration = Duration::from_micros(100);
 
@@ -43,7 +44,7 @@ thread_local! {
     static FORKING: Cell<Option<Forking>> = const { Cell::new(None) };
 }
 
-/// What the forking thread holds, so that the child's copies are whole and can be unlocked.
+/// The locks held across a fork, so that the child inherits consistent data and can unlock them.
 struct Forking {
     locks: Box<dyn Any>,
     handles: MutexGuard<'static, Vec<Entry>>,
@@ -54,18 +55,18 @@ struct Entry {
     /// The data directory, then its lock files.
     locked: [CString; 3],
     listening: Vec<SocketAddr>,
-    /// While this handle runs the node. A child never drops its copy.
+    /// Set while this handle runs the node. A child never drops its copy.
     node: Option<Arc<LocalNode>>,
 }
 
-/// A handle's entry in the list, until this is dropped.
+/// Keeps a handle in the registry until it is dropped.
 pub struct Registration(u64);
 
 impl Registration {
     pub fn new(directory: &Path) -> io::Result<Self> {
         static CODE: OnceLock<i32> = OnceLock::new();
         // SAFETY: the handlers do not unwind, and the child's does not wait. It frees memory, after the allocator's own
-        // handler, which is older.
+        // handler, which was registered earlier.
         let install = || unsafe { libc::pthread_atfork(Some(before), Some(in_parent), Some(in_child)) };
         if let code @ 1.. = *CODE.get_or_init(install) {
             return Err(io::Error::from_raw_os_error(code));
@@ -167,14 +168,14 @@ fn replace_node_descriptor(fd: BorrowedFd<'_>, handles: &[Entry]) -> rustix::io:
     let substitute = if FileType::from_raw_mode(found.st_mode) == FileType::Socket {
         (sockets::is_recorded(fd) || is_of_node(fd, handles)?).then_some(c"/dev/null")
     } else {
-        // The same file without the lock: the program may have opened the directory itself.
+        // Reopen the same file without the lock: the program may have opened the directory itself.
         let mut locked = handles.iter().flat_map(|it| &it.locked).map(CString::as_c_str);
         locked.find(|path| stat(*path).is_ok_and(|it| (it.st_dev, it.st_ino) == (found.st_dev, found.st_ino)))
     };
     let Some(path) = substitute else { return Ok(()) };
     let flags = rustix::io::fcntl_getfd(fd)?;
     let new = open(path, OFlags::RDONLY, Mode::empty())?;
-    // SAFETY: both are open, and both numbers stay so.
+    // SAFETY: both are open, and both numbers remain open.
     unsafe { libc::dup2(new.as_raw_fd(), fd.as_raw_fd()) };
     rustix::io::fcntl_setfd(fd, flags)
 }

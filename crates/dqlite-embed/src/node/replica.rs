@@ -1,4 +1,4 @@
-//! The library's local reads, in the terms of the VFS. Neither crate knows the other.
+//! Adapts the library's local reads to the traits of the VFS. Neither crate depends on the other.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

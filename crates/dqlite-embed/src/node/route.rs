@@ -37,11 +37,11 @@ pub struct Route {
 
 impl Route {
     pub fn to(directory: &Path) -> Self {
-        // If the directory cannot be read, each dial says so.
+        // If the directory cannot be read, each dial reports that.
         let content = Content::of(directory).unwrap_or(Content::Nothing);
         let own = content.identity().map_or(NO_ADDRESS, |(_, address)| address).to_owned();
         let mut members = content.members(directory);
-        // Only a spare cannot name the others itself.
+        // A voter or stand-by can name the other members, so the stored list is needed only for a spare.
         if members.iter().any(|it| it.address == own && it.stored().role != Role::Spare) {
             members.clear();
         }
@@ -50,7 +50,7 @@ impl Route {
         Self { directory: directory.to_owned(), dial_limit: Duration::MAX, own, others }
     }
 
-    /// The same route, on which a machine that is switched off costs only this time.
+    /// This route with a timeout for each dial, which bounds the delay caused by a machine that is switched off.
     pub fn with_dial_limit(&self, dial_limit: Duration) -> Self {
         Self { dial_limit, ..self.clone() }
     }
@@ -84,7 +84,8 @@ struct Dialer {
 impl Connector for Dialer {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
         self.node.connect(address, timeout.min(self.limit)).map_err(|error| {
-            // Without a handle this process starts no node again. This kind ends the search for a leader at once.
+            // Without a handle, this process will not restart the node. `InvalidData` then aborts the search for a
+            // leader.
             if fork::has_handle(&self.directory) {
                 // A process in another container may have been the first to take over.
                 crate::connect::containers::request_socket_file(&self.directory);

@@ -1,4 +1,4 @@
-//! What a handle tells about its node and the cluster.
+//! The health, leader and members that a handle reports.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use dqlite_wire::{Connection, Error, Server};
 
 use super::route::Route;
 
-/// The least and the longest time for the answers of the own node.
+/// The minimum and maximum timeout for responses of the local node.
 const ANSWER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,7 +20,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
-    /// Whether this node does its part, as `/readyz` reports it. It can be ready while another member is down.
+    /// Whether this node is ready to serve, as `/readyz` reports it. It can be ready while another member is down.
     pub is_ready: bool,
     /// What is wrong with this node, another member or the archive. The wording may change.
     pub problems: Vec<String>,
@@ -41,7 +41,7 @@ pub struct Member {
     pub id: u64,
     /// `HOST:PORT`, or `@embedded` for a node without an address.
     pub address: String,
-    /// The leader assigns it.
+    /// The role that the leader has assigned.
     pub role: Role,
 }
 

@@ -1,7 +1,8 @@
 //! The handles of a process, which share one supervisor thread for each directory.
 //!
-//! The thread (`worker`) runs the node with the options of one handle, whenever no other process does. The other handles
-//! attach, and one of them takes over when that handle stops. `state` is what both sides know.
+//! The thread (`worker`) runs the node with the options of one handle, whenever no other process does. The other
+//! handles attach, and one of them takes over when that handle stops. `state` has the data that the handles and the
+//! thread share.
 
 mod state;
 mod worker;
@@ -18,24 +19,24 @@ use crate::server::Options;
 use state::Shared;
 use worker::Worker;
 
-/// How often the thread looks whether the node still runs, and a start whether it is cancelled.
+/// How often the thread checks that the node still runs, and how often a start checks for cancellation.
 pub const POLL: Duration = Duration::from_millis(50);
 
-/// How long a start waits for a node to admit it, before it looks whether it is cancelled.
+/// How long a start waits for a node to admit it, before it checks for cancellation.
 pub const ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a start that gives up waits for the thread. That ends by itself once its current step returns.
+/// How long an abandoned start waits for the thread. The thread exits by itself once its current step returns.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Far beyond the server's own limits: only a disk that hangs takes longer.
+/// How long a stop waits. This far exceeds the server's own timeouts, so only a hung disk reaches it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 static SUPERVISORS: ProcessMutex<Vec<Weak<Shared>>> = ProcessMutex::new(Vec::new());
 
-/// Gets the reason why a start still waits, if that is known, and fails to end it.
+/// Called repeatedly while a start waits, with the reason if it is known. Returning an error aborts the start.
 pub type WaitCallback<'a> = &'a dyn Fn(Option<&str>) -> Result<(), Error>;
 
-/// One handle's side of the thread. Dropping it stops the node, if that runs for this handle.
+/// A handle's link to the supervisor thread. Dropping it stops the node if the node runs for this handle.
 pub struct Supervisor {
     /// `None` after the stop.
     shared: Option<Arc<Shared>>,
@@ -65,7 +66,7 @@ impl Supervisor {
         self.shared().is_some_and(|it| it.lock().serves_for(self.id))
     }
 
-    /// Why no node runs.
+    /// The error that keeps the node from running, if any.
     pub fn failure(&self) -> Option<Error> {
         self.shared()?.lock().failure(self.id)
     }
@@ -150,9 +151,9 @@ fn wait_for_node(
     }
 }
 
-/// Returns the reason to wait, if there is one.
+/// Tries to attach to the running node. Returns `None` on success, or else the reason to wait.
 fn attach(directory: &Path, options: Option<&Options>) -> anyhow::Result<Option<String>> {
-    // `dqlite-node` may be starting, or a command may have the directory for a while.
+    // `dqlite-node` may be starting, or a command may hold the directory's lock for a while.
     if let Err(error) = LocalNode::find(directory, ATTACH_TIMEOUT) {
         crate::connect::containers::request_socket_file(directory);
         return Ok(Some(error.to_string()));

@@ -1,4 +1,4 @@
-//! Where an archive is. A mistyped remote place must not become a folder on the node's own disk.
+//! Where an archive is. A mistyped remote location must not become a folder on the node's own disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,19 +48,19 @@ impl<'a> Location<'a> {
         resolve(first.as_ref()) == resolve(second.as_ref())
     }
 
-    /// Why a directory that does not exist should not be created.
+    /// If `text` names a missing directory and looks mistyped, returns the reason not to create it.
     pub fn mistake(text: &str) -> Option<&'static str> {
         let path = Path::new(text);
         let reason = suspicion(as_typed(path))?;
         if text.contains("://") || path.is_dir() { None } else { Some(reason) }
     }
 
-    /// The store for an archiver. It is not touched yet.
+    /// The store for an archiver. Opening it does not access it.
     pub fn store(&self) -> anyhow::Result<Arc<dyn Store>> {
         self.open(Patience::of_archiver(|text| log::warn(text)))
     }
 
-    /// The store for work that cannot resume.
+    /// The store with a reader's retry policy, for work that cannot resume after a failure.
     pub fn patient_store(&self) -> anyhow::Result<Arc<dyn Store>> {
         self.open(Patience::of_reader(|text| messages::warn(text)))
     }
@@ -90,7 +90,7 @@ impl<'a> Location<'a> {
     }
 }
 
-/// A node makes its option absolute.
+/// Strips the current directory to recover the path as it was typed, since a node makes the option absolute.
 fn as_typed(path: &Path) -> &Path {
     std::env::current_dir().ok().and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path)
 }

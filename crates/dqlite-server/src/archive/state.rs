@@ -1,4 +1,5 @@
-//! How current each archive is, as its archivers have told the members. The latest report counts: a member may have missed it.
+//! How current each archive is, according to its archivers' reports to the members. The latest report wins, since some
+//! members may have missed it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,10 +10,10 @@ use dqlite_formats::protocol::archived::{ArchiveHealth, ArchiveSummary};
 use dqlite_formats::protocol::report::Report;
 use serde_json::{Value, json};
 
-/// An archiver whose report is older, in seconds, has ended or stands by.
+/// An archiver whose last report is older than this many seconds has exited or is on standby.
 const REPORT_AGE_MAX: u64 = 10;
 
-/// Times are seconds since 1970, or 0 if they are not known.
+/// The state of one archive. Times are seconds since 1970, or 0 if they are not known.
 pub struct ArchiveState {
     /// Empty if only release 4 or 5 reports it.
     location: String,
@@ -68,7 +69,7 @@ impl ArchiveState {
 
     pub fn lines(&self, with_location: bool) -> Vec<String> {
         let mut lines = vec![match (self.commit, &self.health) {
-            // Only an archiver at work has looked.
+            // Only an active archiver has checked the store, and so knows that it is empty.
             (0, Some(health)) if health.is_storing && health.problem.is_empty() => {
                 "archive: nothing is stored yet".to_owned()
             }
@@ -117,7 +118,7 @@ impl ArchiveState {
         }]
     }
 
-    /// The problem that a sound archive also has for a moment after a start or a takeover.
+    /// The problem that a healthy archive also has for a moment after a start or a takeover.
     pub fn transient_problem(&self) -> Option<String> {
         (self.is_unchecked && !self.is_stuck).then(|| {
             format!("the archive is not checked yet, or its first copy is not complete{}", self.label())

@@ -1,4 +1,4 @@
-//! A node in another container, which only a socket file in its directory can reach.
+//! Reaches a node in another container, which is possible only through a socket file in its directory.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,13 +9,14 @@ use dqlite_os::access::{caller, folder};
 
 use crate::directory::transition::TransitionLock;
 
-/// How long a node may take to notice the request. It looks every few seconds.
+/// How long a node may take to notice the request. It checks every few seconds.
 pub const SOCKET_FILE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A process that is being killed may keep its lock a moment longer than its socket.
 const RECHECK_DELAY: Duration = Duration::from_millis(100);
 
-/// Asks for the socket file if the node runs out of reach. Returns whether the caller now waits for that file.
+/// Requests the socket file if the node runs but its socket is not visible here. Returns whether the caller should wait
+/// for the file.
 pub fn request_socket_file(data: &Path) -> bool {
     let Some(name) = unreachable_socket(data) else { return false };
     let request = data.join(folder::SOCKET_REQUEST);
@@ -33,7 +34,8 @@ fn unreachable_socket(data: &Path) -> Option<String> {
     is_hidden.then_some(file.socket)
 }
 
-/// Other callers hold the lock for a moment. A start or a stop holds it for longer, and the answer is `None` then.
+/// Takes the transition lock, retrying while other callers hold it briefly. Returns `None` if it stays held, as during
+/// a start or stop.
 fn take_lock(data: &Path) -> Option<TransitionLock> {
     let begun = Instant::now();
     loop {

@@ -17,14 +17,15 @@ const POLL: Duration = Duration::from_millis(100);
 /// How long the node may take to admit the command.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A Go host dials one address at a time, and takes 5 s for a silent one. With this a dial outlasts two of those.
+/// A Go host dials one address at a time, and takes 5 s for a silent one. This extra time lets a dial queue behind two
+/// such attempts.
 const QUEUE_TIME: Duration = Duration::from_secs(7);
 
 pub struct ThroughNode(pub LocalNode);
 
 impl Connector for ThroughNode {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-        // Reads and writes are the same for a Unix socket, which has no IP address.
+        // The descriptor may be a Unix socket. Reads and writes work the same, but `local_addr` fails for it.
         let socket = TcpStream::from(self.0.connect(address, timeout)?);
         super::sockets::record(&socket);
         if socket.local_addr().is_ok() {
@@ -44,7 +45,7 @@ fn find(directory: &Path) -> io::Result<LocalNode> {
     if found.is_ok() {
         return found;
     }
-    // Without a request, one more look: the node may just have answered another caller's.
+    // Even without a request, try once more: the node may just have answered another caller's request.
     let limit = if request_socket_file(directory) { SOCKET_FILE_TIMEOUT } else { Duration::ZERO };
     let begun = Instant::now();
     while found.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::TimedOut) {

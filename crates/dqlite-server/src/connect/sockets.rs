@@ -1,7 +1,7 @@
-//! The sockets that this process has dialled for its nodes and their clients. A forked child must give up its copies:
-//! they would hide the parent's end from the leader, which would keep the parent's write lock.
+//! The sockets that this process has dialled for its nodes and their clients. A forked child must release its copies:
+//! they would hide the parent's exit from the leader, which would keep the parent's write lock.
 //!
-//! The table has each socket's inode under its descriptor, so it needs neither a lock nor removals.
+//! The table maps each descriptor to its socket's inode, so it needs neither a lock nor removals.
 
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ pub fn is_recorded(socket: BorrowedFd<'_>) -> bool {
     entry(socket).is_some_and(|(slot, inode)| slot.load(Ordering::Acquire) == inode)
 }
 
-/// `None` also where the system gives the socket no inode.
+/// The socket's slot and inode. `None` if it has no slot, or the system assigns it no inode.
 fn entry(socket: BorrowedFd<'_>) -> Option<(&'static AtomicU64, u64)> {
     let inode =
         u64::try_from(u128::from(rustix::fs::fstat(socket).ok()?.st_ino)).ok().filter(|inode| *inode != 0)?;

@@ -11,7 +11,7 @@ use yaml_rust2::scanner::TScalarStyle;
 use super::Member;
 use crate::files::text_file::{self, excerpt};
 
-/// Limit for nesting in the values of keys that mean nothing to a node.
+/// Limit for nesting in the values of keys that are ignored.
 const DEPTH_MAX: usize = 16;
 
 /// The node of `info.yaml`, and the members of `cluster.yaml` with that node among them.
@@ -63,12 +63,12 @@ fn parse_cluster(text: &str) -> anyhow::Result<Vec<Member>> {
 /// The events of one file.
 struct Events<'a> {
     parser: Parser<std::str::Chars<'a>>,
-    /// The line for an error.
+    /// The line number to report in an error.
     line: usize,
 }
 
 impl<'a> Events<'a> {
-    /// Reads the only document that is not empty with `content`, which gets its first event.
+    /// Parses the file's only non-empty document by calling `content` with its first event.
     fn document<T>(
         text: &'a str,
         content: impl Fn(&mut Self, Event) -> anyhow::Result<T>,
@@ -121,7 +121,7 @@ impl<'a> Events<'a> {
                 "id" => id.replace(self.number(&key, least_id, u64::MAX)?).is_some(),
                 "role" => role.replace(self.number(&key, 0, 2)?).is_some(),
                 "address" => address.replace(self.address(&key)?).is_some(),
-                // Its keys would be missed.
+                // Skipping a YAML merge would silently ignore the merged keys.
                 "<<" => bail!("a key expected, found a merge: write the values out"),
                 _ => self.skip_value().map(|()| false)?,
             };

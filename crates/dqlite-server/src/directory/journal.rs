@@ -30,11 +30,11 @@ pub struct Journal {
     pub unfinished: Option<NewFiles>,
 }
 
-/// What the files of a directory say after a `renumber`.
+/// The contents of a directory's files after a `renumber`.
 #[derive(Deserialize, Serialize)]
 pub struct NewFiles {
     pub id: u64,
-    /// The node's role in the files of go-dqlite's `app` package; `None` if the library's files count.
+    /// The node's role in the files of go-dqlite's `app` package; `None` if the library's files are authoritative.
     pub app_role: Option<u64>,
     /// The id, the address and the role of each member.
     pub members: Vec<(u64, String, u64)>,

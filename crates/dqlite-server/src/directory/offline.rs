@@ -1,4 +1,4 @@
-//! What the library does with the directory of a node that does not run.
+//! The library's operations on the directory of a stopped node.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -24,13 +24,13 @@ pub fn check_no_unlocked_writer(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A failure of the library, for users of the program.
+/// Turns an error of the library into a message for users.
 pub fn reason(failure: AdminError) -> anyhow::Error {
     anyhow!(failure.reason())
 }
 
-/// Whether a node with this id, or 0 if it is not known, could start with the directory; and what it would find there,
-/// each with a text for people.
+/// Returns whether the node could start with this directory, and the findings with their descriptions. `id` is 0 if
+/// unknown.
 pub fn inspect(directory: &Path, id: u64) -> (bool, Vec<(Subject, String)>) {
     let mut found = Vec::new();
     let starts = admin::inspect::inspect(directory, NodeId(id), |subject, text| found.push((subject, text)));

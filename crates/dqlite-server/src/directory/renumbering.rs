@@ -21,7 +21,7 @@ pub fn check_new(address: &str) -> anyhow::Result<()> {
     check_address(address)
 }
 
-/// What the library finds in the directory of a stopped node that can start.
+/// Inspects the directory of a stopped node. Fails if any finding is an error.
 pub fn findings(directory: &Path, id: u64) -> anyhow::Result<Vec<(Subject, String)>> {
     let (_, found) = inspect(directory, id);
     if let Some((_, text)) = found.iter().find(|(kind, _)| *kind == Subject::Error) {

@@ -27,7 +27,8 @@ const MOVING: &str = ".moving";
 /// The file that moves last: without it there is no node.
 const LAST: &str = APP[0];
 
-/// What this program and go-dqlite's `app` know about a node. With `join`, that package would look for the old cluster.
+/// The files in which this program and go-dqlite's `app` package describe a node. A leftover `join` file would make
+/// that package look for the old cluster.
 const PROGRAM_FILES: [&str; 6] = [APP[0], APP[1], "join", KEPT, REMOVED, JOURNAL];
 
 /// Limit for the files that an error names.
@@ -40,7 +41,7 @@ pub fn check_finished(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Deletes what an interrupted restore has left, if anything. A whole node stays.
+/// Deletes what an interrupted restore has left, if anything. A completely restored node is kept.
 pub fn discard_unfinished(directory: &Path) -> anyhow::Result<()> {
     if directory.join(UNFINISHED).exists() { Restoration::clear(directory).map(drop) } else { Ok(()) }
 }
@@ -72,7 +73,7 @@ pub struct Restoration {
     directory: PathBuf,
     unfinished: PathBuf,
     made: bool,
-    /// The library locks the directories of its nodes, too.
+    /// Also excludes a running node, since the library locks the same directory.
     _lock: File,
 }
 
@@ -92,7 +93,7 @@ impl Restoration {
         let made = make(directory)?;
         let place = directory.display();
         let lock = File::open(directory).with_context(|| format!("cannot use the directory {place}"))?;
-        // Some file systems lock no directories.
+        // Some file systems cannot lock directories, so other errors are ignored.
         if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
             bail!("{place}: an empty directory expected, found one that is in use");
         }
@@ -117,10 +118,10 @@ impl Restoration {
         let place = self.directory.display();
         let move_up = |name: &str| fs::rename(self.unfinished.join(name), self.directory.join(name));
         let moved = names.iter().try_for_each(|name| move_up(name));
-        // Before the last file: else a power cut can leave a node without its data.
+        // Sync before moving the last file, or a power cut can leave a node without its data.
         let moved = moved.and_then(|()| files::sync_names(&self.directory)).and_then(|()| move_up(LAST));
         moved.with_context(|| format!("cannot write to {place}"))?;
-        // Before this is reported: else a power cut can take the node.
+        // Sync before reporting success, or a power cut could lose the node.
         files::sync_names(&self.directory).with_context(|| {
             format!("{place} has the restored node, but it is not on the disk yet: run sync")
         })
@@ -136,7 +137,7 @@ impl Restoration {
                     _ => {}
                 }
             }
-            // Before the list is deleted: else a power cut can bring back files that nothing names.
+            // Sync before deleting the list, or a power cut could bring back files that are no longer listed.
             files::sync_names(&self.directory)?;
         }
         files::remove(&self.unfinished)
@@ -149,7 +150,7 @@ impl Drop for Restoration {
             remark(format_args!("cannot delete {}: {error}", self.unfinished.display()));
         }
         if self.made {
-            // Fails where it has a node now.
+            // This fails, as intended, if the directory now contains a node.
             let _ = fs::remove_dir(&self.directory);
         }
     }

@@ -1,4 +1,4 @@
-//! The lock with which the processes of an embedded node take turns.
+//! The lock that serialises the starts and stops of an embedded node across processes.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::LOCK;
 
-/// Held while a node starts or stops, and to look whether one runs. The library's lock comes too late in a start to keep
-/// two apart, and is free before the ports are.
+/// Held while a node starts or stops, and while checking whether one runs. The library's lock is not enough: it is
+/// taken too late to exclude a concurrent start, and released before the ports are.
 pub struct TransitionLock {
     _lock: FileLock,
 }
@@ -17,7 +17,7 @@ impl TransitionLock {
         data.join(dqlite_os::access::folder::LOCK)
     }
 
-    /// `None` while another handle has it. The file is not created, so a deleted directory gets no new cluster.
+    /// `None` while another handle holds the lock. The file is not created, so a deleted directory gets no new cluster.
     pub fn try_take(data: &Path) -> io::Result<Option<Self>> {
         Ok(FileLock::try_take(&Self::path(data))?.map(|lock| Self { _lock: lock }))
     }

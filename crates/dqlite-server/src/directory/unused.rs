@@ -1,7 +1,7 @@
-//! An only member without a table, which gives way so that its directory can join a cluster.
+//! Deletes a node that is its cluster's only member and has no tables, so that its directory can join another cluster.
 //!
-//! Its files move into a folder, the identity first, and go with that folder. So after a crash the directory has the whole
-//! node, or none and that folder.
+//! Its files move into a folder, the identity first, and that folder is then deleted. So a crash leaves either the
+//! whole node, or no identity and the folder.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -34,7 +34,7 @@ pub fn is_unused(directory: &Path, id: u64) -> bool {
         })
 }
 
-/// A PRAGMA may have written the header.
+/// Whether the database is a single page without a schema, as when only a PRAGMA has written its header.
 fn is_blank(directory: &Path, name: &str) -> Option<bool> {
     let place = tempfile::tempdir_in(directory.join(EMBED)).ok()?;
     let target = &place.path().join("export");
@@ -57,7 +57,7 @@ pub fn discard(directory: &Path) -> anyhow::Result<()> {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             moved => moved,
         })?;
-        // Else a power cut can leave an identity without its log, or a log without the folder.
+        // Without this sync, a power cut can leave an identity without its log, or a log without the folder.
         files::sync_names(directory)
     };
     move_all(&[APP[0], SERVER_INFO])?;

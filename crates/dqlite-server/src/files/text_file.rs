@@ -25,7 +25,7 @@ pub fn excerpt(text: &str) -> String {
     format!("{:?}", text.chars().take(80).collect::<String>())
 }
 
-/// The error is the first line that is no text.
+/// Decodes the file. The error is the number of the first invalid line.
 fn decode(bytes: &[u8]) -> Result<String, usize> {
     let (text, is_whole) = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
@@ -35,7 +35,7 @@ fn decode(bytes: &[u8]) -> Result<String, usize> {
             (valid.to_owned(), valid.len() == rest.len())
         }
     };
-    // A YAML parser takes NUL for the end of the file.
+    // A YAML parser treats NUL as the end of the file.
     match text.split_once('\0') {
         Some((before, _)) => Err(line_after(before)),
         None if is_whole => Ok(text),
@@ -43,7 +43,7 @@ fn decode(bytes: &[u8]) -> Result<String, usize> {
     }
 }
 
-/// The valid beginning, and whether that is all.
+/// Returns the valid prefix, and whether it covers all the bytes.
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
     let units = bytes.as_chunks().0.iter().copied().map(unit);
     let text: String = char::decode_utf16(units).map_while(Result::ok).collect();

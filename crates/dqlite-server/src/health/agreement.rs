@@ -28,7 +28,8 @@ pub fn mark_foreign(members: &mut [Member]) {
     }
 }
 
-/// Where members differ from the leader, which comes first. This passes within a moment after each change.
+/// Describes where members disagree with the leader, which is the first member. A brief disagreement is normal after a
+/// change.
 pub fn disagreements(members: &[Member]) -> Vec<String> {
     let Some(leader) = members.first() else { return Vec::new() };
     let own = members.iter().find_map(Member::cluster);
@@ -44,7 +45,7 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
         {
             return Some(format!("has the cluster identity {}, not {}", theirs.id, own.id));
         }
-        // A spare hears nothing of the cluster; a stand-by of the C library names no leader.
+        // A spare gets no updates from the leader; a stand-by of the C library names no leader.
         let role = member.server.role;
         let named = member.get(item::LEADER).or(view.leader).filter(|id| *id != 0);
         let is_silent = role == Role::StandBy && member.get(item::LEADER).is_none();
@@ -73,8 +74,8 @@ pub fn disagreements(members: &[Member]) -> Vec<String> {
     members.iter().filter_map(|it| Some(format!("{} {}", it.server.address, disagreement(it)?))).collect()
 }
 
-/// What is wrong if no more than half of the voters serve. A leader takes seconds to notice that.
-/// Those with the ids in `heard` count although they cannot be asked.
+/// Describes the outage if at most half of the voters serve, which a leader takes seconds to notice. Voters in `heard`
+/// count as serving even if they cannot be reached from here.
 pub fn lost_majority(members: &[Member], heard: &[u64]) -> Option<String> {
     let voters = || members.iter().filter(|member| member.server.role == Role::Voter);
     let all = voters().count();

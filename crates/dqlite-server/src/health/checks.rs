@@ -21,7 +21,8 @@ const FILES_MAX: usize = 10;
 /// The values of `--pages`, from the least access to the most.
 const ACCESS: [&str; 3] = ["off", "read", "write"];
 
-/// The voters that refuse programs while they lead. Programs need what any voter offers, and embedded members need `write`.
+/// Reports voters that would refuse page access to programs if they became leader. The required level is the highest
+/// that any voter offers, or `write` if a member is embedded.
 pub fn missing_pages(members: &[Member], leader: Option<&str>) -> Vec<String> {
     let voters = || members.iter().filter(|it| it.server.role == Role::Voter && it.serves());
     let level = |member: &Member| ACCESS.iter().position(|it| member.get(item::PAGES).as_deref() == Some(it));
@@ -44,7 +45,8 @@ pub fn missing_pages(members: &[Member], leader: Option<&str>) -> Vec<String> {
     voters().filter_map(problem).collect()
 }
 
-/// The ordinary databases that stand where stubs belong. None is opened: its close would drop this process's locks.
+/// Reports ordinary SQLite files in the folder for stubs. They are not opened, because closing one would drop this
+/// process's locks on it.
 pub fn local_files(data: &Path) -> Vec<String> {
     let describe = |path: &Path| {
         let stem = path.file_name()?.to_str()?.strip_suffix(".db")?;

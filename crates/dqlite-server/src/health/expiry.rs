@@ -6,7 +6,7 @@ use time::OffsetDateTime;
 
 use super::member::Member;
 
-/// Adds a column to the table, which has a head and a line for each member, if any member has a date.
+/// Adds a column to the table, which has a header and a line for each member, if any member has a date.
 pub fn with_column(lines: Vec<impl Into<Vec<String>>>, members: &[Member]) -> Vec<Vec<String>> {
     let mut lines: Vec<Vec<String>> = lines.into_iter().map(Into::into).collect();
     if members.iter().any(|member| first_expiry(member).is_some()) {
@@ -18,7 +18,7 @@ pub fn with_column(lines: Vec<impl Into<Vec<String>>>, members: &[Member]) -> Ve
     lines
 }
 
-/// The renewals that are urgent.
+/// Reports the certificates that urgently need renewal.
 pub fn problems(members: &[Member]) -> impl Iterator<Item = String> {
     let is_due =
         |member: &&Member| time(member, item::RENEW_BY).is_some_and(|at| at.unix_timestamp() <= now());

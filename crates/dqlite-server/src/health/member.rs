@@ -1,4 +1,4 @@
-//! One member of the cluster, as it answers for itself.
+//! The health of one member, from its own report and the leader's.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,34 +12,34 @@ use serde_json::{Value, json};
 
 use super::{BRIEF_WAIT, statements};
 
-/// Entries that a member may lack before that is a problem: more than are on their way under load.
+/// How many entries a member may lag before that is a problem. This exceeds the number in flight under load.
 const LAG_MAX: u64 = 10_000;
 
-/// How long to wait for a node's checks, which is beyond its own limits, and the least time between two looks.
+/// How long to wait for a node's checks, which exceeds the node's own timeouts, and the minimum polling interval.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 const CHECK_POLL: Duration = Duration::from_millis(5);
 
 pub struct Member {
     pub server: Server,
-    /// What the member reports; nothing from one of the C library. The error says why there is no answer.
+    /// The member's report, which is empty for a node of the C library. The error says why there is no answer.
     pub answer: Result<Report, String>,
-    /// What it knows of its cluster, if it answers.
+    /// The member's view of the cluster, if it answers.
     pub view: Option<View>,
-    /// Why the node that answers is not this member.
+    /// Set if a different node answers at this member's address, and describes the mismatch.
     pub foreign: Option<String>,
     /// Its clients that have a request or a transaction.
     pub connections: Vec<ActiveConnection>,
     /// Committed entries that it has not applied.
     lag: Option<u64>,
-    /// The problems that the leader finds in it.
+    /// The problems that the leader reports about this member.
     leader_findings: Vec<Problem>,
     /// Kept for further questions, since a dial through a node can take seconds.
     connection: Option<Connection>,
-    /// Whether a report counts although its checks have not ended.
+    /// Whether to accept a report before its checks have finished.
     is_brief: bool,
 }
 
-/// What nodes of all libraries tell.
+/// The information that every node provides, including those of the C library.
 pub struct View {
     /// The id of the leader; only voters name one.
     pub leader: Option<u64>,
@@ -82,7 +82,7 @@ impl Member {
         connection.and_then(ask).unwrap_or_else(|error| Self::new(server, Err(error.to_string())))
     }
 
-    /// Replaces the report by one after these checks.
+    /// Has the member run these checks, and replaces its report with the new one.
     pub fn ask_again(&mut self, checks: u64) {
         if self.answer.is_ok()
             && let Some(connection) = &mut self.connection
@@ -100,7 +100,7 @@ impl Member {
         self.get(item::CLUSTER_RECORD)
     }
 
-    /// Whether it or the leader finds such a problem in it.
+    /// Whether the member or the leader reports this kind of problem for it.
     pub fn has(&self, kind: ProblemKind) -> bool {
         self.health().has(kind) || self.leader_findings.iter().any(|problem| problem.kind() == kind)
     }
@@ -129,7 +129,7 @@ impl Member {
         self.lag = indexes.map(|(all, has)| all.saturating_sub(has));
     }
 
-    /// What needs care, apart from [`Self::transient_problem`].
+    /// The problems that need attention, apart from [`Self::transient_problem`].
     pub fn problems(&self) -> Vec<String> {
         let address = &self.server.address;
         if let Some(foreign) = &self.foreign {
@@ -151,7 +151,8 @@ impl Member {
         problems
     }
 
-    /// Its first problem of the kinds that also follow a start or an election, unless another problem explains it.
+    /// The first problem of a kind that is normal just after a start or an election, unless a lasting problem explains
+    /// it.
     pub fn transient_problem(&self) -> Option<String> {
         let problem = self.findings().into_iter().find(is_transient)?;
         if !self.problems().is_empty() {
@@ -210,7 +211,7 @@ impl Member {
         ]
     }
 
-    /// The member for programs, with all that it reports.
+    /// The member as JSON, including its full report.
     pub fn json(&self) -> Value {
         let texts = self.answer.iter().flat_map(Report::texts);
         let report: BTreeMap<_, _> = texts.map(|(name, text)| (name, json_value(name, text))).collect();
@@ -250,7 +251,7 @@ fn json_value(name: &str, text: &str) -> Value {
     if [item::CATCHING_UP.name(), item::IN_CONTACT.name()].contains(&name) {
         return Vec::<u64>::from_text(text).into();
     }
-    // An identity or a database's name may happen to have no letters.
+    // Keep a cluster ID or a database name as text, even if it has only digits.
     if [item::CLUSTER.name(), item::DATABASES.name()].contains(&name) {
         return text.into();
     }

@@ -1,5 +1,5 @@
-//! Members that have let a brief survey wait in vain, as a spare that is switched off does. Later surveys ask them in the
-//! background, so that one such machine does not fail the readiness probes of all others.
+//! Remembers members that delayed a brief survey and then did not answer, such as a spare that is switched off. Later
+//! surveys query them in the background, so that one such machine does not fail the readiness probes of all others.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::channel;
@@ -15,14 +15,15 @@ use crate::connect;
 /// Limit for the members that are remembered, removed ones included.
 const SILENT_MAX: usize = 1024;
 
-/// This process, and the member's ID and address. A forked child has none of its parent's threads.
+/// The process ID, and the member's ID and address. A forked child must not use its parent's entries, whose threads it
+/// lacks.
 type Key = (u32, u64, String);
 
 static SILENT: ProcessMutex<BTreeMap<Key, Silence>> = ProcessMutex::new(BTreeMap::new());
 
 struct Silence {
     error: String,
-    /// Alive while a thread asks again.
+    /// Has a strong reference while a background thread is retrying.
     retry: Weak<()>,
 }
 
@@ -39,7 +40,7 @@ pub fn ask(cluster: &Cluster, servers: &[Server], wanted: &Server) -> Member {
         let wanted = wanted.clone();
         let (reply, answer) = channel();
         let ask_again = move || {
-            // The survey may have gone on.
+            // The survey may have stopped waiting.
             let _ = reply.send(ask_and_record(&cluster, &servers, &wanted));
             drop(retry);
         };

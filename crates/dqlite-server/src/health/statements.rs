@@ -13,7 +13,7 @@ const LONG_NS: u64 = 5_000_000_000;
 const LINES_MAX: usize = 5;
 const SQL_CHARS_MAX: usize = 300;
 
-/// A member's active connections; none if it does not tell, or not to this certificate.
+/// A member's active connections; empty if it does not support the request, or refuses it for this certificate.
 pub fn ask(member: &mut Connection) -> Result<Vec<ActiveConnection>, Error> {
     if !member.offers_activity()? {
         return Ok(Vec::new());
@@ -34,7 +34,7 @@ pub fn problems(members: &[Member]) -> Vec<String> {
     })
 }
 
-/// The statements that have run for long. By itself that is no problem of the cluster.
+/// The statements that have run for long. By itself that does not make the cluster unhealthy.
 pub fn slow(members: &[Member]) -> Vec<String> {
     lines(members, |it| {
         (matches!(it.state, State::Running | State::Sending) && it.age_ns > LONG_NS).then(|| {

@@ -17,15 +17,15 @@ pub struct Survey {
     pub leader: Option<String>,
     pub members: Vec<Member>,
     unlisted: Vec<Unlisted>,
-    /// The error that names a given server of another cluster.
+    /// The error if one of the given addresses belongs to another cluster.
     foreign_server: Option<String>,
-    /// The options with which a remedy reaches the cluster.
+    /// The connection options to append to suggested commands.
     arguments: String,
     local_files: Vec<String>,
 }
 
 impl Survey {
-    /// The leader is asked first: a member that is asked later and has as many entries does not lag.
+    /// Queries the leader first, so that entries committed during the survey do not make other members appear to lag.
     pub fn ask(
         cluster: &Cluster,
         options: &Options,
@@ -88,7 +88,7 @@ impl Survey {
         )
     }
 
-    /// The problems that are not worth a second look.
+    /// The lasting problems, which repeating the survey would not clear.
     pub fn problems(&self) -> Vec<String> {
         let members = &self.members;
         let mut sorted: Vec<_> = members.iter().collect();
@@ -106,7 +106,7 @@ impl Survey {
         if members.iter().filter(|member| member.server.role == Role::Voter).count() == 2 {
             problems.push("two voters: the cluster stops if either fails; let another node join".to_owned());
         }
-        // A given server that is no member may be what is left of an earlier cluster.
+        // A given server that is not a member may be left over from an earlier cluster.
         if let Some(foreign_server) = &self.foreign_server
             && members.iter().all(|it| it.foreign.is_none())
         {
@@ -115,7 +115,7 @@ impl Survey {
         problems
     }
 
-    /// The problems that a sound cluster also shows for a moment after a start, an election or a change of members.
+    /// The problems that a healthy cluster also shows for a moment after a start, an election or a change of members.
     pub fn transient_problems(&self) -> Vec<String> {
         if self.leader.is_none() {
             return Vec::new();

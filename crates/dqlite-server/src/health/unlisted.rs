@@ -1,4 +1,4 @@
-//! Given servers that were not asked as members. Such an address may be another name of a member, or lead to a clone.
+//! Checks the given addresses that are not in the member list. Each may be an alias of a member, or belong to a clone.
 
 use dqlite_formats::protocol::report::{Report, item};
 use dqlite_wire::Cluster;
@@ -14,7 +14,7 @@ pub struct Unlisted {
 }
 
 impl Unlisted {
-    /// `None` without an answer: lists often name machines that are gone.
+    /// Returns `None` if nothing answers, which is not a problem: lists often name machines that are gone.
     pub fn ask(cluster: &Cluster, address: &str) -> Option<Self> {
         let mut connection = cluster.connect(address).ok()?;
         let report = connection.node_report().ok()?;

@@ -1,7 +1,7 @@
 //! Whether a cluster works although this command cannot reach its leader or a majority.
 //!
-//! Only the nodes can tell, and what they know may date from before a failure. So a node's word counts once it has
-//! held for longer than the node takes to notice one.
+//! Only the nodes can tell, and what they know may date from before a failure. So a node's report is trusted only after
+//! it has stayed true for longer than the node takes to detect a failure.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,8 @@ const TIMEOUT_MAX_MS: u64 = 60_000;
 /// A leader without a majority steps down within two election timeouts, and a follower notices that within two more.
 const FOLLOWER_TIMEOUTS: u32 = 4;
 
-/// What is wrong, unless a majority has answered this command or the leader since `begun`. The leader comes first.
+/// Describes the outage, unless a majority has answered this command or the leader since `begun`. The leader comes
+/// first.
 pub fn lost_majority(members: &mut [Member], begun: Instant) -> Option<String> {
     let lost = agreement::lost_majority(members, &[])?;
     let hears_majority = |members: &[Member], leader: &Member| {
@@ -43,7 +44,8 @@ pub fn hidden_leader(members: &mut [Member], begun: Instant) -> Option<String> {
         .then_some(address)
 }
 
-/// Whether the reports of the member `at` pass the test until so many election timeouts after `begun`.
+/// Whether the reports of the member at index `at` keep passing `test` until `timeouts` election timeouts after
+/// `begun`.
 fn holds(
     members: &mut [Member],
     at: usize,

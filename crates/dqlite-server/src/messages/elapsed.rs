@@ -1,4 +1,4 @@
-//! Elapsed times for people.
+//! Formats elapsed times for display.
 
 use std::time::Duration;
 

@@ -3,13 +3,13 @@
 use std::fmt::Arguments;
 
 pub trait Progress {
-    /// Begins the next stage, which has so many bytes if that is known.
+    /// Begins the next stage, with its size in bytes if known.
     fn stage(&self, _what: &'static str, _bytes: Option<u64>) {}
 
     /// Counts bytes that are done.
     fn add(&self, _bytes: u64) {}
 
-    /// Says something about the work, whether or not its progress is shown.
+    /// Prints a note about the work, whether or not its progress is shown.
     fn note(&self, line: Arguments<'_>) {
         super::remark(line);
     }

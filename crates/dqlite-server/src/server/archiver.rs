@@ -19,10 +19,10 @@ use crate::files;
 use crate::messages::log;
 use crate::settings::{KEPT, Settings};
 
-/// The value that takes a kept option back.
+/// The value that clears a stored option.
 const OFF: &str = "off";
 
-/// The file in the data directory that keeps upkeep due across restarts.
+/// The file in the data directory that tracks pending archive maintenance across restarts.
 const JOURNAL: &str = "archive-upkeep";
 
 /// An archiver whose options are checked.
@@ -150,7 +150,7 @@ impl ArchivePlan {
     }
 }
 
-/// The store of a location that must not be created or written. The archiver reports it like any that does not work.
+/// The store of a location that must not be created or written. The archiver reports it like any failing store.
 struct Forbidden {
     location: String,
     reason: String,
@@ -184,7 +184,8 @@ impl Store for Forbidden {
     }
 }
 
-/// Keeps the relative archive of the configuration `file` beside its `path`, if the node in `data` has archived there.
+/// Resolves a relative `archive` in the configuration `file` against the folder of `path`, if the node in `data`
+/// already archives there.
 pub fn keep_in_place(file: &mut Settings, path: &Path, data: &Path) {
     // The start reports stored options that cannot be read.
     let kept = Settings::read(&data.join(KEPT), true).unwrap_or_default();
@@ -195,14 +196,14 @@ pub fn keep_in_place(file: &mut Settings, path: &Path, data: &Path) {
     });
 }
 
-/// The kept `--archive`, if this start replaces it or takes it back.
+/// The kept `--archive`, if this start replaces it or turns it off.
 pub fn ended_location(settings: &Settings, kept: &Settings) -> Option<String> {
     let name =
         |settings: &Settings| settings.options.text(&ARCHIVE).filter(|it| *it != OFF).map(Location::name);
     name(kept).filter(|old| settings.options.text(&ARCHIVE).is_some() && name(settings).as_ref() != Some(old))
 }
 
-/// Tells the members to expect this location no more. An archiver that still uses it tells them otherwise within seconds.
+/// Tells the members to stop expecting this archive. An archiver that still uses it registers it again within seconds.
 pub fn forget(own: Cluster, location: String) -> std::io::Result<()> {
     let tell = move || {
         for error in forget_archive(&own, Some(location)) {
@@ -221,7 +222,8 @@ impl HostedArchiver {
     /// Succeeds once the archive has all entries up to this index.
     pub fn finish(self, index: u64, limit: Duration) -> anyhow::Result<()> {
         if matches!(self.destination, Destination::OwnedByOriginal) {
-            // It cannot succeed. The start has warned, and programs that run on a copy do not expect their stop to fail.
+            // Finishing cannot succeed. The start has warned, and programs that run on a copy do not expect their stop
+            // to fail.
             let _ = self.archiver.finish(index, Duration::ZERO);
             return Ok(());
         }

@@ -21,7 +21,7 @@ impl Options {
     pub fn check_attachment(&self) -> anyhow::Result<Option<Wait>> {
         match self.dry_run() {
             Ok(attempt) => attempt.attach(),
-            // The stored options are the cause, as in a script without the credentials for the archive.
+            // Only warn if the stored options alone fail too, as in a script without the credentials for the archive.
             Err(error) if self.with_only_directory().dry_run().is_err() => {
                 log::warn(format_args!("this process cannot take the node over: {error:#}"));
                 Ok(None)
@@ -30,7 +30,8 @@ impl Options {
         }
     }
 
-    /// Fails unless connections to the node's address would arrive in this process. Any container can bind `0.0.0.0`.
+    /// Fails unless connections to the node's address would arrive in this process. A successful bind is not proof,
+    /// since any container can bind `0.0.0.0`.
     pub fn check_listening(&self) -> anyhow::Result<()> {
         let attempt = Attempt::to_attach(self)?;
         let plan = attempt.plan();
@@ -50,7 +51,7 @@ impl Options {
             caller.read_exact(&mut found).map(|()| found == nonce)
         };
         listener.set_nonblocking(true)?;
-        // A proxy may be in between.
+        // Poll for the connection, since a proxy may delay it.
         let arrives = |_| {
             dqlite_wire::pause(LOCAL_TIMEOUT / 20);
             listener.incoming().map_while(Result::ok).any(|caller| has_nonce(caller).unwrap_or(false))

@@ -1,4 +1,4 @@
-//! Questions of a node to its cluster, asked as a client.
+//! Requests that a node sends to its cluster as a client.
 
 use std::io;
 use std::net::TcpStream;
@@ -17,7 +17,8 @@ use crate::refusal::Refusal;
 /// How long a new node looks for the leader of the cluster that it is to join.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long another node may take to accept a connection before this one counts it as down: time for two addresses.
+/// How long another node may take to accept a connection before this one counts it as down. This is long enough to try
+/// two IP addresses.
 const REACH_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// How often a node that waits for its turn to join asks the leader.
@@ -27,7 +28,8 @@ const CATCH_UP_POLL: Duration = Duration::from_secs(1);
 pub fn check_join(plan: &Plan, host: &dyn Host) -> anyhow::Result<()> {
     let end = Instant::now() + LEADER_TIMEOUT;
     loop {
-        // An attempt that waits for a dead leader can take all the time, and end after the election.
+        // Always make one attempt after the deadline: an earlier one may have used up the time on a dead leader while a
+        // new one was elected.
         let is_last = Instant::now() > end;
         match members(plan) {
             Ok(Some(members)) => {
@@ -60,7 +62,7 @@ fn may_be_starting(error: &Error) -> bool {
     matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof)
 }
 
-/// Waits while another node gets the databases, since no member is added meanwhile. Returns whether there was one.
+/// Waits while another node is catching up, since no member is added meanwhile. Returns whether there was one.
 pub fn wait_for_catch_up(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
     let cluster = plan.cluster_to_join();
     let busy = || {
@@ -87,7 +89,7 @@ fn members(plan: &Plan) -> Result<Option<Vec<Server>>, Vec<Error>> {
     Ok(plan.cluster_to_join().present_leader()?.and_then(|mut leader| leader.servers().ok()))
 }
 
-/// Connects to this process's own node.
+/// Connects through the [`Network`] of this process's node.
 struct OwnNetworkConnector(Arc<Network>);
 
 impl Connector for OwnNetworkConnector {

@@ -16,12 +16,12 @@ use crate::messages::log;
 use crate::settings::addresses::{NO_ADDRESS, canonical};
 use crate::settings::{KEPT, Settings};
 
-/// The file in [`EMBED`] that says that the directory is to get its data from peers or an archive, or has served
-/// its peers.
+/// A marker file in [`EMBED`]: the directory must get its data from peers or an archive, or its peers may have begun to
+/// join it.
 const EXPECTS_DATA: &str = "expects-data";
 
 impl Options {
-    /// Checks what needs no directory. The paths become absolute, since the node may start much later.
+    /// Runs the checks that do not need the directory. The paths become absolute, since the node may start much later.
     pub fn embedded(settings: Settings, config: Option<&Path>) -> anyhow::Result<Self> {
         let settings = absolute(settings.checked()?)?;
         let config = config.map(std::path::absolute).transpose()?;
@@ -30,7 +30,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Checks that the given files of TLS exist. The value of `key` is never shown, since it may be the key itself.
+    /// Checks that the given TLS files exist. The value of `key` is never shown, since it may be the key itself.
     pub fn check_files(&self) -> anyhow::Result<()> {
         for (name, path) in self.given()?.tls.paths() {
             let Some(path) = path else { continue };
@@ -93,11 +93,11 @@ pub(super) fn expect_data(directory: &Path) -> anyhow::Result<()> {
 pub(super) struct EarlyOptions(Option<(PathBuf, Vec<u8>)>);
 
 impl EarlyOptions {
-    /// Only the host of an embedded node knows that no other node runs in the directory.
+    /// Stores the options only for an embedded node, whose host knows that no other node runs in the directory.
     pub(super) fn store(plan: &Plan) -> Self {
         let path = plan.directory.join(KEPT);
         let before = fs::read(&path).ok();
-        // A node must start on a full disk. It reports this failure then, and tries again.
+        // A node must start on a full disk. Once it runs, it reports the failure and retries.
         let is_stored =
             plan.is_embedded && !plan.start.is_first() && plan.settings.keep(&plan.directory).is_ok();
         match before {
@@ -114,13 +114,14 @@ impl EarlyOptions {
 impl Drop for EarlyOptions {
     fn drop(&mut self) {
         if let Some((path, before)) = &self.0 {
-            // The error of the start says more.
+            // Ignore a failure here: the error that aborted the start is more useful.
             let _ = files::replace(path, before, 0o600);
         }
     }
 }
 
-/// Only a warning: root in a container often gets a mounted directory of another user.
+/// Warns if root creates a node in another user's directory. This is not an error, because root in a container often
+/// gets a mounted directory of another user.
 pub(super) fn warn_root(directory: &Path) -> anyhow::Result<()> {
     let place = directory.display();
     let owner = directory.metadata()?.uid();

@@ -25,7 +25,7 @@ static INSTALLED: ProcessMutex<Vec<String>> = ProcessMutex::new(Vec::new());
 /// The table of SQLite's functions, which an entry point needs.
 static API: AtomicPtr<ffi::sqlite3_api_routines> = AtomicPtr::new(null_mut());
 
-/// Tries each file, and gives them to the library.
+/// Tests each extension on an empty database, then registers them with the library.
 pub fn install(paths: &[&str]) -> anyhow::Result<()> {
     let mut installed = INSTALLED.lock();
     if paths.is_empty() || *installed == paths {
@@ -60,7 +60,7 @@ impl Drop for Probe {
     }
 }
 
-/// Opens an empty database, and sets [`API`]: SQLite gives that only to entry points.
+/// Opens an empty database, and sets [`API`], which SQLite passes only to entry points.
 fn open_probe() -> anyhow::Result<Probe> {
     extern "C" fn note_api(
         _: *mut ffi::sqlite3,
@@ -152,7 +152,7 @@ impl Extension {
     }
 }
 
-/// The names that SQLite documents, and last the one with the digits of the file's name.
+/// The entry points to try: those that SQLite documents, then one that keeps the digits in the file's name.
 fn entry_point_names(name: &str) -> Vec<String> {
     let name = name.to_ascii_lowercase();
     let characters = || name.strip_prefix("lib").unwrap_or(&name).chars().filter(char::is_ascii_alphanumeric);

@@ -1,4 +1,4 @@
-//! What a new cluster begins with: nothing, or with `--restore-if-empty` the newest state of its archive.
+//! The initial data of a new cluster: nothing, or with `--restore-if-empty` the newest state of its archive.
 //!
 //! Invariant: with that option a cluster begins empty only after the store has answered that it has nothing to restore.
 //! After any failure the node waits, and tries again.
@@ -22,10 +22,10 @@ use crate::messages::progress;
 use crate::settings::KEPT;
 use crate::sources::restore::{replay, replay_any, write_node};
 
-/// The least and the longest time between two attempts. It doubles, since each may download the whole archive.
+/// The minimum and maximum backoff between attempts. It doubles, since each may download the whole archive.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 
-/// Why the start waits meanwhile.
+/// The reason reported while the start waits for the restore.
 pub const NOT_RESTORED: &str = "the archive is not restored yet: see the log";
 
 /// Founds a cluster without peers, however long that takes.
@@ -37,7 +37,8 @@ pub fn found(plan: &Plan, values: &SettingValues, host: &dyn Host) -> anyhow::Re
     founding.finish(plan)
 }
 
-/// The data directory has no node before [`Self::finish`]. Dropping this deletes what was restored.
+/// Prepares the data of a new cluster. The data directory has no node before [`Self::finish`]. Dropping this deletes
+/// what was restored.
 pub struct Founding(State);
 
 enum State {
@@ -103,7 +104,7 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     let options = &plan.settings.options;
     let location = Location::parse(place.as_ref())?;
     if let Location::Directory(path) = location {
-        // A missing directory would pass for an empty one.
+        // A missing directory would be mistaken for an empty one.
         fs::read_dir(path)
             .with_context(|| format!("mount {place}, or create it if there is no archive yet"))?;
     }
@@ -123,7 +124,8 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     }
     log::info(format_args!("restoring the cluster from {place}"));
     let node = (node_id::generate_now(plan.address.as_bytes()), plan.address.as_str());
-    // A cluster may have deleted all its databases. Another cluster's archive is named for its data.
+    // The cluster's own archive may be empty because all databases were deleted. Another cluster's archive must have
+    // some, since it was named for its data.
     let replay = if restore_source::own(options) == Some(place) { replay_any } else { replay };
     let restored = progress::during("restoring", |progress| {
         let prepare = |copies: &Path| replay((&archive, place.as_ref()), Target::Newest, copies, progress);
@@ -133,9 +135,10 @@ fn restore_from(place: &str, plan: &Plan, values: &SettingValues) -> anyhow::Res
     Ok(State::Restored(restoration))
 }
 
-/// Deletes what a first start has left that was killed before it had an identity or a log. Any other file keeps all.
+/// Deletes the leftovers of a first start that was killed before it had an identity or a log. Deletes nothing if any
+/// other file is present.
 fn discard_first_start(data: &Path) -> anyhow::Result<()> {
-    // The options go last: without them the others would count as foreign files.
+    // Delete the options last: without them the others would count as foreign files.
     let left = [SERVER_INFO, NODE_STORE, &format!("{KEPT}.tmp"), KEPT];
     let is_all = directory::names(data)?.iter().all(|name| left.iter().any(|known| name == known));
     if is_all && Content::of(data)? == Content::Nothing {

@@ -23,7 +23,7 @@ pub fn read_view(directory: &Path) -> Option<NodeView> {
 
 /// As [`read_view`], for a caller that has already read the directory's content and members.
 pub fn view_of(directory: &Path, content: &Content, members: &[Member]) -> Option<NodeView> {
-    // The identity of a recovery counts first.
+    // The identity written by a recovery takes precedence.
     let text = [CLUSTER_ID_AFTER_RECOVER, CLUSTER_ID]
         .iter()
         .find_map(|name| text_file::read(&directory.join(name)).ok());

@@ -12,7 +12,7 @@ use super::{Plan, Start};
 /// How long a look-up may delay a start that may not need it.
 const BRIEF: Duration = Duration::from_millis(200);
 
-/// The servers of `--join`, with each name of a group replaced by its addresses, except this node's.
+/// The servers of `--join`, with each name of several machines replaced by its addresses, except this node's.
 ///
 /// A name may resolve to several machines, as that of a headless service does. A dial uses the first address that accepts,
 /// which may be this node or another that has not joined yet. So each address is treated as a separate server.
@@ -43,7 +43,7 @@ fn expand(name: &str, found: &[SocketAddr], own: &[SocketAddr]) -> Vec<String> {
 
 /// Whether a connection to `address` arrives at a socket of this machine that is bound to `bound`.
 fn reaches(address: SocketAddr, bound: SocketAddr) -> bool {
-    // The system sends to an address of its own from that same address. Connecting a UDP socket sends nothing.
+    // For a local destination, the system picks that same address as the source. Connecting a UDP socket sends nothing.
     let is_local = || {
         let source = UdpSocket::bind((bound.ip(), 0)).and_then(|it| it.connect(address).and(it.local_addr()));
         source.is_ok_and(|source| address.ip().is_loopback() || source.ip().to_canonical() == address.ip())

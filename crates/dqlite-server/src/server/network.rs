@@ -1,6 +1,6 @@
 //! The node's connections to other machines. The library listens on a private Unix socket, which only this process may
 //! use; this module listens on the address that others know, and copies bytes between the two. Likewise it connects the
-//! library to other nodes. Both with TLS, or, where there is no certificate, without this detour.
+//! library to other nodes. The relay adds TLS in both directions. Without a certificate, the library uses TCP directly.
 
 pub mod certificates;
 mod front_end;
@@ -38,37 +38,39 @@ pub use front_end::Refusals;
 /// How long a connection to another node may take, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long one address of a name is tried alone, as RFC 8305 has it.
+/// How long one address of a name is tried before the next is tried in parallel, as in RFC 8305.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a client may take for its part of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Clients in their handshake. One more replaces the oldest: a real one needs milliseconds.
+/// The maximum number of concurrent handshakes. A further one evicts the oldest, since a real client needs only
+/// milliseconds.
 const HANDSHAKES_MAX: usize = 512;
 
 /// The file descriptors below the limit of the process that the library reserves for its log and for other nodes.
 const RESERVED_DESCRIPTORS: u64 = 128;
 
-/// Clients in their handshake once new ones get such descriptors.
+/// The maximum number of concurrent handshakes once new connections get reserved descriptors.
 const RESERVED_HANDSHAKES_MAX: usize = 16;
 
 /// How long the other side may take to receive the rest of a connection that the library has closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes that are copied at a time, as by `tokio`.
+/// The size of the relay's buffer, the same as `tokio` uses.
 const COPY_BYTES: usize = 8 << 10;
 
-/// Delay before the next attempt after the system had no descriptor, or the library's socket no room.
+/// The delay before a retry when descriptors have run out, or the backlog of the library's socket is full.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// Limit for addresses whose last failure is kept: any client may name some.
+/// The maximum number of addresses whose last failure is remembered. It is bounded because clients can supply
+/// addresses.
 const FAILURES_MAX: usize = 64;
 
 /// How long bytes for another node may stay unacknowledged, as with the library's own connections.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// The same while all buffers are full, as when the other node writes a snapshot to a slow disk.
+/// The same timeout while all buffers are full, as when the other node writes a snapshot to a slow disk.
 const BACKLOG_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Where the library listens.
@@ -85,7 +87,7 @@ pub enum LibrarySocket {
 pub struct Network {
     runtime: Handle,
     identity: Option<Arc<Identity>>,
-    /// The address that the cluster has for this node. From here it need not be reachable.
+    /// The address that the cluster has for this node. It need not be reachable from this machine.
     own: String,
     library_socket: LibrarySocket,
     closing: watch::Sender<bool>,
@@ -112,7 +114,7 @@ impl Network {
 
     /// Connects to the node at `address`. Blocks; it is called on threads of the library.
     ///
-    /// A failure is told when it is another one than the last.
+    /// A failure is logged only if it differs from the previous one for that address.
     pub fn connect(self: &Arc<Self>, address: &str) -> io::Result<OwnedFd> {
         let (report, result) = sync_channel(1);
         let network = Arc::clone(self);
@@ -131,7 +133,7 @@ impl Network {
         dialed
     }
 
-    /// Ends all attempts to connect, now and later.
+    /// Aborts all current and future connection attempts.
     pub fn close(&self) {
         self.closing.send_replace(true);
     }
@@ -148,7 +150,7 @@ impl Network {
         if failure.kind() != io::ErrorKind::Interrupted && failures.get(address) != Some(&text) {
             log::warn(format_args!("{address} cannot be reached: {text}"));
             if failures.len() >= FAILURES_MAX {
-                // Some are addresses of nodes that were removed. The others are told once more.
+                // Some are addresses of nodes that were removed. The others will be logged again.
                 failures.clear();
             }
             failures.insert(address.to_owned(), text);
@@ -173,7 +175,7 @@ impl Network {
         let socket = SockRef::from(&tcp).try_clone()?;
         sockets::record(&socket);
         let handle_backlog = move |has_backlog| {
-            // Else the other limit stays.
+            // If this fails, the previous timeout stays in effect.
             let _ = limit_silence(
                 &SockRef::from(&socket),
                 if has_backlog { BACKLOG_SILENCE_MAX } else { SILENCE_MAX },
@@ -198,7 +200,7 @@ pub async fn connect_tcp(place: String) -> io::Result<TcpStream> {
     connect_any(super::names::resolve(place).await?).await
 }
 
-/// The next address is tried too when one has been silent for a moment.
+/// Returns the first connection that succeeds. If an address is slow to answer, the next is tried in parallel.
 async fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut addresses = addresses.peekable();
     let mut tries = JoinSet::new();
@@ -254,7 +256,7 @@ pub async fn accept(
             }
             let shaken = timeout(HANDSHAKE_TIMEOUT, shake_hands(acceptor, tcp, &refusals)).await;
             let Ok(Some(mut tls)) = shaken else { return };
-            // A task of its own: the handshake may be aborted, the connection not.
+            // Serve in a separate task, so that evicting a handshake cannot abort an established connection.
             let revoked = revocations.of(&tls);
             let served = async move {
                 if let Some(library) = front_end::admit(&mut tls, &library_socket, &refusals).await {
@@ -272,7 +274,8 @@ pub async fn accept(
     }
 }
 
-/// The server's side of a handshake; `None` for noise, or a client without a certificate or with a wrong one.
+/// The server's side of a handshake; `None` for traffic that is not TLS, or a client without a certificate or with a
+/// wrong one.
 ///
 /// rustls sends such a client an alert. The socket then stays open until the client closes it: closing it with unread
 /// bytes would reset the connection, and the client could see the reset in place of the alert.
@@ -323,8 +326,8 @@ async fn connect_library(library_socket: &str) -> io::Result<UnixStream> {
 }
 
 /// Copies in both directions until the library closes the connection; it does so when the other side has closed it.
-/// `patience`: how long the other side may take to receive the rest. `handle_backlog` is told when that side has taken
-/// nothing for a fifth of it, and when it goes on.
+/// `patience` is how long the other side may take to receive the rest. `handle_backlog` is called with true when a
+/// write has stalled for a fifth of that time, and with false when it completes.
 async fn relay(
     outside: impl AsyncRead + AsyncWrite,
     library: UnixStream,
@@ -383,7 +386,7 @@ async fn copy_outward(
     }
 }
 
-/// Whether the library has closed the connection, though not all that it sent before was read.
+/// Whether the library has closed the connection, even if some of its data is still unread.
 async fn is_closed(library: &OwnedReadHalf) -> bool {
     let ready = timeout(Duration::ZERO, library.ready(Interest::WRITABLE)).await;
     matches!(ready, Ok(Ok(ready)) if ready.is_write_closed())

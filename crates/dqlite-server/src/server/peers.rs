@@ -1,6 +1,6 @@
 //! A first start with `--peers`: the same options on every node, and one cluster.
 //!
-//! An empty node asks all peers in rounds. `decision` says what follows from their answers, and why that never gives two
+//! An empty node asks all peers in rounds. `decision` evaluates their answers, and explains why that never creates two
 //! clusters. Meanwhile `responder` answers the rounds of the others, and the probes of a container. Once the node runs,
 //! `watch` looks for peers of another cluster.
 
@@ -34,7 +34,7 @@ pub use watch::PeerWatch;
 /// How long a peer may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time between two rounds: the least, and the longest. In between it is a part of the time that has passed.
+/// The minimum and maximum pause between rounds. Within these bounds it is the elapsed time divided by `PAUSE_DIVISOR`.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const PAUSE_DIVISOR: u32 = 32;
 
@@ -96,7 +96,7 @@ pub fn wait(
     }
 }
 
-/// The answers of all peers, in their order. They are asked at once: a silent one must not delay the others.
+/// The answers of all peers, in their order. They are asked concurrently: a silent one must not delay the others.
 fn ask_all(connector: &Arc<dyn Connector>, peers: &[String]) -> Vec<Answer> {
     thread::scope(|scope| {
         let begin = |peer| thread::Builder::new().spawn_scoped(scope, move || ask(connector, peer));
@@ -149,7 +149,8 @@ fn follow_leader(
     }
 }
 
-/// A directory whose `server-info` was deleted counts as empty. The entries of its log could pass for the cluster's.
+/// A directory whose `server-info` was deleted counts as empty. The entries of its log could be mistaken for the
+/// cluster's.
 fn refuse_stray_log(plan: &Plan) -> anyhow::Result<()> {
     let names = fs::read_dir(&plan.directory).into_iter().flatten().flatten().map(|it| it.file_name());
     for name in names.filter_map(|name| name.into_string().ok()) {

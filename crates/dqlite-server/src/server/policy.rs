@@ -19,13 +19,13 @@ use crate::platform;
 use crate::settings::Options;
 use crate::settings::variables::{set_memory, sets_for_library};
 
-/// How long a new node looks for the leader that tells it the numbers.
+/// How long a new node looks for the leader to learn the target numbers of voters and stand-bys.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node needs beside its budget, without transactions.
+/// The memory that a node needs in addition to its budget, without transactions.
 const FIXED_MIB: u64 = 64;
 
-/// The largest default; on 32 bits that of the library.
+/// The upper bound of the default budget. On 32-bit systems it is the library's default.
 const MOST_MIB: u64 = if usize::BITS == 32 { 256 } else { 1 << 20 };
 
 impl Options {
@@ -34,7 +34,7 @@ impl Options {
         self.check()?;
         log::configure(self.given(&LOG_LEVEL));
         let metrics = self.text(&METRICS);
-        // The library would start all the same, and only its log would tell.
+        // Test the port here: the library would start without it, and only log the failure.
         if let Some(address) = metrics.filter(|it| !matches!(*it, "" | "off") && !it.starts_with('@')) {
             TcpListener::bind(with_port(address))
                 .with_context(|| format!("--metrics: cannot listen on {address}"))
@@ -63,7 +63,8 @@ impl Options {
         (count(&VOTERS), count(&STANDBYS))
     }
 
-    /// Takes the numbers that were not given from the cluster's leader. Else this node would undo them when it leads.
+    /// Copies the leader's target numbers of voters and stand-bys, unless they were given. Otherwise this node would
+    /// reset them to the defaults when it becomes leader.
     pub fn adopt_from(&mut self, cluster: &Cluster) -> Result<(), Error> {
         let mut leader = cluster.find_leader(LEADER_TIMEOUT)?.connection;
         let report = leader.node_report()?;
@@ -84,7 +85,7 @@ impl Options {
 
     fn adopt(&mut self, voters: u32, standbys: u32) {
         let before = self.counts();
-        // With an even number, one voter is missing.
+        // An even number of voters means that one is missing, so round up.
         for (setting, count) in [(&VOTERS, voters | 1), (&STANDBYS, standbys)] {
             if self.given(setting).is_none() {
                 self.set(setting, count.min(ROLES_MAX));

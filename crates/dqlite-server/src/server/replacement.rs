@@ -16,12 +16,13 @@ use crate::messages::log;
 use crate::refusal::Wait;
 use crate::settings::addresses::canonical;
 
-/// How long one leader must be seen without contact to a member. A new leader has not heard from all yet.
+/// How long the same leader must report no contact with a member, since a new leader has not heard from all members
+/// yet.
 const LEADER_SILENCE: Duration = Duration::from_secs(2);
 
 const POLL: Duration = Duration::from_secs(1);
 
-/// A member that the leader still hears after so long is alive, although this node cannot reach it.
+/// A member that the leader is still in contact with after this time is alive, although this node cannot reach it.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a leader says about its cluster.
@@ -29,7 +30,8 @@ pub struct Leader {
     pub address: String,
     pub term: Option<u64>,
     pub members: Vec<Server>,
-    /// The members that answer it, itself included. Leaders of the C library and of earlier releases do not tell.
+    /// The members that answer it, itself included. Leaders of the C library and of earlier releases do not report
+    /// this.
     pub in_contact: Option<Vec<u64>>,
 }
 
@@ -49,7 +51,7 @@ impl Leader {
 /// Decides when the member with this node's address is removed. No I/O: answers and time come in as arguments.
 pub struct Replacement {
     address: String,
-    /// How long the member must be silent, under any leaders.
+    /// How long the member must be silent, across changes of leader.
     limit: Duration,
     silence: Option<Silence>,
 }
@@ -58,7 +60,7 @@ pub struct Replacement {
 struct Silence {
     member: u64,
     since: Duration,
-    /// The last leader that has missed it, with its term, and since when.
+    /// The last leader that reported no contact with it, with its term, and since when.
     leader: (String, Option<u64>),
     leader_since: Duration,
 }
@@ -68,7 +70,7 @@ impl Replacement {
         Self { address: canonical(address), limit, silence: None }
     }
 
-    /// The member may have been alive just now, so its silence counts anew.
+    /// Restarts the silence timer, because the member may have been alive just now.
     pub fn reset_silence(&mut self) {
         self.silence = None;
     }
@@ -101,13 +103,13 @@ impl Replacement {
     }
 }
 
-/// Waits until no member has the address of this node, which has `--join`. Returns false if that member is not to be
-/// forgotten.
+/// For a node with `--join`: waits until its address is free, and removes a member there that stays silent. Returns
+/// false if that member must not be removed.
 pub fn replace_silent_member(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
     let limit = Duration::from_secs(plan.settings.options.number(&FORGET_AFTER));
     let cluster = plan.cluster_to_join();
     let address = &plan.address;
-    // The leader has no contact with a spare in any case.
+    // Dial the member too, since the leader has no contact with a spare even if it is alive.
     let answers = || cluster.connect(address).and_then(|mut node| node.leader()).is_ok();
     if limit.is_zero() || answers() {
         return Ok(false);

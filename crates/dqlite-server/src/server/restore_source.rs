@@ -28,7 +28,8 @@ pub fn is_foreign(options: &Options) -> bool {
     unless_off(options, &RESTORE_FROM).is_some()
 }
 
-/// The locations to restore from, of which the first with data counts. A cluster's own archive has its later commits.
+/// The locations to restore from, in order; the first with data is used. The cluster's own archive comes first, since
+/// it has the later commits.
 pub fn places(options: &Options) -> impl Iterator<Item = &str> {
     own(options).into_iter().chain(unless_off(options, &RESTORE_FROM))
 }
@@ -43,7 +44,7 @@ pub fn own(options: &Options) -> Option<&str> {
     if options.is_on(&RESTORE_IF_EMPTY) { archive(options) } else { None }
 }
 
-/// The file of `--restore-identity`, as a command in any directory finds it.
+/// The absolute path of `--restore-identity`, so that it works in a command from any directory.
 pub fn identity_path(options: &Options) -> Option<String> {
     let path = std::path::absolute(options.text(&RESTORE_IDENTITY)?).ok()?;
     path.to_str().map(str::to_owned)
@@ -54,7 +55,7 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
     let options = &plan.settings.options;
     let is_empty = plan.start.is_first();
     let identity = options.text(&RESTORE_IDENTITY);
-    // It would be saved in the data directory, and logged.
+    // A key given in place of a file name would be saved in the data directory, and logged.
     let is_secret = identity.is_some_and(|it| it.contains("AGE-SECRET-KEY-"));
     ensure!(!is_secret, "--restore-identity: the name of a file expected, found a secret key");
     if let Some(from) = unless_off(options, &RESTORE_FROM) {
@@ -83,7 +84,8 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails unless the file has a key for what this node archives. That of `--restore-from` alone is for another archive.
+/// Fails unless the file has a key for what this node archives. With only `--restore-from`, the key is for another
+/// archive and need not match.
 fn check_identity(options: &Options, file: &Path) -> anyhow::Result<()> {
     let keys = optional::read_identities(file)?;
     let is_for_own = options.is_on(&RESTORE_IF_EMPTY) || !is_foreign(options);

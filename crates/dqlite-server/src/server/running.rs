@@ -1,4 +1,4 @@
-//! A node from its start to its end.
+//! Starts the library's node, monitors it, and stops it.
 
 use std::fmt::{self, Display, Formatter};
 use std::net::{SocketAddr, TcpListener};
@@ -62,7 +62,8 @@ impl ExpiryWatch {
     }
 }
 
-/// `confirm` may still refuse a node that had data, once it answers other nodes.
+/// Runs the node until it stops. For a node that already had data, `confirm` is called once it answers other nodes, and
+/// may still abort the start.
 pub fn run(
     mut plan: Plan,
     values: &SettingValues,
@@ -92,7 +93,7 @@ pub fn run(
             };
             accepting.spawn_on(accept, runtime.handle());
         }
-        // The library takes the address itself.
+        // Without TLS, the library binds the address itself.
         (.., listener) => drop(listener),
     }
     let early_options = super::embedded::EarlyOptions::store(&plan);
@@ -106,7 +107,7 @@ pub fn run(
         confirm(&plan)?;
     }
     early_options.confirm();
-    // Not before: the directory may be that of a node that runs.
+    // Store the options only after a successful start: until then, another node may be running in the directory.
     let kept = plan.settings.keep(&plan.directory).inspect_err(|error| {
         log::warn(format_args!(
             "the options are not saved yet, so the next start needs them again: {error:#}"
@@ -124,14 +125,14 @@ pub fn run(
     host.handle_stopping();
     log::info("the node stops");
     let hand_over = ended.is_ok();
-    // Before the end, which may not come.
+    // Report the failure before stopping, since the stop may hang.
     if let Err(error) = ended {
         host.handle_failure(error);
     }
     end(&plan, server, archiver, &network, &runtime, host, hand_over);
     // The next node may want the port at once.
     runtime.block_on(accepting.shutdown());
-    // A name that is being looked up would keep the process.
+    // Do not wait for the runtime: a pending DNS lookup would delay the exit.
     runtime.shutdown_background();
     Ok(())
 }
@@ -170,11 +171,11 @@ fn library_socket(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result
     Ok(LibrarySocket::Tcp(place.to_string()))
 }
 
-/// Returns the server that runs.
+/// Configures and starts the library's server.
 fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow::Result<ManagedServer> {
     let first = if plan.start.is_first() { Some(FirstStart::begin(&plan.directory)?) } else { None };
     if first.is_some() {
-        // Before the node joins: after a crash the directory must say how to start it again.
+        // Store the options before the node joins: after a crash the directory must say how to start it again.
         plan.settings.keep(&plan.directory)?;
     }
     let mut server = ManagedServer::new(plan.directory.as_os_str().as_bytes());
@@ -193,14 +194,14 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
     } else if plan.start == Start::NewCluster {
         server.set_auto_bootstrap(true);
     } else {
-        // The names too: their addresses change while the node runs.
+        // Pass the host names as well: their addresses change while the node runs.
         let mut servers = super::names::join_servers(plan);
         servers.retain(|it| !plan.settings.join.contains(it));
         server.add_auto_join(
             &plan.settings.join.iter().chain(&servers).map(String::as_bytes).collect::<Vec<_>>(),
         );
     }
-    // A dial may outlast its server, and must not keep the network of a start that failed.
+    // A dial may outlast its server, and must not keep the network of a failed start alive.
     let network = Arc::downgrade(network);
     let connect = move |address: &str| network.upgrade()?.connect(address).ok();
     server.set_connector(Some(Connector::concurrent(move |address| connect(address).ok_or(NO_CONNECTION))));
@@ -212,9 +213,9 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
             Ok(server)
         }
         (Err(error), first) => {
-            // Before the directory is emptied: the library has it open.
+            // Drop the server before the directory is emptied: the library has it open.
             drop(server);
-            // The cluster may have taken the node although the answer was lost.
+            // The cluster may have added the node although the answer was lost.
             if matches!(plan.start, Start::Join) && cluster::knows(plan) != Some(false) {
                 if let Some(first) = first {
                     first.keep();
@@ -231,7 +232,8 @@ fn is_not_added(error: &anyhow::Error) -> bool {
     error.downcast_ref::<ServerError>().is_some_and(|error| error.kind == ServerErrorKind::NotAdded)
 }
 
-/// Returns when the host says so, or fails when the node cannot go on. `kept`: whether the directory has the options.
+/// Returns when the host requests a stop, or fails when the node cannot continue. `kept` is whether the options are
+/// already stored.
 fn serve(
     plan: &Plan,
     network: &Arc<Network>,
@@ -253,7 +255,7 @@ fn serve(
             return Err(error).context("the node ends");
         }
         server.offer_socket_file();
-        // The disk may have room again.
+        // Retry storing the options, since disk space may have been freed.
         kept = kept || plan.settings.keep(&plan.directory).is_ok();
         if let Some(identity) = &plan.identity
             && expiry.is_due(identity.current().expires, now())
@@ -263,7 +265,7 @@ fn serve(
     }
 }
 
-/// Writes down that the node was removed, so that the next start says so at once.
+/// Records that the node was removed, so that the next start says so at once.
 fn removed(plan: &Plan) -> Removed {
     let directory = plan.directory.display();
     let text = format!(
@@ -272,7 +274,7 @@ fn removed(plan: &Plan) -> Removed {
     );
     let path = plan.directory.join(REMOVED);
     if let Err(error) = files::replace(&path, format!("{text}\n").as_bytes(), 0o600) {
-        // The exit status says so to the service manager.
+        // The service manager still learns of the removal from the exit status.
         log::error(format_args!("{error:#}: do not start the node again"));
     }
     Removed(text)
@@ -293,10 +295,10 @@ fn end(
     let closing = Arc::clone(network);
     let others = hand_over && runtime.block_on(cluster::others_answer(network, &plan.address));
     let stopping = std::thread::Builder::new().name("dqlite-end".to_owned()).spawn(move || {
-        // The host may have ceased to wait.
+        // The host may have stopped waiting.
         let _ = done.send(stopping::stop(server, archiver, &closing, others));
     });
-    // Without a thread, dropping the server has stopped it, and the host gets no result.
+    // If the thread could not be spawned, dropping the server has stopped it, and the host gets no result.
     drop(stopping);
     host.wait_for_end(&ended, &|| stopping::report_timeout(&gate));
 }

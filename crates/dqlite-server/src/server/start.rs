@@ -30,21 +30,22 @@ use crate::settings::addresses::NO_ADDRESS;
 /// How long a node that has run alone waits for peers that are switched off, before and after it listens.
 const PEERS_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// How long a restart waits for the servers of its usual list. One that is silent must not hold up those that serve.
+/// How long a restart waits for the servers of an unchanged `--join` list. It is short, so that a silent server does
+/// not hold up healthy nodes.
 const RESTART_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The same before a join or a move, which happen once.
+/// The same timeout before a join or a move, which happen once.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time before a start begins again.
+/// The delay before a start is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How an attempt has ended, unless with an error.
+/// The result of an attempt that did not fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     /// The node has run, and has stopped.
     Stopped,
-    /// The directory is empty now.
+    /// The unused node was deleted, so the next attempt finds an empty directory.
     GaveWay,
     NotYet,
 }
@@ -74,7 +75,7 @@ pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
 }
 
 impl Attempt {
-    /// Changes nothing, so another process may run the node.
+    /// Prepares to attach. This writes nothing, so it is safe while another process runs the node.
     pub fn to_attach(options: &Options) -> anyhow::Result<Self> {
         Self::new(options, Caller::Attaching)
     }
@@ -110,7 +111,8 @@ impl Attempt {
         }
         if !is_repeated {
             restore_source::check(&self.plan).classify(ErrorKind::InvalidOption)?;
-            // Also a start that fails from here on keeps scripts from founding a cluster.
+            // Write the marker early, so that even if this start fails, a script without options cannot found a
+            // cluster.
             if decide(&self.facts)? == Step::ExpectData {
                 self.expect_data()?;
             }
@@ -219,7 +221,7 @@ fn finish_interrupted(directory: &Path, restores: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Answers the questions of the decision, until it names another step.
+/// Gathers the facts that `decide` asks for, until it returns a step other than `Learn`.
 fn next_step(facts: &mut Facts, plan: &Plan) -> anyhow::Result<Step> {
     loop {
         match decide(facts)? {

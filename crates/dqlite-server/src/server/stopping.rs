@@ -1,7 +1,7 @@
 //! The order of a stop: hand over, take no more writes, finish the archive, stop the node.
 //!
 //! Invariant: the archive has every commit that this node has acknowledged, or an error is logged. The handover comes
-//! first, so that a cluster that goes on never waits for the store.
+//! first, so that the rest of the cluster never waits for the archive's store.
 
 use std::sync::OnceLock;
 use std::sync::mpsc::channel;
@@ -18,21 +18,23 @@ use crate::messages::log;
 /// How long the whole stop may take. The other limits count from the same moment.
 pub const TIMEOUT: Duration = Duration::from_secs(9);
 
-/// When writes end although the handover has not. It waits up to 5 s for the transactions of programs.
+/// The deadline after which writes are refused even if the handover is unfinished. The handover waits up to 5 s for the
+/// transactions of programs.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(5500);
 
-/// Until when a node that still leads waits for the transactions of programs, and how long for each of its own answers.
+/// The deadline for the transactions of programs on a node that still leads, and the timeout for each response of that
+/// node.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Until when writes that are in the log may take to be committed or dropped.
+/// The deadline for writes in the log to be committed or dropped.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(6);
 
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(8);
 
 const POLL: Duration = Duration::from_millis(5);
 
-/// Blocks until the node has stopped, which with a disk that hangs is never. Returns the first error that it has logged.
+/// Blocks until the node has stopped, or indefinitely if the disk hangs. Returns the first error that it has logged.
 pub fn stop(
     mut server: ManagedServer,
     archiver: Option<HostedArchiver>,
@@ -56,7 +58,8 @@ pub fn stop(
                 fail(error.into());
             }
         }
-        // The vote stays, unless the majority depends on it. If nobody can take it then, leadership has still moved.
+        // The node remains a voter, unless the majority depends on it. The handover fails if no node can take its vote
+        // then, but leadership has still moved.
         if hands_over {
             let _ = server.handover();
         }
@@ -72,7 +75,8 @@ pub fn stop(
     failure.into_inner().map_or(stopped.map_err(anyhow::Error::msg), Err)
 }
 
-/// Without a successor there is no handover to wait for programs, which go on when the node runs again.
+/// Waits for the open transactions of programs. A handover does that too, but there is none without a successor. The
+/// programs resume when the node runs again.
 fn drain(gate: &WriteGate, begun: Instant) {
     while begun.elapsed() < DRAIN_TIMEOUT && gate.drain(ANSWER_TIMEOUT) == Some(true) {
         dqlite_wire::pause(POLL);
@@ -95,7 +99,7 @@ fn finish_archive(archiver: HostedArchiver, gate: &WriteGate, begun: Instant) ->
             last => break last,
         }
     };
-    // Whatever the node says, the archiver stores what it has received.
+    // Even if the node does not answer, the archiver stores what it has received.
     archiver.finish(last.map_or(0, |last| last.index.0), left(ARCHIVE_TIMEOUT))?;
     ensure!(last.context("the node does not answer")?.is_final, "a commit is still in progress");
     Ok(())

@@ -12,7 +12,7 @@ use crate::files::text_file::excerpt;
 /// Stands for the address of a node that listens on no port. It is stored in logs, so it never changes.
 pub const NO_ADDRESS: &str = "@embedded";
 
-/// Limit for a list: as many as a search for the leader asks.
+/// The maximum length of a list, which is as many servers as a search for the leader asks.
 const ADDRESSES_MAX: usize = 64;
 
 /// Limit for an address: the longest host name, and a port.
@@ -24,7 +24,7 @@ pub fn split(items: &[String]) -> Vec<String> {
     parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-/// Refuses what can never be connected to, so that no node waits for it.
+/// Refuses addresses that can never be connected to, so that no node waits for it.
 pub fn check(option: &str, addresses: &[String]) -> anyhow::Result<()> {
     let count = addresses.len();
     ensure!(count <= ADDRESSES_MAX, "{option}: at most {ADDRESSES_MAX} addresses expected, found {count}");

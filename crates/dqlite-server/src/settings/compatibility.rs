@@ -13,7 +13,7 @@ use toml::Table;
 
 use super::Options;
 
-/// The comments that this release reads.
+/// The prefixes of the comments that this release reads as options.
 const PREFIXES: [&str; 3] = [Stored::Release3.prefix(), Stored::Release4.prefix(), Stored::Release5.prefix()];
 
 /// Releases before 7 would refuse this value of a key that they know. They keep the comment, and may add the key.
@@ -26,7 +26,7 @@ pub struct LaterOptions {
 }
 
 impl LaterOptions {
-    /// Finds them in the text of a stored file.
+    /// Finds the options of later releases in the text of a stored file.
     pub fn find(text: &str, known: &[String]) -> Self {
         let mut blocks = BTreeMap::<&str, String>::new();
         for (prefix, line) in text.lines().filter(|line| *line != LOCAL_READS.1).filter_map(split_prefix) {
@@ -56,7 +56,7 @@ impl LaterOptions {
     }
 }
 
-/// The text of a stored file, with the comments that this release reads as keys.
+/// Turns the commented options that this release reads into ordinary TOML keys.
 pub fn uncomment(text: &str) -> String {
     let has_key = text.lines().any(|line| line.split('=').next().map(str::trim) == Some("reads"));
     let text = text.replace(LOCAL_READS.1, if has_key { "" } else { LOCAL_READS.0 });

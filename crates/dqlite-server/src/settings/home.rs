@@ -1,4 +1,4 @@
-//! The directory in which an embedded node's options were stored. It tells that directory from its copies.
+//! Identifies the directory in which an embedded node's options were stored, to distinguish it from its copies.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,9 +14,10 @@ const ORIGINAL: &str = "# A copy of:";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
     inode: u64,
-    /// Nanoseconds since 1970, or 0 if the file system does not tell. The roots of all volumes may have one inode number.
+    /// Nanoseconds since 1970, or 0 if the file system does not record it. The inode alone is not enough, since the
+    /// roots of all volumes may have the same inode number.
     created: u128,
-    /// Where to look for it. Release 7 did not store that.
+    /// The directory's absolute path. Release 7 did not store it.
     path: Option<PathBuf>,
 }
 
@@ -36,7 +37,7 @@ impl Home {
         Some(Self { inode: found.ino(), created: created.unwrap_or_default().as_nanos(), path })
     }
 
-    /// Neither the path nor the device counts: both change with mounts.
+    /// Compares the inode and the creation time. The path and the device are ignored, since both change with mounts.
     pub fn differs_from(&self, other: &Self) -> bool {
         self.inode != other.inode || (self.created != other.created && self.created.min(other.created) > 0)
     }

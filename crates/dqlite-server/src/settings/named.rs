@@ -12,7 +12,7 @@ use toml::{Table, Value};
 use super::Settings;
 use crate::files::text_file::excerpt;
 
-/// Parts of keys in PEM, in PEM that is encoded with Base64, and in the format of age.
+/// Substrings that identify keys in PEM, in PEM that is encoded with Base64, and in the format of age.
 const KEY_MARKS: [&str; 4] = ["-----BEGIN", "PRIVATE KEY", "LS0tLS1CRUdJT", "AGE-SECRET-KEY-"];
 
 /// The caller's spelling and the value, by the key of the configuration file.
@@ -64,7 +64,7 @@ impl NamedOptions {
         Ok(table.try_into()?)
     }
 
-    /// A message about an invalid option, with each `--option` as the caller spells it. A clause with a command keeps its flags.
+    /// Rewrites each `--option` in an error message as the caller spells it. A clause with a command keeps its flags.
     pub fn respell(&self, message: &str) -> String {
         let known = Settings::keys();
         let mut parts = message.split("--");

@@ -74,7 +74,7 @@ impl Options {
         Ok(())
     }
 
-    /// The options that were given, of those that the library has too.
+    /// The given options that are also settings of the library.
     pub fn for_library(&self) -> SettingValues {
         let mut values = SettingValues::default();
         for setting in ALL.iter().filter(|setting| !setting.variable.is_empty()) {
@@ -155,7 +155,7 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
     })
 }
 
-/// The next start may have another working directory.
+/// Makes the paths absolute, since the next start may have another working directory.
 fn absolute_paths<'a>(given: impl Iterator<Item = &'a str>) -> Result<Value, toml::de::Error> {
     let given: Vec<_> = given.map(str::trim).filter(|path| !path.is_empty()).collect();
     if given == ["off"] {

@@ -9,10 +9,11 @@ use toml::Table;
 
 use super::Settings;
 
-/// Keys that are no choice of a restart: the directory has the address, and a member does not join.
+/// Keys for which no note is logged, since they do not affect a restart: the directory has the address, and a member
+/// does not join.
 const UNLOGGED_KEYS: [&str; 3] = ["address", "join", "peers"];
 
-/// A source that states all its options anew at each start, unlike the command line.
+/// A source that states all its options again at each start, unlike the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     File,
@@ -60,19 +61,19 @@ impl Origins {
     }
 }
 
-/// What one start was given.
+/// The sources of options for one start.
 pub struct Sources<'a> {
-    /// With the options from the environment.
+    /// The command line, including the options from the environment.
     pub command_line: &'a Settings,
     pub file: Option<&'a Settings>,
     /// Whether the environment sets this option.
     pub in_environment: &'a dyn Fn(&str) -> bool,
-    /// The options that this kind of node has unless it is given others. It is no news that they are kept.
+    /// The options that this kind of node has unless it is given others. No note is logged when these are kept.
     pub defaults: &'a Settings,
 }
 
 impl Sources<'_> {
-    /// The options of this start: the command line goes before the file.
+    /// The options of this start: the command line takes precedence over the file.
     pub fn given(&self) -> Settings {
         self.command_line.clone().or(self.file.cloned().unwrap_or_default())
     }

@@ -50,7 +50,7 @@ impl Options {
         Ok(())
     }
 
-    /// Replaces each path for which `locate` has another.
+    /// Replaces each path for which `locate` returns another.
     pub fn relocate(&mut self, locate: impl Fn(&Path) -> Option<PathBuf>) {
         for path in [&mut self.cert, &mut self.key, &mut self.ca].into_iter().flatten() {
             if let Some(other) = locate(path) {

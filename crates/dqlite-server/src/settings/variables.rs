@@ -14,8 +14,8 @@ pub fn sets(option: &str) -> bool {
     value_of(&variable(NODE_PREFIX, option)).is_some()
 }
 
-/// Refuses to make a node in a directory that contains the one which the environment names for nodes, as the volume of
-/// a container does: a node would start there, empty. Any other difference gets a warning.
+/// Refuses to create a node in an ancestor of `DQLITE_NODE_DATA`, such as a container's volume: the server would start
+/// with the empty subdirectory instead. Any other mismatch gets a warning.
 pub fn check_data_directory(target: &Path) -> anyhow::Result<()> {
     let name = variable(NODE_PREFIX, "data");
     let Some(data) = value_of(&name) else { return Ok(()) };
@@ -36,7 +36,7 @@ pub fn check_data_directory(target: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An empty variable counts as unset, as templates leave them.
+/// An empty variable counts as unset, since templates often leave variables empty.
 pub fn value_of(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty())
 }
@@ -56,7 +56,7 @@ pub fn set_memory(values: &mut SettingValues, mib: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the environment has the library's variable, which goes before a default of the program.
+/// Whether the environment has the library's variable, which takes precedence over a default of the program.
 pub fn sets_for_library(setting: &Setting) -> bool {
     env::var_os(setting.variable).is_some()
 }

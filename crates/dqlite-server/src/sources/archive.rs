@@ -27,7 +27,7 @@ impl Access {
         Archive::open(Location::parse(location.as_ref())?.patient_store()?, keys, self.timeline)
     }
 
-    /// The file with the secret key, as a command in any directory finds it.
+    /// The absolute path of the secret key's file, so that it works in a command from any directory.
     pub fn identity_path(&self) -> Option<String> {
         Some(std::path::absolute(self.identity.as_ref()?).ok()?.to_str()?.to_owned())
     }
@@ -74,7 +74,7 @@ pub fn is_archive(location: &Path) -> bool {
     }
 }
 
-/// Microseconds since 1970.
+/// Parses a time into microseconds since 1970.
 pub fn parse_time(text: &str) -> anyhow::Result<u64> {
     // Without the check, a misspelt zone would be UTC.
     if let Some(zone) = std::env::var_os("TZ").filter(|zone| !zone.is_empty()) {
@@ -85,7 +85,7 @@ pub fn parse_time(text: &str) -> anyhow::Result<u64> {
     dqlite_archive::time::parse(text, &jiff::ZonedDateTime::now())
 }
 
-/// No archive reaches the present, so `now` is its newest state.
+/// An archive always lags behind the present, so `now` means its newest state.
 fn parse_moment(text: &str) -> anyhow::Result<Target> {
     if text.trim().eq_ignore_ascii_case("now") {
         Ok(Target::Newest)

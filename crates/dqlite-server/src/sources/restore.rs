@@ -24,7 +24,7 @@ pub struct Replayed {
     location: String,
     timeline: u64,
     moment: Moment,
-    /// Nobody has chosen the timeline or the moment.
+    /// The user chose neither a timeline nor a moment.
     is_plain: bool,
 }
 
@@ -42,7 +42,8 @@ impl Replayed {
     }
 }
 
-/// `prepare` gets a directory for its copies. Returns what was restored, in words.
+/// Writes a node with the databases that `prepare` returns, which gets a temporary directory for them. Returns a
+/// description of what was restored.
 pub fn write_node(
     target: &Path,
     (id, address): (NodeId, &str),
@@ -51,7 +52,7 @@ pub fn write_node(
     prepare: impl FnOnce(&Path) -> anyhow::Result<Prepared>,
 ) -> anyhow::Result<String> {
     let mut node = offline::node(id, address, target, values)?;
-    // On the disk that needs space for the databases anyway.
+    // Keep the temporary copies on the disk that needs space for the databases anyway.
     let mode = Permissions::from_mode(0o700);
     let copies = tempfile::Builder::new().prefix(".copies.").permissions(mode).tempdir_in(target)?;
     let (databases, replayed) = prepare(copies.path())?;

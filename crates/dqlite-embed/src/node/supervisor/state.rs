@@ -1,4 +1,5 @@
-//! What the handles of a directory share with their thread: which of them runs the node, and what has failed.
+//! The state that the handles of a directory share with the supervisor thread: which handle runs the node, and their
+//! errors.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use crate::messages::log;
 use crate::node::folder::Anchor;
 use crate::server::Options;
 
-/// The least and the longest time before a handle that has failed tries again. It doubles.
+/// The minimum and maximum backoff before a failed handle restarts the node. It doubles with each failure.
 const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 
 pub struct Shared {
@@ -37,7 +38,7 @@ impl Shared {
         &self.directory
     }
 
-    /// A forked child has no such thread, and its copy of the mutex may be locked for ever.
+    /// False in a forked child, which has no supervisor thread, and whose copy of the mutex may be locked for ever.
     pub fn is_of_this_process(&self) -> bool {
         self.process == std::process::id()
     }
@@ -66,8 +67,9 @@ impl Shared {
         is_done(&state).then(|| failure.map_or(Ok(()), Err))
     }
 
-    /// Returns whether the path still leads to the directory. Otherwise commits would go to files that the next start does
-    /// not find. What is there now may be half of a copy, so these handles start no node on it.
+    /// Returns whether the path still refers to the original directory, and fails all handles if not: commits would go
+    /// to files that the next start does not find. The path may now hold a partial copy, so these handles never start a
+    /// node there.
     pub fn check_directory(&self) -> bool {
         let is_lost = self.anchor.is_lost(&self.directory);
         if is_lost {
@@ -78,14 +80,14 @@ impl Shared {
         !is_lost
     }
 
-    /// Fails all handles for good.
+    /// Fails all handles permanently.
     pub fn close(&self, error: &Error) {
-        // First, so that no handle is added after the others have failed.
+        // Set this first, so that no handle is added after the others have failed.
         self.lock().is_closing = true;
         self.fail(error, |_| true);
     }
 
-    /// Gives these handles the error. It is logged once, unless a start returns it.
+    /// Records the error for the handles that `concerns` selects. It is logged once, unless a start returns it.
     pub fn fail(&self, error: &Error, concerns: impl Fn(u64) -> bool) {
         let is_new = self.change(|state| {
             let handles = state.handles.iter_mut().filter(|(id, _)| concerns(**id));
@@ -100,14 +102,14 @@ impl Shared {
     }
 }
 
-/// Where the node is. The numbers name the handle whose options it has.
+/// Whether and where the node runs. Each number is the ID of the handle whose options the node uses.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
     #[default]
     Unknown,
-    /// Another process has the directory.
+    /// Another process holds the directory's lock.
     Elsewhere,
-    /// The node starts or stops.
+    /// The node is starting or stopping.
     Changing(u64),
     Serving(u64),
     Ended,
@@ -118,19 +120,19 @@ pub struct State {
     handles: BTreeMap<u64, Handle>,
     last_id: u64,
     phase: Phase,
-    /// What the starts wait for.
+    /// The reason why pending starts are waiting.
     wait_reason: Option<String>,
     /// A handle has found the node in another network namespace.
     is_remote: bool,
-    /// The thread ends, and takes no more handles.
+    /// The thread is exiting, and accepts no more handles.
     is_closing: bool,
 }
 
 #[derive(Default)]
 struct Handle {
-    /// `None` if it only attaches.
+    /// `None` if the handle only attaches.
     options: Option<Arc<Options>>,
-    /// A node has admitted it. Before that, any failure ends its start.
+    /// Whether a node has admitted this handle. Until then, any failure aborts its start.
     has_started: bool,
     is_leaving: bool,
     /// Cleared when a node serves again.
@@ -140,7 +142,7 @@ struct Handle {
 }
 
 impl Handle {
-    /// Returns whether the error belongs in the log.
+    /// Records the error and increases the backoff. Returns whether the error should be logged.
     fn fail(&mut self, error: &Error) -> bool {
         let pause = self.retry.map_or(RESTART_PAUSES.0, |(_, pause)| RESTART_PAUSES.1.min(pause * 2));
         self.retry = Some((Instant::now(), pause));
@@ -154,7 +156,7 @@ impl Handle {
 }
 
 impl State {
-    /// `None` if the thread is ending.
+    /// Adds a handle and returns its ID, or `None` if the thread is exiting.
     pub fn add(&mut self, options: Option<Arc<Options>>) -> Option<u64> {
         if self.is_closing {
             return None;
@@ -185,7 +187,7 @@ impl State {
         if matches!(phase, Phase::Elsewhere | Phase::Serving(_)) && !self.is_closing {
             for (id, handle) in &mut self.handles {
                 handle.has_started |= phase == Phase::Serving(*id);
-                // One that leaves has yet to return the result of its stop.
+                // A handle that is leaving keeps its error, which its stop has yet to return.
                 if handle.has_started && !handle.is_leaving {
                     handle.failure = None;
                 }
@@ -201,7 +203,7 @@ impl State {
         self.handles.entry(id).and_modify(|it| it.has_started = true);
     }
 
-    /// Keeps an error of the stop, which is logged already.
+    /// Records an error from stopping the node. It has already been logged.
     pub fn handle_failed_stop(&mut self, id: u64, error: Error) {
         self.handles.entry(id).and_modify(|it| _ = it.failure.get_or_insert(error));
     }

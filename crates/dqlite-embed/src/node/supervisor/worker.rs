@@ -23,24 +23,24 @@ use crate::node::fork::Registration;
 use crate::node::replica;
 use crate::server::{self, Host, Options};
 
-/// How long the own node may take to admit this process.
+/// How long the local node may take to admit this process.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a stop waits for the transition lock, which a frozen process may have.
+/// How long a stop waits for the transition lock, which a frozen process may hold.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often a process in another container looks whether the node's address leads to it.
+/// How often a process in another container checks whether the node's address routes to it.
 const LISTEN_POLL: Duration = Duration::from_secs(1);
 
 pub struct Worker {
     shared: Arc<Shared>,
     registration: Registration,
-    /// The log says why this process does not take over.
+    /// This process cannot listen on the node's address, and has logged that it will not take over.
     has_declined: bool,
 }
 
 impl Worker {
-    /// A failure reaches the handles.
+    /// Starts the thread. If that fails, all handles get the error.
     pub fn spawn(shared: &Arc<Shared>) {
         let spawned = Registration::new(shared.directory()).and_then(|registration| {
             let worker = Self { shared: Arc::clone(shared), registration, has_declined: false };
@@ -77,7 +77,7 @@ impl Worker {
     /// Runs the node until it ends, unless it runs elsewhere.
     fn take_over(&mut self, id: u64, options: &Options) -> anyhow::Result<()> {
         let is_remote = self.shared.lock().is_remote();
-        // The check goes without the lock, which the processes that can listen need meanwhile.
+        // Release the lock before `can_listen`, so that a process that can listen may take over meanwhile.
         if is_remote && (self.lock_if_free()?.is_none() || !self.can_listen(options)) {
             return Ok(());
         }
@@ -106,7 +106,7 @@ impl Worker {
         Ok(())
     }
 
-    /// The transition lock, if no process has the directory.
+    /// Takes the transition lock, unless it is held or the directory is in use.
     fn lock_if_free(&self) -> anyhow::Result<Option<TransitionLock>> {
         let data = self.shared.directory();
         let place = || format!("cannot lock {}", data.display());
@@ -176,7 +176,8 @@ impl Host for Run<'_> {
 
     fn handle_serving(&self, id: NodeId, address: &str) {
         self.transition.take();
-        // The library runs without local access if it must, as on a full disk. The program could open nothing then.
+        // The library starts even if it cannot set up local access, as on a full disk. Treat that as a failure, since
+        // the program could not open any database.
         if let Err(error) = LocalNode::find(self.shared.directory(), ADMISSION_TIMEOUT) {
             return self.handle_failure(error.into());
         }

@@ -20,7 +20,8 @@ use crate::messages::{log, remark};
 /// How often the files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// From now on each of `hangups` reloads the certificate, and the library, which must run, knows its expiry.
+/// Starts a task that reloads the certificate whenever `hangups` is notified, and keeps the library informed of its
+/// expiry. The library must be running.
 pub fn watch_renewals(network: &Arc<Network>, hangups: Arc<Notify>) {
     let mut sent = network.runtime.block_on(timeout_or_none(send_expiry(network, None)));
     let watched = Arc::clone(network);
@@ -36,19 +37,19 @@ pub fn watch_renewals(network: &Arc<Network>, hangups: Arc<Notify>) {
     });
 }
 
-/// A busy library is told the next time.
+/// Returns `None` if the library is too busy to answer, so that the next round sends the dates again.
 async fn timeout_or_none(sent: impl Future<Output = Option<Expiry>>) -> Option<Expiry> {
     timeout(CHECK_INTERVAL, sent).await.ok()?
 }
 
-/// Tells the library the dates, unless they are those that it was `sent`. Returns what it has been told now.
+/// Sends the expiry dates to the library, unless they equal `sent`. Returns the dates that it has now been sent.
 async fn send_expiry(network: &Network, sent: Option<Expiry>) -> Option<Expiry> {
     let (Some(identity), LibrarySocket::Private(name)) = (&network.identity, &network.library_socket) else {
         return None;
     };
     let expiry = identity.current().expiry;
     if sent != Some(expiry) {
-        // An older library refuses, and would do so again.
+        // Treat a refusal as sent: it comes from an older library, which would refuse again.
         is_confirmed(&mut connect_library(name).await.ok()?, &Exchange::expiry(expiry)).await.ok()?;
     }
     Some(expiry)
@@ -81,7 +82,7 @@ impl Revocations {
         let admitted = UnixTime::now();
         let from = tcp.peer_addr().map(|address| address.ip());
         async move {
-            // The lists end only with the process.
+            // The sender is dropped only at shutdown.
             if self.0.wait_for(|configs| configs.revokes(&chain, admitted)).await.is_ok()
                 && let Ok(from) = from
             {

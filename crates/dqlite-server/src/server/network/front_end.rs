@@ -1,4 +1,4 @@
-//! What happens between a client's handshake and its first byte to the library.
+//! Applies the limits of a client's certificate, between the TLS handshake and the first relayed byte.
 //!
 //! Invariant: nothing from the holder of a limited certificate is forwarded before the library has confirmed the limits.
 
@@ -19,7 +19,7 @@ use crate::settings::tls::log;
 /// How long the library may take to confirm. It listens while it still loads its databases, and C 1.11 never answers.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The least time between two lines about refused clients: anybody can connect.
+/// The minimum interval between log lines about refused clients, since anybody can connect.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 const NOT_ENFORCED: &str =
@@ -62,7 +62,8 @@ pub async fn admit(
     Some(library)
 }
 
-/// Returns whether the library has confirmed. Then the client's next byte begins a request.
+/// Sends the limits to the library, and returns whether it confirmed them. If so, the client's next byte begins a
+/// request.
 async fn restrict(
     client: &mut (impl AsyncRead + Unpin),
     library: &mut UnixStream,
@@ -71,7 +72,8 @@ async fn restrict(
     if !is_confirmed(library, &Exchange::restrict(limits)).await? {
         return Ok(false);
     }
-    // The library has had this word from here. It may close a connection that stays silent.
+    // Consume the client's protocol version, since the exchange has already sent one to the library. Meanwhile the
+    // library may close the idle connection.
     let mut hello = [0; HELLO.len()];
     let mut nothing = [0];
     tokio::select! {
@@ -89,7 +91,8 @@ pub async fn is_confirmed(library: &mut UnixStream, exchange: &Exchange) -> io::
     Ok(answer == exchange.confirmation)
 }
 
-/// Answers the client's first request. It reads on, since a reset could overtake the answer.
+/// Answers the client's first request with an error, then drains its input, since a TCP reset could overtake the
+/// answer.
 async fn refuse_client(client: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<u64> {
     client.write_all(&refusal(NOT_ENFORCED)).await?;
     client.shutdown().await?;

@@ -9,16 +9,16 @@
 //!   node has seen every other one's wait while its own lasted, so the waits have a moment in common. That also shows
 //!   that all can reach each other, so the founder will not stay alone.
 //!
-//! Nothing is written down before the start, so a crash at any point only repeats the wait.
+//! Nothing is stored before the start, so a crash at any point only repeats the wait.
 
 use crate::refusal::Wait;
 use crate::settings::addresses::canonical;
 
-/// What an empty node tells about itself. Addresses are canonical.
+/// What an empty node reports about itself. Addresses are canonical.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub address: String,
-    /// Sorted, each once.
+    /// The peers' addresses, sorted and without duplicates.
     pub peers: Vec<String>,
     token: String,
     /// The tokens of all peers in its last round; empty unless all were empty.
@@ -62,7 +62,7 @@ pub enum Answer {
     Unusable(String),
 }
 
-/// What follows from a round.
+/// The action to take after a round.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     Found,
@@ -71,7 +71,7 @@ pub enum Step {
     Wait(Wait),
 }
 
-/// The state of one wait.
+/// The state of an empty node while it waits for its peers.
 pub struct Survey {
     own: Candidate,
 }
@@ -84,7 +84,7 @@ impl Survey {
         Self { own: Candidate { address: canonical(address), peers, token, view: Vec::new() } }
     }
 
-    /// What to tell other nodes.
+    /// The state that this node publishes to its peers.
     pub fn own(&self) -> &Candidate {
         &self.own
     }

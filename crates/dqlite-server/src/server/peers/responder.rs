@@ -1,7 +1,8 @@
-//! Answers in the name of an empty node while it waits, since the library does not run yet.
+//! Answers on behalf of an empty node while it waits, since the library does not run yet.
 //!
 //! On the node's port it answers REPORT with its [`Candidate`], and refuses all other requests. So neither clients nor
-//! a leader take it for the member that had its address. On the metrics port it is alive and not ready.
+//! a leader mistake it for the member that had its address. On the metrics port it reports that it is alive but not
+//! ready.
 
 use std::io;
 use std::sync::Arc;
@@ -78,7 +79,7 @@ impl Responder {
         Ok(Self { own, _runtime: runtime })
     }
 
-    /// Sets what the next requests get.
+    /// Updates the state that later requests receive.
     pub fn publish(&self, own: Candidate) {
         self.own.send_replace(own);
     }
@@ -120,7 +121,7 @@ async fn answer_requests(
         let mut header = [0; HEADER_BYTES];
         stream.read_exact(&mut header).await?;
         let header = Header::decode(header);
-        // Nothing is ever written back to a node.
+        // A Raft connection from another node is one-way, so it is closed without a response.
         if header.kind == request::CONNECT || header.body_bytes() > REQUEST_BYTES_MAX {
             return Ok(());
         }

@@ -1,8 +1,8 @@
 //! Notices that the `--peers` of a running node are several clusters, as after a restore on each of them, or on
 //! cloned machines.
 //!
-//! Only peers that are no members are asked, so a complete cluster asks nobody. A cluster that has most of the peers as
-//! members stays ready: one stray machine must not take it out of service. No two such clusters can have a leader.
+//! Only peers that are not members are asked, so a complete cluster asks nobody. A cluster that has most of the peers
+//! as members stays ready: one stray machine must not take it out of service. No two such clusters can have a leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,10 +17,11 @@ use crate::server::identity::{self, ask_all};
 use crate::settings::addresses::canonical;
 use crate::settings::tls;
 
-/// How long a round waits for answers. A signal waits as long.
+/// How long a round waits for answers. A request to stop can be delayed by this long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The peers that were foreign when they last answered. Stopping them does not show that this node has the right data.
+/// The peers that belonged to another cluster when they last answered. They stay listed while they are down, since
+/// stopping them does not prove that this node has the right data.
 #[derive(Default)]
 pub struct PeerWatch {
     foreign: BTreeSet<String>,
@@ -33,12 +34,12 @@ impl PeerWatch {
         server.set_not_ready(waits.then(|| "it has not asked its peers for their cluster yet".to_owned()));
     }
 
-    /// Asks the peers that are no members, logs the newly foreign ones, and sets the readiness.
+    /// Asks the peers that are not members, logs the newly foreign ones, and sets the readiness.
     pub fn check(&mut self, plan: &Plan, server: &mut ManagedServer, own: impl FnOnce() -> Option<NodeView>) {
         let non_members = non_members(plan);
         let cluster = Cluster::new(tls::connector(plan.identity.clone()), &non_members);
         let mut views = ask_all(&cluster, &non_members, ANSWER_TIMEOUT);
-        // After the peers: one of them may have joined meanwhile.
+        // Read this node's view after asking the peers: one of them may have joined meanwhile.
         let own = if views.is_empty() { None } else { own() };
         let is_silent = |peer: &String| own.is_none() || views.iter().all(|view| view.place != *peer);
         let silent: Vec<String> = non_members
@@ -72,7 +73,7 @@ impl PeerWatch {
     }
 }
 
-/// The other peers that are no members, by the node's directory.
+/// The other peers that are not members, according to the node's directory.
 fn non_members(plan: &Plan) -> Vec<String> {
     if plan.settings.peers.is_empty() {
         return Vec::new();

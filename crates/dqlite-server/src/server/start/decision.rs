@@ -1,4 +1,4 @@
-//! Decides whether a start founds a cluster, joins one, restarts, moves, attaches or is refused. No I/O: all that counts is
+//! Decides whether a start founds a cluster, joins one, restarts, moves, attaches or is refused. No I/O: all inputs are
 //! in [`Facts`].
 //!
 //! The caller performs the [`Step`], records its result in the facts, and asks again. Facts that cost time, such as the
@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - A node is deleted only if it is proven to be alone and without tables, and no peer can have begun to join it.
-//! - A copy does not write to the archive of an original that is still there. Options are no consent: they are copied too.
+//! - A copy does not write to the archive of an original that is still there. Naming that archive in the options does
+//!   not override this, since options get copied too.
 //! - Only an empty directory founds or joins. How empty peers agree on one founder is in `peers::decision`.
 
 use std::collections::BTreeSet;
@@ -23,16 +24,16 @@ use crate::server::{Start, embedded, identity, restore_source};
 use crate::settings::Settings;
 use crate::settings::addresses::{self, NO_ADDRESS, canonical};
 
-/// The value that takes a stored option back.
+/// The value that clears a stored option.
 const OFF: &str = "off";
 
-/// The options with which the node is to run, and how it comes to its cluster.
+/// The options with which the node is to run, and the kind of start.
 pub struct Choice {
-    /// `join` has the other nodes, also if they were given as `peers`.
+    /// `join` has the other nodes, even if they were given as `peers`.
     pub settings: Settings,
     pub address: String,
     pub start: Start,
-    /// The original of a copied directory, if the archive is left to that.
+    /// The original of a copied directory, if the archive still belongs to that original.
     pub archive_owner: Option<PathBuf>,
 }
 
@@ -40,7 +41,7 @@ pub struct Choice {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     Learn(Question),
-    /// Write the marker of a directory that belongs to its peers or its archive.
+    /// Write the marker that says that the directory's data comes from, or is shared with, its peers or its archive.
     ExpectData,
     /// Delete the unused node, and begin again.
     GiveWay,
@@ -56,14 +57,14 @@ pub enum Step {
     Serve,
 }
 
-/// What precedes the start of the library.
+/// The preparation that is needed before the library starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     /// Nothing: the directory has the node.
     Restart,
     /// Restore the archive, if the options ask for that.
     Found,
-    /// Nothing: an interrupted founding goes on.
+    /// Nothing: an interrupted founding continues.
     FinishFounding,
     /// Check that the cluster can take the node.
     Join,
@@ -71,7 +72,7 @@ pub enum Way {
     AwaitPeers,
 }
 
-/// A fact that costs time. Each has a field in `Answers`.
+/// A fact that is slow to obtain. Each has a field in `Answers`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
     IsUnused,
@@ -140,16 +141,17 @@ pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
         check_peers(&settings.peers, &address)?;
         check_node_above(facts, &address)?;
     }
-    // The same list may stand in the files of all nodes.
+    // Remove this node's own address, since all nodes may be configured with the same list.
     settings.join.retain(|other| canonical(other) != canonical(&address));
     if settings.join.is_empty() && settings.peers.is_empty() && start == Start::Join {
         return Err(Refusal::JoinsItself { own: address });
     }
     settings.address = Some(address.clone());
-    // An empty directory is a copy of nothing, whatever options are left in it.
+    // An empty directory is never treated as a copy, whatever options are left in it.
     let original = if is_empty { None } else { facts.directory.original.as_ref() };
     settings.original = original.map(|it| it.record.clone());
-    // With its original's address, a member can only take that one's place in the same cluster.
+    // A copy of a member that keeps the same address can only replace its original in the same cluster, so it may use
+    // the archive.
     let is_same_member =
         |it: &FoundOriginal| facts.directory.stored_members > 1 && it.record.address == settings.address;
     let archive_owner =
@@ -214,7 +216,7 @@ fn choose_for_empty(facts: &Facts, settings: &Settings, founds: bool) -> Result<
     Ok((if founds { Start::NewCluster } else { Start::Join }, address))
 }
 
-/// `known` is the address in the directory. Only the sole member of a cluster can have another.
+/// `known` is the address in the directory. Only the sole member of a cluster can change it.
 fn choose_for_node(
     facts: &Facts,
     id: u64,
@@ -252,8 +254,8 @@ fn check_peers(peers: &[String], address: &str) -> Result<(), Refusal> {
     addresses::check("--peers", peers).map_err(invalid_address)
 }
 
-/// Refuses an empty directory inside that of a node which was meant to run in its place. The image keeps its node in a
-/// subdirectory of the volume, and a restore into the volume itself must not end in an empty cluster.
+/// Refuses an empty directory inside that of a node which was meant to run in its place. The container image keeps its
+/// node in a subdirectory of the volume, and a restore into the volume itself must not end in an empty cluster.
 fn check_node_above(facts: &Facts, address: &str) -> Result<(), Refusal> {
     let Some(above) = &facts.directory.above else { return Ok(()) };
     let is_unused_restore = !above.has_started && above.origin == Some(Origin::Restored);
@@ -326,7 +328,8 @@ fn check_peer_clusters(facts: &Facts, choice: &Choice) -> Result<Option<Step>, R
     }
 }
 
-/// A process with peers does not attach to an empty node without an address: that node is to give way.
+/// A process with peers does not attach to an empty node without an address: that node must be deleted first, so that
+/// the directory can join.
 fn await_empty_node(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
     let has_no_address = matches!(&choice.start, Start::Move { from, .. } if from == NO_ADDRESS);
     if !has_no_address || solitary(facts, choice).is_none() {
@@ -339,15 +342,15 @@ fn await_empty_node(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refu
     })
 }
 
-/// On a cloned machine, an only member would take its new address for a move, and lead alone. That is refused if it is told
-/// to join, and its original runs. Any other start may be that of the original.
+/// On a cloned machine, the only member of a cluster would mistake its new address for a move, and lead a second
+/// cluster. That is refused if it is told to join, and its original runs. Any other start may be that of the original.
 ///
 /// This comes before the node listens, since its old address may lead to the same socket.
 fn find_original(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
     let (Start::Move { from, .. }, Some(own)) = (&choice.start, &facts.directory.view) else {
         return Ok(None);
     };
-    // A list that was only stored shows no wish to join.
+    // A list that comes only from the stored options is not a request to join.
     if choice.settings.join.is_empty() || (facts.given.join.is_empty() && facts.given.peers.is_empty()) {
         return Ok(None);
     }
@@ -366,7 +369,7 @@ fn find_original(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal
     }
 }
 
-/// Peers may begin to join a solitary node once it listens. The marker keeps it from giving way later.
+/// Peers may begin to join a solitary node once it listens. The marker keeps it from being deleted as unused later.
 fn expect_peers(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
     Ok((solitary(facts, choice).is_some() && !facts.directory.expects_data).then_some(Step::ExpectData))
 }
@@ -405,8 +408,8 @@ fn enter(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
         check_servers(facts, servers, is_known, &mut warnings)?;
     }
     let is_first_peer = settings.peers.iter().all(|peer| canonical(peer) >= canonical(address));
-    // A start stores its options before it begins a log. With another address there, as a script leaves
-    // it, no peer can have seen that cluster.
+    // A start stores its options before it begins a log. If the stored address is a different one, as after a script's
+    // start, no peer can have seen that cluster.
     let was_founding =
         facts.directory.has_log_without_identity && facts.kept.address.as_ref() == Some(address);
     let restores = restore_source::option(&settings.options).is_some();
@@ -442,7 +445,7 @@ fn check_servers(
     };
     let Some(other) = servers.iter().find(|other| own.is_foreign_to(other)) else { return Ok(()) };
     let refusal = Refusal::JoinsOtherCluster { own: own.to_string(), other: other.to_string() };
-    // If the node has joined with this list, another cluster may have taken an address of it since.
+    // If the node has joined with this list, another cluster may have taken one of its addresses since.
     if !is_known && servers.iter().all(|other| own.is_foreign_to(other)) {
         return Err(refusal);
     }

@@ -1,4 +1,4 @@
-//! All that the decision about a start depends on. Finding it out changes nothing.
+//! The inputs of the decision about a start. Gathering them changes nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ pub struct Facts {
     pub given: Settings,
     /// The options that the directory has stored.
     pub kept: Settings,
-    /// The given options, and the stored ones that go on.
+    /// The given options, and the stored ones that still apply.
     pub merged: Settings,
     pub directory: Directory,
     pub answers: Answers,
@@ -68,12 +68,12 @@ pub struct Directory {
     pub view: Option<NodeView>,
     /// The length of the library's list of members.
     pub stored_members: usize,
-    /// The options have another address than the node, which is the only member of its cluster.
+    /// The options change the node's address, and the node is the only member of its cluster.
     pub may_move: bool,
     pub has_options: bool,
     /// A start with peers or an archive has left its marker.
     pub expects_data: bool,
-    /// A start was killed after it had begun the log of a new cluster, and before it wrote down who it is.
+    /// A start was killed after it had begun the log of a new cluster, and before it stored its identity.
     pub has_log_without_identity: bool,
     /// The node in the parent of an empty directory.
     pub above: Option<NodeAbove>,
@@ -171,7 +171,8 @@ fn may_move(
     if address.is_none_or(|address| address == known || (address == "off" && known == NO_ADDRESS)) {
         return false;
     }
-    // Only the log is sure, but that of a running node cannot be read. The list beside it may be some seconds old.
+    // Only the log is authoritative, but a running node's log cannot be read. Fall back to the member list, which may
+    // be a few seconds old.
     if caller == Caller::Attaching {
         return listed.len() <= 1;
     }
@@ -179,7 +180,8 @@ fn may_move(
     members.is_ok_and(|members| matches!(members[..], [(only, _)] if only == id))
 }
 
-/// The stored options name the directory that they were copied from, and that one's original.
+/// Finds the directory that this one was copied from. The candidates are the directory in which the options were
+/// stored, and the original that they record.
 fn find_original(own: &Home, kept: &Settings, merged: &Settings) -> Option<FoundOriginal> {
     let record = |home: &Home, of: &Settings| Original {
         home: home.clone(),
