@@ -22,7 +22,7 @@ pub mod time;
 pub use backlog::{Backlog, Chunk};
 pub use dqlite_formats::protocol::sql_tokens;
 pub use dqlite_formats::protocol::{DecodeError, Part, Reader, Writer, bytes, health};
-pub use entry::{Entry, EntryKind, Payload, Unread};
+pub use entry::{Entry, EntryKind, LogReadError, Payload};
 pub use flight_recorder::{Event, FlightRecorder};
 pub use fork_safe::{ProcessMutex, ProcessOnce};
 pub use ids::{CommitId, History, Index, Lineage, NodeId, PageNo, Term};

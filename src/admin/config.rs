@@ -90,7 +90,7 @@ impl NodeOptions {
             );
             return Err(refused(text));
         }
-        self.snapshots = SnapshotPolicy::Given { threshold, trailing, dynamic };
+        self.snapshots = SnapshotPolicy::Exact { threshold, trailing, dynamic };
         Ok(())
     }
 
@@ -188,7 +188,7 @@ mod tests {
             let got = config.set_snapshot_params(threshold, trailing, strategy);
             assert_eq!(got, result, "{threshold} {trailing} {strategy}");
         }
-        let last = SnapshotPolicy::Given { threshold: 5, trailing: 5, dynamic: true };
+        let last = SnapshotPolicy::Exact { threshold: 5, trailing: 5, dynamic: true };
         assert_eq!(config.snapshots, last);
     }
 

@@ -81,7 +81,7 @@ impl Payload {
 
     /// A checksum of the length and the first bytes; `None` if they were never read.
     pub fn fingerprint(&self) -> Option<u32> {
-        if !self.is_here() {
+        if !self.is_in_memory() {
             return self.dropped;
         }
         let mut hasher = crc32fast::Hasher::new();
@@ -99,7 +99,7 @@ impl Payload {
     }
 
     /// Whether the bytes are in memory, and not only in the log on disk.
-    pub fn is_here(&self) -> bool {
+    pub fn is_in_memory(&self) -> bool {
         self.len == 0 || !self.parts.0.is_empty()
     }
 
@@ -158,21 +158,21 @@ pub struct Entry {
 
 /// Why entries were not read from the log on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unread {
+pub struct LogReadError {
     /// The error message, for the log.
     pub text: String,
     /// The failure is transient, so a retry may succeed: memory, descriptors or threads ran out, or the log kept
     /// changing.
-    pub passes: bool,
+    pub is_transient: bool,
 }
 
-impl From<String> for Unread {
+impl From<String> for LogReadError {
     fn from(text: String) -> Self {
-        Self { text, passes: false }
+        Self { text, is_transient: false }
     }
 }
 
-impl fmt::Display for Unread {
+impl fmt::Display for LogReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }

@@ -333,14 +333,14 @@ pub const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(32);
 pub const SNAPSHOT_INSTALL_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// Threads that send DESCRIBE to other nodes at the same time, for one purpose; more nodes take turns.
-pub const INQUIRY_THREADS_MAX: usize = 64;
+pub const REQUEST_THREADS_MAX: usize = 64;
 
 /// Connections that a leader keeps for role management, each with up to four descriptors. Further members are dialled in
 /// every round.
 pub const KEPT_CONNECTIONS_MAX: usize = 64;
 
 /// Threads that may wait for one unresponsive node to answer DESCRIBE. At the limit, it is sent no further request.
-pub const INQUIRIES_PER_SERVER_MAX: usize = 2;
+pub const REQUESTS_PER_SERVER_MAX: usize = 2;
 
 /// Address space that is released when an allocation fails, so that the process survives while statements are refused.
 /// It covers what committing the largest transaction needs in addition to its pages.

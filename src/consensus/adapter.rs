@@ -203,7 +203,7 @@ impl Consensus {
 
     /// The leader's ID and address. The address that the leader reported when it connected is preferred, because the
     /// one in the configuration may be outdated.
-    pub fn leader_place(&self) -> Option<(NodeId, &str)> {
+    pub fn leader_and_address(&self) -> Option<(NodeId, &str)> {
         let id = self.leader()?;
         let own = (id == self.replica.id()).then_some(&self.replica.config().address);
         let listed = || self.configuration().get(id).map(|server| &server.address);

@@ -8,7 +8,7 @@
 
 use super::replica::RaftReplica;
 use super::{Effect, SeededBug};
-use crate::base::{Entry, Index, Time, Unread, limits};
+use crate::base::{Entry, Index, LogReadError, Time, limits};
 
 /// How often a failed chunk read is retried. It can race with the log writer, which renames and truncates segments.
 const TRIES: u32 = 5;
@@ -133,7 +133,7 @@ impl Application {
     pub(super) fn handle_read(
         &mut self,
         replica: &mut RaftReplica,
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
         installing: bool,
         now: Time,
     ) -> Option<Effect> {
@@ -152,7 +152,7 @@ impl Application {
                 self.failures = 0;
                 return self.emit_apply(replica, entries);
             }
-            Err(Unread { text, passes: true }) => {
+            Err(LogReadError { text, is_transient: true }) => {
                 log::warn!("committed entries from {first} on cannot be read yet: {text}");
                 self.again_at = Some(now.after(limits::LOG_READ_RETRY));
             }

@@ -71,7 +71,7 @@ impl Core {
             databases.insert(database);
         }
         databases.note_snapshot(restored.snapshot.0.0);
-        consensus.weigh_snapshot(databases.size().bytes);
+        consensus.set_snapshot_size(databases.size().bytes);
         let mut core = Self {
             consensus,
             databases,

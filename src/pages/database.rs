@@ -405,13 +405,13 @@ impl Database {
         self.chain().speculative_count()
     }
 
-    /// Registers a connection's pin. Unregister it with [`Self::forget_pins_of`].
-    pub fn note_pins_of(&self, who: WriterId) -> Pinned {
+    /// Registers a connection's pin. Unregister it with [`Self::unregister_pin`].
+    pub fn register_pin(&self, who: WriterId) -> Pinned {
         self.pins.add(who)
     }
 
     /// Unregisters the pin of a connection that is closing.
-    pub fn forget_pins_of(&self, pinned: &Pinned) {
+    pub fn unregister_pin(&self, pinned: &Pinned) {
         self.pins.remove(pinned);
     }
 

@@ -43,7 +43,7 @@ use super::peers::dial::Dials;
 use super::snapshot::receive::Arrived;
 use super::sql::cost::StatementCosts;
 use super::sql::pool::{SqlDone, SqlPool, SqlWork};
-use crate::base::{Entry, Event, Index, NodeId, PageNo, Time, Unread};
+use crate::base::{Entry, Event, Index, LogReadError, NodeId, PageNo, Time};
 use crate::consensus::Probed;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
@@ -136,12 +136,12 @@ pub enum Message {
         /// The first index that was requested.
         first: Index,
         /// The entries, or the reason why there are none.
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
     },
     LogRead {
         conn: ConnectionId,
         read: LogRead,
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
     },
     /// From the thread that receives a snapshot: its queue can take more bytes.
     IntakeReady,

@@ -50,7 +50,7 @@ pub(super) struct StatementEffects {
     /// The depth bound of its text.
     pub(super) depth: Depth,
     /// It is a ROLLBACK TO a savepoint.
-    pub(super) goes_back: bool,
+    pub(super) rolls_back_to_savepoint: bool,
     /// It is an ALTER TABLE.
     pub(super) alters: bool,
     /// It sets `PRAGMA secure_delete` for the replicated database.
@@ -91,7 +91,9 @@ pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>,
         ffi::SQLITE_SAVEPOINT if first != Some(b"ROLLBACK") => {
             Some(second.unwrap_or_default().to_ascii_lowercase().into())
         }
-        ffi::SQLITE_SAVEPOINT => return EFFECTS.with_borrow_mut(|effects| effects.goes_back = true),
+        ffi::SQLITE_SAVEPOINT => {
+            return EFFECTS.with_borrow_mut(|effects| effects.rolls_back_to_savepoint = true);
+        }
         ffi::SQLITE_CREATE_INDEX | ffi::SQLITE_REINDEX => {
             return EFFECTS.with_borrow_mut(|effects| effects.indexes = true);
         }

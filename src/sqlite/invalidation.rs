@@ -60,7 +60,7 @@ impl Conn {
     pub(super) fn note_started(&mut self, id: StmtId, nested: &StatementEffects) {
         self.note_compiled(nested);
         let changes = |effects: &StatementEffects| {
-            effects.changes_schema || (effects.goes_back && self.invalidation.may_revert)
+            effects.changes_schema || (effects.rolls_back_to_savepoint && self.invalidation.may_revert)
         };
         if changes(nested) || self.effects(id).is_some_and(changes) {
             self.note_change();

@@ -181,8 +181,8 @@ impl Conn {
     }
 
     /// Whether the statement undoes the changes after a savepoint, and leaves the transaction open.
-    pub fn goes_back(&self, id: StmtId) -> bool {
-        self.effects(id).is_some_and(|effects| effects.goes_back)
+    pub fn rolls_back_to_savepoint(&self, id: StmtId) -> bool {
+        self.effects(id).is_some_and(|effects| effects.rolls_back_to_savepoint)
     }
 
     /// Whether the statement is a ROLLBACK, of the transaction or to a savepoint.

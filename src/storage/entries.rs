@@ -16,7 +16,7 @@ use std::io;
 use super::snapshots::complete_snapshots;
 use crate::base::crc::checksum;
 use crate::base::page_pool::is_zero;
-use crate::base::{Entry, EntryKind, Index, Part, Payload, Unread};
+use crate::base::{Entry, EntryKind, Index, LogReadError, Part, Payload};
 use crate::codec::command;
 use crate::disk::{Disk, is_no_space};
 use crate::format::names::FileName;
@@ -42,7 +42,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 ///
 /// # Errors
 /// The missing entry, with the first or last one that was found; or the error of the system.
-pub fn read_entries<D: Disk>(disk: &mut D, first: Index, last: Index) -> Result<Vec<Entry>, Unread> {
+pub fn read_entries<D: Disk>(disk: &mut D, first: Index, last: Index) -> Result<Vec<Entry>, LogReadError> {
     read_stable(disk, (first, last), None)
 }
 
@@ -50,8 +50,8 @@ fn read_stable<D: Disk>(
     disk: &mut D,
     (first, last): (Index, Index),
     mut part: Option<EntryPart<'_>>,
-) -> Result<Vec<Entry>, Unread> {
-    let mut outcome = Err(Unread::from(String::new()));
+) -> Result<Vec<Entry>, LogReadError> {
+    let mut outcome = Err(LogReadError::from(String::new()));
     for _ in 0..TRIES {
         let before = Segments::list(disk)?;
         outcome = before.read(disk, first, last, part.as_mut());
@@ -62,7 +62,7 @@ fn read_stable<D: Disk>(
     // The log changes faster than it can be read, so the result proves nothing.
     let found = outcome.map_or_else(|unread| unread.text, |_| "read".to_owned());
     let text = format!("entries {first} to {last}: the segments changed {TRIES} times meanwhile: {found}");
-    Err(Unread { text, passes: true })
+    Err(LogReadError { text, is_transient: true })
 }
 
 /// Passes to `take` the entries from `first` to `last`, as [`read_entries`] reads them, a segment at a time.
@@ -73,7 +73,7 @@ pub fn read_each<D: Disk>(
     disk: &mut D,
     (mut first, last): (Index, Index),
     mut take: impl FnMut(&Entry) -> Result<(), String>,
-) -> Result<(), Unread> {
+) -> Result<(), LogReadError> {
     let ends = Segments::list(disk)?.closed.into_iter().map(|(_, end, _)| end.min(last));
     for end in ends.chain([last]) {
         if first <= end {
@@ -85,7 +85,7 @@ pub fn read_each<D: Disk>(
 }
 
 /// The entries up to `last` that the directory has: a range for each closed segment, and one for the open ones.
-pub(super) fn stored_ranges<D: Disk>(disk: &mut D, last: Index) -> Result<Vec<(Index, Index)>, Unread> {
+pub(super) fn stored_ranges<D: Disk>(disk: &mut D, last: Index) -> Result<Vec<(Index, Index)>, LogReadError> {
     let segments = Segments::list(disk)?;
     let closed = segments.closed.iter().map(|(first, end, _)| (*first, last.min(*end)));
     Ok(closed.chain([(segments.open_from, last)]).filter(|(first, end)| first <= end).collect())
@@ -118,9 +118,9 @@ pub(super) fn skim<D: Disk>(disk: &mut D, name: &str, size: u64, checks: bool) -
         .then(|| SegmentFile::whole(name, size, entries, batches))
 }
 
-fn failed(what: &str, error: &io::Error) -> Unread {
-    let passes = is_no_space(error) || error.kind() == io::ErrorKind::OutOfMemory;
-    Unread { text: format!("{what}: {error}"), passes }
+fn failed(what: &str, error: &io::Error) -> LogReadError {
+    let is_transient = is_no_space(error) || error.kind() == io::ErrorKind::OutOfMemory;
+    LogReadError { text: format!("{what}: {error}"), is_transient }
 }
 
 /// The segments of the directory at one moment.
@@ -133,7 +133,7 @@ struct Segments {
 }
 
 impl Segments {
-    fn list<D: Disk>(disk: &mut D) -> Result<Self, Unread> {
+    fn list<D: Disk>(disk: &mut D) -> Result<Self, LogReadError> {
         let listing = disk.list().map_err(|error| failed("list the data directory", &error))?;
         let snapshot = complete_snapshots(&listing).iter().map(|name| name.index).max();
         let mut closed = Vec::new();
@@ -157,7 +157,7 @@ impl Segments {
         first: Index,
         last: Index,
         part: Option<&mut EntryPart<'_>>,
-    ) -> Result<Vec<Entry>, Unread> {
+    ) -> Result<Vec<Entry>, LogReadError> {
         let mut found = Found { entries: Vec::new(), next: first, last, part };
         let mut taken_to = Index(0);
         for (from, to, name) in &self.closed {
@@ -214,7 +214,7 @@ impl Found<'_, '_> {
         name: &str,
         from: Index,
         checks: bool,
-    ) -> Result<(Index, bool), Unread> {
+    ) -> Result<(Index, bool), LogReadError> {
         let failed = |error: io::Error| failed(&format!("read {name}"), &error);
         let file = disk.open(name).map_err(failed)?;
         let mut batches = Batches { disk, file, at: SEGMENT_HEADER.len() as u64, buffer: Vec::new() };

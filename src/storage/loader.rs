@@ -130,7 +130,7 @@ pub struct Loaded<P = Arc<[u8]>> {
     /// snapshot's index: those entries are for followers that lag and must not be applied again.
     pub first_index: Index,
     /// The log. Where it is long, the first commands of it are on disk only
-    /// ([`crate::base::Payload::is_here`]).
+    /// ([`crate::base::Payload::is_in_memory`]).
     pub entries: Vec<Entry>,
     /// The last index of log and snapshot; 0 when both are empty.
     pub last_index: Index,

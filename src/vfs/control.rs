@@ -53,7 +53,7 @@ impl Control {
     /// Creates the control of one connection to `database`, which writes as `who`. Its view is
     /// [`View::Committed`] at first.
     pub fn new(database: Arc<Database>, who: WriterId) -> Arc<Self> {
-        let pinned = database.note_pins_of(who);
+        let pinned = database.register_pin(who);
         Arc::new(Self {
             database,
             who,
@@ -340,7 +340,7 @@ impl Control {
 
 impl Drop for Control {
     fn drop(&mut self) {
-        self.database.forget_pins_of(&self.pinned);
+        self.database.unregister_pin(&self.pinned);
     }
 }
 

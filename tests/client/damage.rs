@@ -105,7 +105,7 @@ fn a_node_does_not_start_without_one_of_its_segments_and_names_the_gap() {
 
 #[test]
 fn a_damaged_snapshot_costs_nothing_while_the_log_has_it_all_also_after_a_kill() {
-    let place = killed_with(SnapshotPolicy::Given { threshold: 64, trailing: 64, dynamic: false }, 300, 10);
+    let place = killed_with(SnapshotPolicy::Exact { threshold: 64, trailing: 64, dynamic: false }, 300, 10);
     let snapshots = segments(place.path(), |first| first == 's');
     let index = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();

@@ -50,7 +50,7 @@ fn present(node: &TestNode) -> Position {
 
 #[test]
 fn a_client_that_does_not_read_loses_its_entries_and_is_told_of_the_gap() {
-    let policy = SnapshotPolicy::Given { threshold: 16, trailing: 16, dynamic: false };
+    let policy = SnapshotPolicy::Exact { threshold: 16, trailing: 16, dynamic: false };
     let node = TestNode::start_with(|options| options.snapshots = policy);
     let mut writer = connect(&node);
     writer.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();

@@ -62,7 +62,7 @@ fn a_deleted_database_stays_deleted() {
 
 #[test]
 fn many_writes_with_snapshots_in_between_survive_restarts() {
-    let given = SnapshotPolicy::Given { threshold: 64, trailing: 16, dynamic: false };
+    let given = SnapshotPolicy::Exact { threshold: 64, trailing: 16, dynamic: false };
     let mut node = TestNode::start_with(|options| {
         options.snapshots = given;
         options.busy_timeout = Some(Duration::ZERO);

@@ -139,7 +139,7 @@ fn a_node_behind_a_slow_link_joins_by_one_snapshot_while_writes_go_on() {
     let mut cluster = Cluster::apart(2, |options| {
         linked(&links, options);
         // During one snapshot far more entries are written than are usually kept behind one.
-        options.snapshots = SnapshotPolicy::Given { threshold: 64, trailing: 16, dynamic: false };
+        options.snapshots = SnapshotPolicy::Exact { threshold: 64, trailing: 16, dynamic: false };
     });
     let mut client = cluster.connect(1);
     client.open(NAME).ok();

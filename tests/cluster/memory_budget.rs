@@ -27,7 +27,7 @@ const LARGE: MemorySetting = MemorySetting::Budget(MemoryBudget { bytes: 1 << 20
 
 fn set(options: &mut NodeOptions, memory: MemorySetting) {
     options.settings.memory = memory;
-    options.snapshots = SnapshotPolicy::Given { threshold: 16, trailing: 4, dynamic: false };
+    options.snapshots = SnapshotPolicy::Exact { threshold: 16, trailing: 4, dynamic: false };
 }
 
 fn fill(client: &mut Client) {

@@ -41,7 +41,7 @@ fn ask(client: &mut Client, request: &PagesRequest) -> (u8, Vec<u8>) {
 #[test]
 fn nodes_that_began_with_a_snapshot_know_that_a_database_is_the_same_on_the_next_leader() {
     let mut cluster = Cluster::with(3, |options| {
-        options.snapshots = SnapshotPolicy::Given { threshold: 8, trailing: 0, dynamic: false };
+        options.snapshots = SnapshotPolicy::Exact { threshold: 8, trailing: 0, dynamic: false };
         options.settings.core.pages = PagesAccess::Write;
     });
     let (_, mut client) = cluster.leader_client(NAME);

@@ -15,7 +15,7 @@ use crate::support::cluster::{Cluster, declared, integers, wait_for};
 
 /// A snapshot every 8 entries, and 8 entries before it.
 fn often(options: &mut NodeOptions) {
-    options.snapshots = SnapshotPolicy::Given { threshold: 8, trailing: 8, dynamic: false };
+    options.snapshots = SnapshotPolicy::Exact { threshold: 8, trailing: 8, dynamic: false };
     // No test here wants an election, and on a busy machine a follower takes a second for megabytes.
     options.election_timeout = Duration::from_secs(5);
 }

@@ -68,7 +68,7 @@ fn a_damaged_database_does_not_end_the_process_and_can_be_deleted() {
 fn nodes_join_and_start_with_damaged_databases() {
     let alone = Alone::new();
     let mut cluster = Cluster::apart(2, |options| {
-        options.snapshots = SnapshotPolicy::Given { threshold: 4, trailing: 4, dynamic: false };
+        options.snapshots = SnapshotPolicy::Exact { threshold: 4, trailing: 4, dynamic: false };
         options.compression = options.id.0 == 1;
     });
     let address = cluster.node(1).address().to_owned();

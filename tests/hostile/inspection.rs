@@ -62,7 +62,7 @@ fn assert_sound(found: &str) {
 fn snapshot(node: &mut TestNode, compression: bool, memory: MemorySetting) -> String {
     node.change_options(|options| {
         (options.compression, options.settings.memory) = (compression, memory);
-        options.snapshots = SnapshotPolicy::Given { threshold: 4, trailing: 4, dynamic: false };
+        options.snapshots = SnapshotPolicy::Exact { threshold: 4, trailing: 4, dynamic: false };
         options.settings.exact_snapshots = true;
     });
     let mut disk = RealDisk::open(node.directory()).unwrap();
@@ -89,7 +89,7 @@ fn write(node: &TestNode, mib: u64) {
 #[test]
 fn an_inspection_keeps_neither_the_log_nor_any_kind_of_snapshot_in_memory() {
     let _alone = Alone::new();
-    let never = SnapshotPolicy::Given { threshold: 1 << 20, trailing: 1 << 20, dynamic: false };
+    let never = SnapshotPolicy::Exact { threshold: 1 << 20, trailing: 1 << 20, dynamic: false };
     let mut node = TestNode::start_with(|options| options.snapshots = never);
     write(&node, DATA_MIB);
     node.stop();

@@ -199,7 +199,7 @@ fn who_waits_to_write_and_who_is_turned_away_is_counted() {
 fn a_snapshot_shows_in_the_figures() {
     let node = TestNode::start_with(|options| {
         options.settings.metrics = Some(own_address());
-        options.snapshots = dqlite::node::snapshots::policy::SnapshotPolicy::Given {
+        options.snapshots = dqlite::node::snapshots::policy::SnapshotPolicy::Exact {
             threshold: 10,
             trailing: 2,
             dynamic: false,

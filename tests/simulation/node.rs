@@ -523,7 +523,7 @@ fn is_complete((head, _, taken): &(InstallSnapshot, SnapshotForm, Vec<u8>)) -> b
 fn config(id: NodeId, address: String, prng: &mut Prng) -> CoreConfig {
     let snapshots = match prng.below(3) {
         0 => SnapshotPolicy::Default,
-        _ => SnapshotPolicy::Given {
+        _ => SnapshotPolicy::Exact {
             threshold: 2 + u32::try_from(prng.below(12)).unwrap(),
             trailing: u32::try_from(prng.below(8)).unwrap(),
             dynamic: prng.below(2) == 0,

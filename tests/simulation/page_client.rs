@@ -146,12 +146,12 @@ impl PageClient {
             (_, 8) if self.writes => self.send(node, &PagesRequest::End, Asked::End),
             (set, choice) => {
                 let access = match choice {
-                    3..5 => Access::Write { shows_no_row: false },
-                    5..7 => Access::Write { shows_no_row: true },
+                    3..5 => Access::Write { provisional: false },
+                    5..7 => Access::Write { provisional: true },
                     7 if set.is_some() => Access::Upgrade,
                     _ => Access::Read,
                 };
-                let shown = access != Access::Write { shows_no_row: true };
+                let shown = access != Access::Write { provisional: true };
                 let request = PagesRequest::Begin {
                     access,
                     known: set.map(|set| (set.instance, set.version)),

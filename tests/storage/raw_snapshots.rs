@@ -74,7 +74,7 @@ fn a_sound_raw_snapshot_starts() {
 fn a_node_starts_again_whatever_sqlite_finds_odd_about_what_clients_store() {
     let mut node = TestNode::start_with(|options| {
         options.compression = false;
-        options.snapshots = SnapshotPolicy::Given { threshold: 8, trailing: 8, dynamic: false };
+        options.snapshots = SnapshotPolicy::Exact { threshold: 8, trailing: 8, dynamic: false };
     });
     let mut client = Client::connect(node.address()).unwrap();
     client.open("test").ok();

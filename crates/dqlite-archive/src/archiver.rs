@@ -35,7 +35,7 @@ use crate::{Decrypt, Encrypt, Lineage};
 
 /// Where an archiver runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Host {
+pub enum RunsIn {
     /// A standalone command. It fails if the cluster refuses it from the start, or the store lacks conditional
     /// writes.
     Command,

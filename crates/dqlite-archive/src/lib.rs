@@ -23,7 +23,7 @@ mod tests;
 pub mod time;
 mod write;
 
-pub use archiver::{Archiver, ArchiverOptions, Host, forget_archive};
+pub use archiver::{Archiver, ArchiverOptions, RunsIn, forget_archive};
 pub use decisions::health::Notice;
 pub use format::{Decrypt, Encrypt, Moment};
 pub use lineage::Lineage;

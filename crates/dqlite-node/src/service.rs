@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use crate::directory::Removed;
 use crate::platform;
-use crate::server::{self, Host, Options};
+use crate::server::{self, Options, Process};
 use crate::terminal::log;
 use signals::exit_now;
 
@@ -53,7 +53,7 @@ impl Service {
     }
 }
 
-impl Host for Service {
+impl Process for Service {
     fn prepare(&self, _places: &[&str]) -> anyhow::Result<()> {
         // A client needs three descriptors with TLS, and the usual limit is 1,024. If the system refuses, fewer clients
         // can connect at a time.

@@ -1,4 +1,4 @@
-//! Runs a node until its [`Host`] stops it.
+//! Runs a node until its [`Process`] stops it.
 //!
 //! `start` decides whether the node founds, joins or restarts. `peers` coordinates empty nodes with `--peers`,
 //! `founding` prepares the data of a new cluster, `cluster` queries other nodes, `network` handles connections, and
@@ -233,7 +233,7 @@ fn is_local(address: &str) -> bool {
 /// What a running node needs from the program around it, which owns the process, its signals and its exit.
 ///
 /// The node calls these methods on the thread that runs it, in this order.
-pub trait Host {
+pub trait Process {
     /// Called after the options are validated, and before the start first waits. The node will listen on these
     /// `HOST:PORT`s.
     fn prepare(&self, places: &[&str]) -> anyhow::Result<()>;

@@ -1,4 +1,4 @@
-//! Host: the code that embeds nodes in the program. It connects the VFS to them, and takes its messages.
+//! Embedder: the code that embeds nodes in the program. It connects the VFS to them, and takes its messages.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::local::node::LocalNode;
 
 /// What the VFS needs for the stubs of embedded nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct Host {
+pub struct Embedder {
     /// The cluster of the node in a data directory. It must not start a node: any file may be a stub.
     pub cluster_of: fn(&Path) -> Result<Cluster, String>,
     /// The node of a data directory, if this process runs it.
@@ -29,7 +29,7 @@ impl LocalNode {
 /// the stubs of embedded nodes, and no others. Further calls keep the first host.
 #[cfg(feature = "linked")]
 #[expect(unsafe_code, reason = "vouches for the linked functions")]
-pub fn register_linked(host: Host) -> Result<(), String> {
+pub fn register_linked(host: Embedder) -> Result<(), String> {
     // A second caller must not return before the VFS is registered.
     static REGISTERING: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _held_even_if_poisoned = REGISTERING.lock();

@@ -38,7 +38,7 @@ mod vfs;
 
 pub use base::error::Outcome;
 pub use base::messages::print;
-pub use host::Host;
+pub use host::Embedder;
 #[cfg(feature = "linked")]
 pub use host::register_linked;
 pub use local::node::LocalNode;

@@ -37,10 +37,10 @@ pub use idle::close_shared_connections;
 use wait::WaitConnection;
 
 /// A write on a committed version.
-pub const EXACT: Access = Access::Write { shows_no_row: false };
+pub const EXACT: Access = Access::Write { provisional: false };
 
 /// A write on the newest version, which may never be committed.
-pub const PROVISIONAL: Access = Access::Write { shows_no_row: true };
+pub const PROVISIONAL: Access = Access::Write { provisional: true };
 
 /// How long to wait for the write lock of a new leader, for a transaction that the old one has lost.
 const RESUME_LOCK_WAIT: Duration = Duration::from_secs(2);

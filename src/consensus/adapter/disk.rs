@@ -1,7 +1,7 @@
 //! Polling for effects, and the events by which the disk and the databases report results.
 
 use super::Consensus;
-use crate::base::{Entry, Index, NodeId, Time, Unread};
+use crate::base::{Entry, Index, LogReadError, NodeId, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::Message;
 use crate::consensus::history::summarize;
@@ -137,7 +137,7 @@ impl Consensus {
     }
 
     /// The entries that [`Effect::ReadEntries`] asked for, or why there are none.
-    pub fn handle_entries_read(&mut self, first: Index, result: Result<Vec<Entry>, Unread>) {
+    pub fn handle_entries_read(&mut self, first: Index, result: Result<Vec<Entry>, LogReadError>) {
         let installing = self.is_installing();
         let now = self.clock.now();
         if self.application.awaits(first) {
@@ -299,10 +299,10 @@ impl Consensus {
 
     /// Reports the size of the databases in the newest snapshot. A lagging peer gets the snapshot if the entries that
     /// it needs are much larger.
-    pub fn weigh_snapshot(&mut self, bytes: u64) {
+    pub fn set_snapshot_size(&mut self, bytes: u64) {
         let awaited = self.first_awaited();
         if let Some(log) = self.replica.log_mut() {
-            log.weigh_snapshot(bytes, awaited);
+            log.set_snapshot_size(bytes, awaited);
         }
     }
 

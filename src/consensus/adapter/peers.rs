@@ -266,7 +266,9 @@ impl Consensus {
     /// A connection that this peer had opened has ended.
     pub fn handle_peer_closed(&mut self, id: NodeId, now: Time) {
         let now = self.clock.advance(now);
-        let Some((_, address)) = self.leader_place().filter(|(leader, _)| *leader == id) else { return };
+        let Some((_, address)) = self.leader_and_address().filter(|(leader, _)| *leader == id) else {
+            return;
+        };
         let address = address.to_owned();
         self.elections.handle_leader_closed(&self.replica, (id, address), now);
     }

@@ -110,7 +110,7 @@ impl Consensus {
     pub fn follows(&self, address: &str, term: Term, now: Time) -> bool {
         !self.is_leader()
             && self.term() == term
-            && self.leader_place().is_some_and(|(_, known)| known == address)
+            && self.leader_and_address().is_some_and(|(_, known)| known == address)
             && self
                 .follower
                 .heard_at()

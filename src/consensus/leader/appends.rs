@@ -4,7 +4,7 @@ use raft::eraftpb::{Message as RaftMessage, MessageType};
 use raft::{Progress, ProgressState};
 
 use super::Leadership;
-use crate::base::{Entry, Index, NodeId, Term, Time, Unread, limits};
+use crate::base::{Entry, Index, LogReadError, NodeId, Term, Time, limits};
 use crate::codec::peer::{AppendEntries, Message, TimeoutNow};
 use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::log_view::{LogView, Wanted};
@@ -214,7 +214,7 @@ impl Leadership {
         &mut self,
         replica: &mut RaftReplica,
         first: Index,
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
         now: Time,
     ) {
         let Some((last, contexts)) = self.reading.remove(&first) else { return };
@@ -235,7 +235,7 @@ impl Leadership {
                     let covered =
                         raw.store().snapshot_meta().map(|meta| meta.index).filter(|index| first <= *index);
                     let last = covered.map_or(last, |index| index.min(last));
-                    raw.mut_store().note_unreadable(last, unread.passes.then_some(retry_at));
+                    raw.mut_store().note_unreadable(last, unread.is_transient.then_some(retry_at));
                 }
             }
             contexts.into_iter().for_each(|context| raw.on_entries_fetched(context));

@@ -66,7 +66,8 @@ impl PayloadCache {
 
     /// Drops the payloads up to the last one that is on disk only. After a start only the newest are in memory.
     pub(super) fn drop_what_is_on_disk(&mut self) {
-        let gone = self.payloads.iter().rposition(|payload| !payload.is_here()).map_or(0, |last| last + 1);
+        let gone =
+            self.payloads.iter().rposition(|payload| !payload.is_in_memory()).map_or(0, |last| last + 1);
         self.bytes -= self.payloads.drain(..gone).map(|payload| payload.len()).sum::<usize>();
     }
 

@@ -143,7 +143,7 @@ pub(super) struct CatchUp {
 impl LogView {
     /// Computes how far a peer may lag before it gets the newest snapshot, whose size is `bytes`. Entries from
     /// `awaited` on are always sent, because a peer that has just received a snapshot needs them.
-    pub(in crate::consensus) fn weigh_snapshot(&mut self, bytes: u64, awaited: Option<Index>) {
+    pub(in crate::consensus) fn set_snapshot_size(&mut self, bytes: u64, awaited: Option<Index>) {
         let mut left = bytes.saturating_mul(SNAPSHOT_GAIN_MIN).max(REPLAYED_BYTES_MIN);
         let mut index = self.snapshot_meta().map_or(Index(0), |meta| meta.index);
         while let Some(rest) = self.shape_at(index).and_then(|(_, len)| left.checked_sub(len as u64)) {

@@ -116,7 +116,7 @@ fn a_snapshot_replaces_only_far_larger_entries_and_only_while_snapshots_arrive()
     log.set_snapshot(meta, Default::default());
     let first_sent = |log: &LogView| (1..).find(|index| log.is_sendable_from(Index(*index))).unwrap();
     for (mib, awaited, expected) in [(50, None, 1), (20, None, 61), (0, Some(Index(7)), 7), (0, None, 85)] {
-        log.weigh_snapshot(mib << 20, awaited);
+        log.set_snapshot_size(mib << 20, awaited);
         assert_eq!(first_sent(&log), expected, "{mib} MiB");
     }
     log.prefer_entries();

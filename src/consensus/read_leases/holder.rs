@@ -111,9 +111,9 @@ impl Holder {
     pub(in crate::consensus) fn lease(&self, replica: &RaftReplica) -> Option<ReadLease> {
         let term = replica.term();
         let grants = self.lease.as_ref().filter(|it| it.leader.1 == term)?.grants?;
-        let is_here =
+        let is_in_memory =
             |it: &ReadLease| it.index <= replica.commit_index() || replica.term_at(it.index) == Some(term);
-        let grant = grants.into_iter().flatten().filter(is_here).max_by_key(|it| it.end)?;
+        let grant = grants.into_iter().flatten().filter(is_in_memory).max_by_key(|it| it.end)?;
         let counts = self.acknowledged.0 == term && !replica.has_bug(SeededBug::LeasedReadWithoutWait);
         Some(ReadLease {
             index: if counts { grant.index.max(self.acknowledged.1) } else { grant.index },

@@ -2,7 +2,7 @@
 
 use super::harness::*;
 use super::snapshots::head;
-use crate::base::{Entry, EntryKind, Index, Payload, Role, Unread, limits};
+use crate::base::{Entry, EntryKind, Index, LogReadError, Payload, Role, limits};
 use crate::consensus::{Effect, Restored};
 
 /// A single voter with commands 2 to 9, of which 2 to 7 are on disk only. Two fit a chunk.
@@ -106,7 +106,7 @@ fn committed_entries_are_read_when_there_are_descriptors_again() {
     let mut node = started();
     for _ in 0..100 {
         assert_eq!(node.take_news(), [Effect::ReadEntries { first: Index(2), last: Index(3) }]);
-        let unread = Unread { text: "too many open files".to_owned(), passes: true };
+        let unread = LogReadError { text: "too many open files".to_owned(), is_transient: true };
         node.consensus.handle_entries_read(Index(2), Err(unread));
         node.poll();
         assert_eq!(node.take_news(), [], "not at once");

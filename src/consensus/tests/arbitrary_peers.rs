@@ -22,7 +22,7 @@ use super::leases::with_leases;
 use super::simulation::checker::{Verdict, must};
 use super::simulation::disk::{Disk, Job, Packet};
 use super::simulation::ours::Ours;
-use crate::base::{Entry, EntryKind, Index, NodeId, Prng, Role, Term, Time, Unread};
+use crate::base::{Entry, EntryKind, Index, LogReadError, NodeId, Prng, Role, Term, Time};
 use crate::codec::peer::Message;
 use crate::consensus::Config;
 use crate::consensus::inbound::{INVALID_TERMS_FROM, READ_PROBES_FROM};
@@ -292,7 +292,9 @@ impl ArbitraryPeers {
             let applies = first == self.server.consensus.applied_index().next();
             let found = match self.prng.below(10) {
                 _ if applies => self.server.entries(first, last),
-                error @ 0..=1 => Err(Unread { text: "unreadable".to_owned(), passes: error == 0 }),
+                error @ 0..=1 => {
+                    Err(LogReadError { text: "unreadable".to_owned(), is_transient: error == 0 })
+                }
                 // A snapshot may have overtaken what is read to be applied; that read is answered all the same.
                 2 if !self.server.consensus.application().reads() => continue,
                 _ => self.server.entries(first, last),

@@ -92,7 +92,7 @@ fn a_follower_takes_a_known_commit_only_where_its_log_has_that_term() {
         node.poll();
         assert_eq!(node.consensus.applied_index(), Index(applied), "entry {index} of term {term}");
     }
-    let (_, leader) = node.consensus.leader_place().unwrap();
+    let (_, leader) = node.consensus.leader_and_address().unwrap();
     let follows = |address, term, now| node.consensus.follows(address, Term(term), now);
     assert!(follows(leader, 2, node.now) && !follows(leader, 2, node.now.after(ELECTION)));
     assert!(!follows("another", 2, node.now) && !follows(leader, 3, node.now));

@@ -2,7 +2,7 @@
 
 use super::harness::*;
 use crate::base::log_lines::lines_of;
-use crate::base::{EntryKind, Index, NodeId, Role, Term, Unread, limits};
+use crate::base::{EntryKind, Index, LogReadError, NodeId, Role, Term, limits};
 use crate::codec::peer::{AppendEntries, Message, RequestVote, TimeoutNow, VoteResult};
 use crate::consensus::Change;
 
@@ -465,9 +465,10 @@ fn reading() -> Node {
 }
 
 /// A leader that could not read the beginning of its log for node 3.
-fn unable_to_read(passes: bool) -> Node {
+fn unable_to_read(is_transient: bool) -> Node {
     let mut node = reading();
-    node.consensus.handle_entries_read(Index(1), Err(Unread { text: "planned".to_owned(), passes }));
+    node.consensus
+        .handle_entries_read(Index(1), Err(LogReadError { text: "planned".to_owned(), is_transient }));
     node.poll();
     node
 }
@@ -571,8 +572,8 @@ fn a_log_that_a_snapshot_cuts_while_it_is_read_has_no_error() {
 
 #[test]
 fn a_peer_for_which_the_log_cannot_be_read_gets_a_snapshot() {
-    for passes in [false, true] {
-        let mut node = unable_to_read(passes);
+    for is_transient in [false, true] {
+        let mut node = unable_to_read(is_transient);
         let news = node.take_news();
         assert!(
             matches!(news.as_slice(), [crate::consensus::Effect::SendSnapshot { to: NodeId(3), .. }]),
@@ -585,7 +586,7 @@ fn a_peer_for_which_the_log_cannot_be_read_gets_a_snapshot() {
         node.receive(3, result(2, 9, 0));
         let news = node.take_news();
         let reads = |effect: &_| matches!(effect, crate::consensus::Effect::ReadEntries { .. });
-        assert_eq!(news.iter().any(reads), passes, "{news:?}");
+        assert_eq!(news.iter().any(reads), is_transient, "{news:?}");
     }
 }
 

@@ -97,7 +97,7 @@ struct Pin {
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        self.database.forget_pins_of(&self.place);
+        self.database.unregister_pin(&self.place);
     }
 }
 
@@ -108,7 +108,7 @@ impl Image {
         let mut head = Writer::new();
         head.text(database.name()).u64(version.bytes());
         let head = Some(head.into_bytes().into());
-        let pin = Pin { database: Arc::clone(database), place: database.note_pins_of(WriterId(conn.0)) };
+        let pin = Pin { database: Arc::clone(database), place: database.register_pin(WriterId(conn.0)) };
         pin.place.pin().set(&version);
         Self { db, head, free: Freelist::of(&version), version, pin, done: 0, replaced: None }
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::context::Context;
 use super::follower_reads::{check_follower_reads, not_leader};
-use crate::base::{Entry, Index, PageNo, Time, Unread};
+use crate::base::{Entry, Index, LogReadError, PageNo, Time};
 use crate::codec::client::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
 use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
@@ -117,7 +117,7 @@ impl Streams {
         &mut self,
         conn: ConnectionId,
         wanted: &LogRead,
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
         node: &Context<'_>,
     ) {
         if let Some(stream) = self.by_client.get_mut(&conn) {

@@ -97,7 +97,7 @@ impl Program {
         };
         let autocommits = match request {
             PagesRequest::Begin { access, deltas, .. } => {
-                *deltas && *access == Access::Write { shows_no_row: true }
+                *deltas && *access == Access::Write { provisional: true }
             }
             PagesRequest::Read { .. } | PagesRequest::Commit { .. } => self.autocommits,
             PagesRequest::End | PagesRequest::Outcome { .. } | PagesRequest::Load(_) => false,

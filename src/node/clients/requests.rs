@@ -259,7 +259,7 @@ impl Clients {
 fn leader_reply(legacy: bool, node: &Context<'_>) -> Reply {
     let own = node.consensus.configuration().get(node.config.id());
     let is_voter = own.is_some_and(|own| own.role == Role::Voter);
-    match node.consensus.leader_place() {
+    match node.consensus.leader_and_address() {
         Some((id, address)) if legacy || is_voter => Reply::Server { id, address: address.into() },
         _ => Reply::Server { id: NodeId(0), address: Vec::new() },
     }

@@ -4,7 +4,7 @@ use super::client::Queued;
 use super::context::Context;
 use super::follower_reads::check_follower_reads;
 use super::{Clients, waits};
-use crate::base::{Entry, Index, Time, Unread};
+use crate::base::{Entry, Index, LogReadError, Time};
 use crate::codec::client::follow::Subscription;
 use crate::codec::client::{Failure, failure};
 use crate::engine::wait::WaitPragma;
@@ -76,7 +76,7 @@ impl Clients {
         &mut self,
         conn: ConnectionId,
         read: &LogRead,
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
         node: &Context<'_>,
     ) {
         self.streams.handle_log_read(conn, read, result, node);

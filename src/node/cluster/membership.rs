@@ -163,7 +163,7 @@ impl Membership {
     }
 
     fn handover_end(&self, consensus: &Consensus) -> HandoverStep {
-        let leader = consensus.leader_place().filter(|(id, _)| *id != self.id);
+        let leader = consensus.leader_and_address().filter(|(id, _)| *id != self.id);
         HandoverStep::Ended { leader: leader.map(|(_, address)| address.to_owned()) }
     }
 

@@ -1,7 +1,7 @@
 //! Routes the events of connections to the clients, and clients' requests about the cluster to their owners.
 
 use super::Core;
-use crate::base::{Entry, Event, Index, PageNo, Term, Time, Unread};
+use crate::base::{Entry, Event, Index, LogReadError, PageNo, Term, Time};
 use crate::codec::client::{Failure, HEARTBEAT_TIMEOUT_MS, Response, failure};
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
@@ -161,7 +161,7 @@ impl Core {
         &mut self,
         conn: ConnectionId,
         read: &LogRead,
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
         now: Time,
     ) {
         self.with_clients(now, |clients, node| clients.handle_log_read(conn, read, result, node));

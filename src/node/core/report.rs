@@ -105,7 +105,7 @@ impl Core {
     }
 
     pub fn leader_address(&self) -> Option<String> {
-        self.consensus.leader_place().map(|(_, address)| address.to_owned())
+        self.consensus.leader_and_address().map(|(_, address)| address.to_owned())
     }
 
     pub fn find_database(&self, name: &[u8]) -> Option<Arc<Database>> {

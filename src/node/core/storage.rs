@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Core;
-use crate::base::{Entry, Event, FileUsage, Index, NodeId, Resource, Term, Time, Unread};
+use crate::base::{Entry, Event, FileUsage, Index, LogReadError, NodeId, Resource, Term, Time};
 use crate::codec::client::{Failure, failure};
 use crate::codec::peer::Message;
 use crate::node::clients::{Clients, Closed};
@@ -54,7 +54,7 @@ impl Core {
     }
 
     /// The entries from `first` on that were requested, or the reason why they could not be read.
-    pub fn handle_entries_read(&mut self, first: Index, result: Result<Vec<Entry>, Unread>, now: Time) {
+    pub fn handle_entries_read(&mut self, first: Index, result: Result<Vec<Entry>, LogReadError>, now: Time) {
         self.consensus.handle_entries_read(first, result);
         self.run_until_idle(now);
     }

@@ -542,7 +542,7 @@ fn a_database_that_was_deleted_is_forgotten_by_every_server_when_nobody_has_it_o
     let mut restored = fresh();
     restored.consensus.bootstrapped_now = false;
     restored.consensus.entries.append(&mut world.stored);
-    let policy = SnapshotPolicy::Given { threshold: 4, trailing: 4, dynamic: false };
+    let policy = SnapshotPolicy::Exact { threshold: 4, trailing: 4, dynamic: false };
     let mut other = World::of(Core::new(config(policy, Duration::from_secs(10)), restored, Time(0)).unwrap());
     other.sync();
     assert_eq!(other.snapshots.len(), 1);
@@ -855,7 +855,7 @@ fn names_that_would_kill_c_nodes_are_refused() {
 
 #[test]
 fn snapshots_follow_the_numbers_that_the_program_gave() {
-    let policy = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
+    let policy = SnapshotPolicy::Exact { threshold: 8, trailing: 16, dynamic: false };
     let mut world = World::with(policy, Duration::from_secs(10));
     world.open(A);
     for _ in 0..20 {
@@ -874,7 +874,7 @@ fn snapshots_follow_the_numbers_that_the_program_gave() {
 #[test]
 fn no_snapshot_begins_in_a_node_that_stops() {
     for was_due in [false, true] {
-        let policy = SnapshotPolicy::Given { threshold: 1, trailing: 1, dynamic: false };
+        let policy = SnapshotPolicy::Exact { threshold: 1, trailing: 1, dynamic: false };
         let mut world = World::with(policy, Duration::from_secs(10));
         world.open(A);
         world.exec(A, "UPDATE t SET a = 1");

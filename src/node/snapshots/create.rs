@@ -272,7 +272,7 @@ impl Snapshotter {
         match result {
             Ok(()) => {
                 consensus.compact(meta, Index(index.0.saturating_sub(trailing).saturating_add(1)));
-                consensus.weigh_snapshot(self.data_bytes);
+                consensus.set_snapshot_size(self.data_bytes);
                 self.schedule.handle_ended(Some((index, term)), now);
                 self.counts.taken += 1;
                 consensus.handle_space_available();

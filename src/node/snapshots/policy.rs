@@ -23,7 +23,7 @@ pub enum SnapshotPolicy {
     /// Neither function was called: snapshots depend on bytes.
     Default,
     /// One of the functions was called: snapshots depend on exact numbers of entries.
-    Given {
+    Exact {
         /// Applied entries between two snapshots.
         threshold: u32,
         /// Entries kept before a snapshot; an upper limit with the dynamic strategy.
@@ -40,10 +40,10 @@ impl SnapshotPolicy {
     #[must_use]
     pub fn relaxed(self, is_exact: bool) -> Self {
         match self {
-            Self::Given { threshold, trailing, dynamic } if !is_exact => {
+            Self::Exact { threshold, trailing, dynamic } if !is_exact => {
                 Self::AtLeast { threshold, trailing, dynamic }
             }
-            Self::Default | Self::Given { .. } | Self::AtLeast { .. } => self,
+            Self::Default | Self::Exact { .. } | Self::AtLeast { .. } => self,
         }
     }
 }
@@ -118,7 +118,7 @@ impl SnapshotSchedule {
         // The log of a database that only grows never reaches the size of the next snapshot.
         let has_log_grown = self.bytes_since >= self.last_bytes.clamp(bytes / 2, bytes);
         match self.policy {
-            SnapshotPolicy::Given { threshold, .. } => entries >= u64::from(threshold),
+            SnapshotPolicy::Exact { threshold, .. } => entries >= u64::from(threshold),
             SnapshotPolicy::AtLeast { threshold, .. } => {
                 entries >= u64::from(threshold) && (bytes <= SMALL_SNAPSHOT_BYTES || has_log_grown)
             }
@@ -133,7 +133,7 @@ impl SnapshotSchedule {
     /// each time its data has doubled. The limit on the log is for a node that never catches up.
     pub fn may_wait(&self, data: DataSize) -> bool {
         let bytes = self.snapshot_bytes(data);
-        let is_exact = matches!(self.policy, SnapshotPolicy::Given { .. });
+        let is_exact = matches!(self.policy, SnapshotPolicy::Exact { .. });
         !is_exact && bytes > SMALL_SNAPSHOT_BYTES && self.bytes_since / 2 < bytes
     }
 
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn given_numbers_rule_exactly() {
-        let given = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
+        let given = SnapshotPolicy::Exact { threshold: 8, trailing: 16, dynamic: false };
         let mut schedule = SnapshotSchedule::new(given, Index(10), Term(1));
         assert!(!schedule.is_due(Index(17), Term(1), size(0)));
         assert!(schedule.is_due(Index(18), Term(1), size(u64::MAX)));
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_threshold_is_exact_for_small_snapshots_and_large_ones_wait_for_half_their_size_in_log() {
-        let given = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
+        let given = SnapshotPolicy::Exact { threshold: 8, trailing: 16, dynamic: false };
         assert_eq!(given.relaxed(true), given);
         let mut schedule = SnapshotSchedule::new(given.relaxed(false), Index(0), Term(1));
         (1..=8).for_each(|index| schedule.handle_applied(Index(index), 4096));
@@ -294,7 +294,7 @@ mod tests {
             schedule.handle_applied(Index(1), log_mib << 20);
             schedule.may_wait(size(data_mib << 20))
         };
-        let exact = SnapshotPolicy::Given { threshold: 8, trailing: 16, dynamic: false };
+        let exact = SnapshotPolicy::Exact { threshold: 8, trailing: 16, dynamic: false };
         for policy in [SnapshotPolicy::Default, exact.relaxed(false)] {
             let sizes = [(16, 16), (40, 79), (40, 80)];
             assert_eq!(sizes.map(|(data, log)| may_wait(policy, data, log)), [false, true, false]);
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_of_a_lower_term_than_the_last_waits() {
-        let given = SnapshotPolicy::Given { threshold: 1, trailing: 4, dynamic: false };
+        let given = SnapshotPolicy::Exact { threshold: 1, trailing: 4, dynamic: false };
         let schedule = SnapshotSchedule::new(given, Index(16), Term(2));
         assert!(!schedule.is_due(Index(17), Term(1), size(0)));
         assert!(schedule.is_due(Index(18), Term(2), size(0)));

@@ -97,9 +97,9 @@ impl Retention {
                 };
                 for_peers.max(fitting(TRAILING, self.keep.bytes.min(at.spare_bytes)))
             }
-            SnapshotPolicy::Given { trailing, dynamic: false, .. }
+            SnapshotPolicy::Exact { trailing, dynamic: false, .. }
             | SnapshotPolicy::AtLeast { trailing, dynamic: false, .. } => trailing.into(),
-            SnapshotPolicy::Given { threshold, trailing, dynamic: true }
+            SnapshotPolicy::Exact { threshold, trailing, dynamic: true }
             | SnapshotPolicy::AtLeast { threshold, trailing, dynamic: true } => {
                 fitting(trailing.into(), at.data_bytes).max(threshold.min(trailing).into())
             }
@@ -142,7 +142,7 @@ mod tests {
     fn the_numbers_of_a_program_replace_the_default() {
         for (dynamic, expected) in [(false, [100, 100, 100]), (true, [4, 9, 100])] {
             for is_exact in [false, true] {
-                let given = SnapshotPolicy::Given { threshold: 4, trailing: 100, dynamic }.relaxed(is_exact);
+                let given = SnapshotPolicy::Exact { threshold: 4, trailing: 100, dynamic }.relaxed(is_exact);
                 let trailing =
                     |data_bytes| retention(given, 0).trailing(Compaction { data_bytes, ..AT }, |_| Some(10));
                 assert_eq!([5, 95, 1 << 30].map(trailing), expected);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn young_entries_stay_too_and_those_from_before_the_start_count_as_young() {
-        let mut kept = retention(SnapshotPolicy::Given { threshold: 4, trailing: 4, dynamic: false }, 640);
+        let mut kept = retention(SnapshotPolicy::Exact { threshold: 4, trailing: 4, dynamic: false }, 640);
         assert_eq!(kept.trailing(Compaction { index: Index(1 << 30), ..AT }, |_| Some(1)), ENTRIES_MAX);
         for second in 40_000..=AT.index.0 {
             kept.handle_applied(Index(second), Time(0).after(Duration::from_secs(second)));

@@ -12,7 +12,7 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::client::{AskError, Budget, Client};
 use crate::base::health::ProblemKind;
-use crate::base::limits::{INQUIRIES_PER_SERVER_MAX, INQUIRY_THREADS_MAX};
+use crate::base::limits::{REQUEST_THREADS_MAX, REQUESTS_PER_SERVER_MAX};
 use crate::base::{NodeId, Role, lock};
 use crate::codec::client::report::{Report, item};
 use crate::codec::client::verify::{TaskState, VerifyRequest};
@@ -65,7 +65,7 @@ impl InFlight {
     /// Counts one more request to the address. False when there are too many.
     fn begin(&mut self, address: &str) -> bool {
         let times = self.0.entry(address.to_owned()).or_default();
-        let may = *times < INQUIRIES_PER_SERVER_MAX;
+        let may = *times < REQUESTS_PER_SERVER_MAX;
         *times += usize::from(may);
         may
     }
@@ -159,7 +159,7 @@ impl DescribeClient {
         let mut expected = queue.len();
         let queue = Queue::new(Mutex::new(queue));
         let (report, reports) = unbounded();
-        for _ in 0..expected.min(INQUIRY_THREADS_MAX) {
+        for _ in 0..expected.min(REQUEST_THREADS_MAX) {
             if let Err(error) = self.describe_queued(&queue, &report, &budget) {
                 log::warn!("no thread for requests to other nodes: {error}");
             }

@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crossbeam_channel::{Sender, unbounded};
 
 use super::{EventLoop, Message};
-use crate::base::{Time, Unread};
+use crate::base::{LogReadError, Time};
 use crate::engine::ConnectionId;
 use crate::node::effect::LogRead;
 use crate::runtime::os::{clock, threads};
@@ -33,7 +33,7 @@ impl EventLoop {
             Ok(())
         });
         if let Err(text) = sent {
-            self.core.handle_log_read(conn, &read, Err(Unread { text, passes: true }), now);
+            self.core.handle_log_read(conn, &read, Err(LogReadError { text, is_transient: true }), now);
         }
     }
 

@@ -10,7 +10,7 @@ use crossbeam_channel::{Sender, unbounded};
 
 use super::{EventLoop, Message};
 use crate::base::limits::SNAPSHOT_TIMEOUT;
-use crate::base::{Event, Index, NodeId, Term, Time, Unread};
+use crate::base::{Event, Index, LogReadError, NodeId, Term, Time};
 use crate::codec::peer::InstallSnapshot;
 use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::{Database, Version};
@@ -161,7 +161,7 @@ impl EventLoop {
         let mut read = self.entry_reader();
         if let Err(error) = self.transfers.spare.run("dqlite-entries", move || read((first, last))) {
             let text = format!("no thread to read them: {error}");
-            self.core.handle_entries_read(first, Err(Unread { text, passes: true }), now);
+            self.core.handle_entries_read(first, Err(LogReadError { text, is_transient: true }), now);
         }
     }
 

@@ -27,7 +27,7 @@ impl OpenDatabase {
     pub(super) fn new(database: Arc<Database>, process: Option<Arc<PinState>>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(WriterId::FIRST_LOCAL.0);
         Self {
-            pinned: database.note_pins_of(WriterId(NEXT.fetch_add(1, Ordering::Relaxed))),
+            pinned: database.register_pin(WriterId(NEXT.fetch_add(1, Ordering::Relaxed))),
             database,
             process: process.map(|state| (state, None)),
         }
@@ -64,7 +64,7 @@ impl OpenDatabase {
 
 impl Drop for OpenDatabase {
     fn drop(&mut self) {
-        self.database.forget_pins_of(&self.pinned);
+        self.database.unregister_pin(&self.pinned);
     }
 }
 

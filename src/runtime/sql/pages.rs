@@ -47,7 +47,7 @@ impl SqlConn {
         let file = self.pages.get_or_insert_with(|| ClientFile::new(Arc::clone(database), who));
         let outcome = match request {
             PagesRequest::Begin { access, known, images_max, deltas, .. } => {
-                let hidden = access == Access::Write { shows_no_row: true };
+                let hidden = access == Access::Write { provisional: true };
                 match begin(file, access) {
                     // The client accepts a version that may be lost: the reply need not wait.
                     // But it compiles statements for the committed schema, and cannot run them on another one.
@@ -62,7 +62,7 @@ impl SqlConn {
                 begun(file, known, images_max, deltas).inspect_err(|_| file.end())
             }
             PagesRequest::Load(load) => {
-                let writes = Access::Write { shows_no_row: false };
+                let writes = Access::Write { provisional: false };
                 if let Err(error) = begin(file, if load.file.is_some() { writes } else { Access::Read }) {
                     return without_lock(error, PagesRequest::Load(load));
                 }

@@ -145,7 +145,7 @@ impl SqlConn {
     }
 
     fn is_boundary(&self, id: StmtId) -> bool {
-        self.conn.boundary(id).is_some() || self.conn.goes_back(id)
+        self.conn.boundary(id).is_some() || self.conn.rolls_back_to_savepoint(id)
     }
 
     /// Moves the transaction to the newest version if it is overtaken, the write lock is free for it, and its reads

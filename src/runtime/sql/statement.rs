@@ -151,7 +151,7 @@ impl SqlConn {
         } else {
             self.conn.step(id)
         };
-        if outcome.is_ok() && self.conn.goes_back(id) {
+        if outcome.is_ok() && self.conn.rolls_back_to_savepoint(id) {
             self.control.forget_deletion();
         }
         let changes_schema = self.conn.changes_schema(id) && self.conn.in_transaction();

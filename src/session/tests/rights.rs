@@ -98,8 +98,8 @@ fn a_read_only_client_reads_pages_and_writes_none() {
         deltas: false,
     };
     for request in [
-        begin(pages::Access::Write { shows_no_row: false }),
-        begin(pages::Access::Write { shows_no_row: true }),
+        begin(pages::Access::Write { provisional: false }),
+        begin(pages::Access::Write { provisional: true }),
         begin(pages::Access::Upgrade),
         PagesRequest::Commit {
             id: [1; 16],

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::{Batches, CHUNK_BYTES, read_stable};
 use crate::base::crc::checksum;
-use crate::base::{Entry, Index, Unread};
+use crate::base::{Entry, Index, LogReadError};
 use crate::disk::Disk;
 use crate::format::segment::BatchHead;
 
@@ -50,7 +50,7 @@ impl PartReader {
         disk: &mut D,
         index: Index,
         bytes: Range<usize>,
-    ) -> Result<Vec<Entry>, Unread> {
+    ) -> Result<Vec<Entry>, LogReadError> {
         read_stable(disk, (index, index), Some(EntryPart { bytes, reader: self }))
     }
 

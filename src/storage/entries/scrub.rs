@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Found, Segments, TRIES};
-use crate::base::{Index, Unread};
+use crate::base::{Index, LogReadError};
 use crate::disk::Disk;
 use crate::storage::snapshots::complete_snapshots;
 
@@ -17,7 +17,7 @@ pub fn scrub_log<D: Disk>(
     oldest: Index,
     snapshot: Index,
     durable: Index,
-) -> Result<Vec<String>, Unread> {
+) -> Result<Vec<String>, LogReadError> {
     // Closed segments never change, so each is read once.
     let mut read = BTreeMap::new();
     for _ in 0..TRIES {
@@ -57,7 +57,10 @@ pub fn scrub_log<D: Disk>(
             return Ok(damage);
         }
     }
-    Err(Unread { text: format!("the segments changed {TRIES} times while they were read"), passes: true })
+    Err(LogReadError {
+        text: format!("the segments changed {TRIES} times while they were read"),
+        is_transient: true,
+    })
 }
 
 /// The first damage in consecutive segments that must have the entries from `next` to `last`.
@@ -65,7 +68,7 @@ fn check_segments<'a, D: Disk>(
     disk: &mut D,
     names: impl IntoIterator<Item = &'a String>,
     (mut next, last): (Index, Index),
-) -> Result<Option<String>, Unread> {
+) -> Result<Option<String>, LogReadError> {
     // This reader wants no entry, so it only verifies all batches.
     let mut reader = Found { entries: Vec::new(), next: Index(u64::MAX), last: Index(u64::MAX), part: None };
     for name in names {
@@ -77,7 +80,7 @@ fn check_segments<'a, D: Disk>(
                 return Ok(Some(format!("log segment {name} is damaged at entry {at}")));
             }
             Ok((after, _)) => after,
-            Err(unread) if unread.passes => return Err(unread),
+            Err(unread) if unread.is_transient => return Err(unread),
             Err(unread) => return Ok(Some(format!("the log cannot be read: {}", unread.text))),
         };
     }

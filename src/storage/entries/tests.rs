@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::super::writer::tests::prepare;
 use super::super::{DirectoryWriter, WriterConfig, WriterState};
 use super::{PartReader, read_entries};
-use crate::base::{Entry, EntryKind, Index, Payload, Prng, Term, Unread};
+use crate::base::{Entry, EntryKind, Index, LogReadError, Payload, Prng, Term};
 use crate::disk::{Disk, SimulatedDisk};
 
 fn writer(disk: &SimulatedDisk) -> DirectoryWriter<SimulatedDisk> {
@@ -24,7 +24,7 @@ fn entries(first: u64, last: u64, term: u64) -> Vec<Entry> {
     (first..=last).map(|index| entry(index, term)).collect()
 }
 
-fn read(disk: &SimulatedDisk, first: u64, last: u64) -> Result<Vec<Entry>, Unread> {
+fn read(disk: &SimulatedDisk, first: u64, last: u64) -> Result<Vec<Entry>, LogReadError> {
     read_entries(&mut disk.clone(), Index(first), Index(last))
 }
 

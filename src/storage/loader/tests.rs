@@ -234,7 +234,7 @@ fn of_a_long_log_the_end_is_in_memory_and_the_lengths_of_all() {
         disk.put(&name, &bytes);
     }
     let loaded = start(&mut disk, 2).unwrap();
-    let here: Vec<bool> = loaded.entries.iter().map(|entry| entry.payload.is_here()).collect();
+    let here: Vec<bool> = loaded.entries.iter().map(|entry| entry.payload.is_in_memory()).collect();
     assert_eq!(here, [true, false, false, false, true, true], "configurations stay");
     assert!(loaded.entries[1..].iter().all(|entry| entry.payload.len() == 6 << 20));
 }
@@ -255,7 +255,7 @@ fn of_segments_that_overlap_only_those_stay_in_memory() {
         disk.put(&closed_name(Index(first), Index(last)), &bytes);
     }
     let loaded = start(&mut disk, 2).unwrap();
-    let here = loaded.entries.iter().filter(|entry| entry.payload.is_here()).map(|entry| entry.index.0);
+    let here = loaded.entries.iter().filter(|entry| entry.payload.is_in_memory()).map(|entry| entry.index.0);
     assert_eq!(here.collect::<Vec<_>>(), [1, 4, 5, 7, 8]);
     assert_eq!(disk.content(&closed_name(Index(4), Index(4))), None);
 }

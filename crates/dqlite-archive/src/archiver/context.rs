@@ -10,7 +10,7 @@ use dqlite_formats::protocol::archived::{ArchiveHealth, Archived, Branch};
 use dqlite_formats::protocol::report::Report;
 use dqlite_wire::follow::{FollowError, FollowEvent, Position};
 
-use super::{ArchiverOptions, Host};
+use super::{ArchiverOptions, RunsIn};
 use crate::Store;
 use crate::decisions::RETRY;
 use crate::decisions::health::{Activity, ArchiverHealth, HealthConfig, Notice, Phase};
@@ -100,7 +100,7 @@ pub struct Context {
     pub store: Arc<dyn Store>,
     pub world: Box<dyn Environment>,
     pub options: ArchiverOptions,
-    pub host: Host,
+    pub host: RunsIn,
     /// A random number that identifies this archiver.
     pub writer: u64,
     state: Mutex<State>,
@@ -113,7 +113,7 @@ impl Context {
         store: Arc<dyn Store>,
         world: Box<dyn Environment>,
         options: ArchiverOptions,
-        (host, name): (Host, String),
+        (host, name): (RunsIn, String),
         writer: u64,
     ) -> Self {
         let location = options.location.clone();
@@ -148,7 +148,7 @@ impl Context {
     }
 
     pub fn leads(&self) -> bool {
-        matches!(self.host, Host::Node(id) if self.world.leader() == Some(id))
+        matches!(self.host, RunsIn::Node(id) if self.world.leader() == Some(id))
     }
 
     /// Runs `call` on the health state machine, then logs the notices that it has produced.
@@ -198,7 +198,7 @@ impl Context {
             Err(error) => error,
         };
         let is_refused = !matches!(error, FollowError::Unavailable(_));
-        let is_misdirected = is_refused && self.host == Host::Command && !self.state().has_followed;
+        let is_misdirected = is_refused && self.host == RunsIn::Command && !self.state().has_followed;
         if is_misdirected || self.is_out_of_time() {
             return Err(ArchiverFault::Cluster(error));
         }
@@ -340,7 +340,7 @@ impl Context {
         match self.health(|it| it.loss()) {
             Some(_) if self.is_finished_at(0) => Ok(()),
             // Scripts empty a location and archive to it again, and rely on the exit status 0.
-            Some(reason) if self.host == Host::Command => {
+            Some(reason) if self.host == RunsIn::Command => {
                 self.warn(format_args!("the last commits may not be in the archive yet: {reason}"));
                 Ok(())
             }

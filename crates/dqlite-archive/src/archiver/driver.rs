@@ -11,7 +11,7 @@ use super::context::{Context, history_of};
 use super::reader::{Reader, ReaderStep, SourceCheck};
 use super::session::{SessionEnd, WriterSession};
 use super::stand_by::{self, StandBy};
-use super::{Host, ancestry, upkeep};
+use super::{RunsIn, ancestry, upkeep};
 use crate::decisions::health::{Activity, Phase};
 use crate::decisions::resume::{ArchiverFault, Divergence, Reaction};
 use crate::decisions::{POLL, RETRY};
@@ -115,7 +115,7 @@ impl Driver {
 
     fn react(&mut self, fault: ArchiverFault) -> DriverStep {
         let context = &self.context;
-        match fault.reaction(context.host == Host::Command, context.is_finishing()) {
+        match fault.reaction(context.host == RunsIn::Command, context.is_finishing()) {
             _ if context.is_out_of_time() && context.is_all_stored() => self.finished(),
             _ if context.is_out_of_time() => DriverStep::End(Err(fault)),
             Reaction::StandBy => {

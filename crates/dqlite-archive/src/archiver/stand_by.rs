@@ -7,7 +7,7 @@ use std::time::Duration;
 use dqlite_formats::protocol::archived::{ArchiveHealth, ArchiveSummary, Branch};
 use dqlite_wire::follow::{CopyReason, FollowEvent};
 
-use super::Host;
+use super::RunsIn;
 use super::context::Context;
 use crate::decisions::POLL;
 use crate::decisions::failover::{Failover, FailoverStep, active_writer};
@@ -23,8 +23,8 @@ pub fn starts_at_once(context: &Context) -> bool {
             && active_writer(archive, context.writer).is_some_and(|(it, _)| it.upload == 0)
     };
     match context.host {
-        Host::Node(_) => context.leads(),
-        Host::Command => !context.world.report().unwrap_or_default().archives().iter().any(is_copied),
+        RunsIn::Node(_) => context.leads(),
+        RunsIn::Command => !context.world.report().unwrap_or_default().archives().iter().any(is_copied),
     }
 }
 

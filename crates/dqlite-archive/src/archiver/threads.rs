@@ -15,7 +15,7 @@ use super::live::Live;
 use super::pipeline::Pipeline;
 use super::reader::SourceCheck;
 use super::session::{SessionEnd, StoreStep, WriterSession};
-use super::{ArchiverOptions, Host, report};
+use super::{ArchiverOptions, RunsIn, report};
 use crate::decisions::RETRY;
 use crate::decisions::resume::ArchiverFault;
 use crate::{Notice, Store};
@@ -32,13 +32,13 @@ impl Archiver {
         store: Arc<dyn Store>,
         cluster: Cluster,
         options: ArchiverOptions,
-        host: Host,
+        host: RunsIn,
         log: fn(Notice),
     ) -> io::Result<Self> {
         let writer = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let name = match host {
-            Host::Node(_) => format!("node {}", cluster.servers().concat()),
-            Host::Command => format!("archiver process {}", std::process::id()),
+            RunsIn::Node(_) => format!("node {}", cluster.servers().concat()),
+            RunsIn::Command => format!("archiver process {}", std::process::id()),
         };
         let world = Box::new(Live::new(cluster.clone(), &options, log));
         let context = Arc::new(Context::new(store, world, options, (host, name), writer));

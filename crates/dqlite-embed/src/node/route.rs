@@ -19,7 +19,7 @@ use crate::settings::addresses::NO_ADDRESS;
 pub fn register() -> Result<(), String> {
     dqlite_vfs_core::record_sockets_with(|socket| crate::connect::sockets::record(socket));
     dqlite_vfs_core::set_page_checksum(dqlite::admin::page_checksum);
-    dqlite_vfs_core::register_linked(dqlite_vfs_core::Host {
+    dqlite_vfs_core::register_linked(dqlite_vfs_core::Embedder {
         cluster_of: |directory| Ok(Route::to(directory).cluster()),
         replica_of: fork::node_of,
         print: |text| log::warn(text),

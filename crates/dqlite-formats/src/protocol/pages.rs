@@ -69,7 +69,7 @@ impl fmt::Display for PageNo {
 }
 
 const WRITES: u64 = 1;
-const SHOWS_NO_ROW: u64 = 2;
+const PROVISIONAL: u64 = 2;
 const UPGRADES: u64 = 4;
 
 /// How a transaction begins.
@@ -80,7 +80,7 @@ pub enum Access {
     /// It takes the write lock and starts from the newest version.
     Write {
         /// The version may be uncommitted: the client relies on it only after the response to its commit or end.
-        shows_no_row: bool,
+        provisional: bool,
     },
     /// The reader of the current version wants to write. It fails with 517 if that is not the newest version.
     Upgrade,
@@ -91,15 +91,15 @@ impl Access {
     pub fn flags(self) -> u64 {
         match self {
             Self::Read => 0,
-            Self::Write { shows_no_row: false } => WRITES,
-            Self::Write { shows_no_row: true } => WRITES | SHOWS_NO_ROW,
+            Self::Write { provisional: false } => WRITES,
+            Self::Write { provisional: true } => WRITES | PROVISIONAL,
             Self::Upgrade => UPGRADES,
         }
     }
 
     /// The access with these flags, if there is one.
     pub fn from_flags(flags: u64) -> Option<Self> {
-        [Self::Read, Self::Write { shows_no_row: false }, Self::Write { shows_no_row: true }, Self::Upgrade]
+        [Self::Read, Self::Write { provisional: false }, Self::Write { provisional: true }, Self::Upgrade]
             .into_iter()
             .find(|access| access.flags() == flags)
     }

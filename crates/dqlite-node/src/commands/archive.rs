@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{ArgAction, Args};
-use dqlite_archive::{Archiver, ArchiverOptions, Host, Lineage, forget_archive};
+use dqlite_archive::{Archiver, ArchiverOptions, Lineage, RunsIn, forget_archive};
 use dqlite_formats::protocol::report::item;
 use dqlite_formats::settings::Unit;
 use dqlite_wire::Cluster;
@@ -94,7 +94,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         let _context = runtime.enter();
         [signal(Signal::TERM)?, signal(Signal::INT)?]
     };
-    let archiver = Archiver::start(store, cluster.clone(), archiving, Host::Command, write_log)?;
+    let archiver = Archiver::start(store, cluster.clone(), archiving, RunsIn::Command, write_log)?;
     // Only the wait is asynchronous: an S3 store has its own runtime, which must not be dropped inside another runtime.
     runtime.block_on(async {
         loop {

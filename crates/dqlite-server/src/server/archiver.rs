@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use dqlite_archive::{Archiver, ArchiverOptions, Host, Lineage, Store, forget_archive};
+use dqlite_archive::{Archiver, ArchiverOptions, Lineage, RunsIn, Store, forget_archive};
 use dqlite_formats::settings::{
     ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT, RESTORE_IDENTITY,
 };
@@ -145,7 +145,7 @@ impl ArchivePlan {
             ..self.options.clone()
         };
         let archiver =
-            Archiver::start(Arc::clone(&self.store), own, options, Host::Node(id), archive::write_log)?;
+            Archiver::start(Arc::clone(&self.store), own, options, RunsIn::Node(id), archive::write_log)?;
         Ok(HostedArchiver { archiver, destination: self.destination.clone() })
     }
 }

@@ -9,7 +9,7 @@ use anyhow::bail;
 use dqlite_wire::{Cluster, Connection, Connector, Error, NodeView, Server, Socket, Stream, with_port};
 
 use super::network::{Network, connect_tcp};
-use super::{Host, Plan, replacement};
+use super::{Plan, Process, replacement};
 use crate::connect::catching_up;
 use crate::messages::log;
 use crate::refusal::Refusal;
@@ -25,7 +25,7 @@ const REACH_TIMEOUT: Duration = Duration::from_millis(600);
 const CATCH_UP_POLL: Duration = Duration::from_secs(1);
 
 /// Checks, before anything is changed, that the node can join: the cluster has a leader, and the address is free.
-pub fn check_join(plan: &Plan, host: &dyn Host) -> anyhow::Result<()> {
+pub fn check_join(plan: &Plan, host: &dyn Process) -> anyhow::Result<()> {
     let end = Instant::now() + LEADER_TIMEOUT;
     loop {
         // Always make one attempt after the deadline: an earlier one may have used up the time on a dead leader while a
@@ -63,7 +63,7 @@ fn may_be_starting(error: &Error) -> bool {
 }
 
 /// Waits while another node is catching up, since no member is added meanwhile. Returns whether there was one.
-pub fn wait_for_catch_up(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
+pub fn wait_for_catch_up(plan: &Plan, host: &dyn Process) -> anyhow::Result<bool> {
     let cluster = plan.cluster_to_join();
     let busy = || {
         let mut leader = cluster.find_leader(LEADER_TIMEOUT).ok()?.connection;

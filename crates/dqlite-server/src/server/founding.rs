@@ -13,7 +13,7 @@ use dqlite_archive::{Target, ownership};
 use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
 use dqlite_formats::settings::RESTORE_IDENTITY;
 
-use super::{Host, Plan, Start, restore_source};
+use super::{Plan, Process, Start, restore_source};
 use crate::archive::{Location, optional};
 use crate::directory::restoration::Restoration;
 use crate::directory::{self, Content};
@@ -29,7 +29,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from
 pub const NOT_RESTORED: &str = "the archive is not restored yet: see the log";
 
 /// Founds a cluster without peers, however long that takes.
-pub fn found(plan: &Plan, values: &SettingValues, host: &dyn Host) -> anyhow::Result<Start> {
+pub fn found(plan: &Plan, values: &SettingValues, host: &dyn Process) -> anyhow::Result<Start> {
     let mut founding = Founding::new(plan);
     while !founding.is_ready() {
         host.pause(founding.prepare(plan, values), NOT_RESTORED)?;

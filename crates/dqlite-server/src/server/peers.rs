@@ -22,7 +22,7 @@ use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::{Founding, NOT_RESTORED};
 use super::replacement::{Leader, Replacement};
-use super::{Host, Plan, Start};
+use super::{Plan, Process, Start};
 use crate::messages::log;
 use crate::refusal::{Refusal, Wait};
 use crate::settings::addresses::canonical;
@@ -46,7 +46,7 @@ pub fn wait(
     plan: &Plan,
     values: &SettingValues,
     listener: &TcpListener,
-    host: &dyn Host,
+    host: &dyn Process,
 ) -> anyhow::Result<Start> {
     let token = format!("{:016x}", RandomState::new().hash_one(std::process::id()));
     let mut survey = Survey::new(&plan.address, &plan.settings.peers, token);

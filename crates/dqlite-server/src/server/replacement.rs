@@ -11,7 +11,7 @@ use dqlite_formats::settings::FORGET_AFTER;
 use dqlite_wire::{Connection, Error, Role, Server};
 
 use super::cluster::LEADER_TIMEOUT;
-use super::{Host, Plan};
+use super::{Plan, Process};
 use crate::messages::log;
 use crate::refusal::Wait;
 use crate::settings::addresses::canonical;
@@ -105,7 +105,7 @@ impl Replacement {
 
 /// For a node with `--join`: waits until its address is free, and removes a member there that stays silent. Returns
 /// false if that member must not be removed.
-pub fn replace_silent_member(plan: &Plan, host: &dyn Host) -> anyhow::Result<bool> {
+pub fn replace_silent_member(plan: &Plan, host: &dyn Process) -> anyhow::Result<bool> {
     let limit = Duration::from_secs(plan.settings.options.number(&FORGET_AFTER));
     let cluster = plan.cluster_to_join();
     let address = &plan.address;

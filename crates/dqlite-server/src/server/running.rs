@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use super::archiver::HostedArchiver;
 use super::network::accept;
 use super::peers::PeerWatch;
-use super::{FirstStart, Host, LibrarySocket, Network, Plan, Start, cluster, stopping};
+use super::{FirstStart, LibrarySocket, Network, Plan, Process, Start, cluster, stopping};
 use crate::directory::{Member, REMOVED, Removed};
 use crate::files;
 use crate::messages::log;
@@ -68,7 +68,7 @@ pub fn run(
     mut plan: Plan,
     values: &SettingValues,
     listener: Option<TcpListener>,
-    host: &dyn Host,
+    host: &dyn Process,
     confirm: &mut dyn FnMut(&Plan) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     adopt_targets(&mut plan);
@@ -238,7 +238,7 @@ fn serve(
     plan: &Plan,
     network: &Arc<Network>,
     server: &mut ManagedServer,
-    host: &dyn Host,
+    host: &dyn Process,
     mut kept: bool,
 ) -> anyhow::Result<()> {
     let mut expiry = ExpiryWatch::default();
@@ -287,7 +287,7 @@ fn end(
     archiver: Option<HostedArchiver>,
     network: &Arc<Network>,
     runtime: &Runtime,
-    host: &dyn Host,
+    host: &dyn Process,
     hand_over: bool,
 ) {
     let gate = server.write_gate();

@@ -16,7 +16,7 @@ use self::facts::{Answers, Caller, Facts, Stage};
 use super::identity::{self, ask_all, read_view};
 use super::running::{self, NotStarted};
 use super::{
-    Host, LOCAL_TIMEOUT, Options, Plan, Start, cluster, embedded, extensions, founding, names, peers,
+    LOCAL_TIMEOUT, Options, Plan, Process, Start, cluster, embedded, extensions, founding, names, peers,
     restore_source,
 };
 use crate::connect::local;
@@ -57,7 +57,7 @@ pub struct Attempt {
 }
 
 /// Returns when the node has stopped. An error means that it has not started.
-pub fn run(options: &Options, host: &dyn Host) -> anyhow::Result<()> {
+pub fn run(options: &Options, host: &dyn Process) -> anyhow::Result<()> {
     let caller = if options.is_embedded {
         Caller::Embedded
     } else {
@@ -103,7 +103,7 @@ impl Attempt {
     }
 
     /// An attempt that `is_repeated` leaves out the preparations and warnings of the first.
-    fn run(mut self, host: &dyn Host, is_repeated: bool) -> anyhow::Result<Outcome> {
+    fn run(mut self, host: &dyn Process, is_repeated: bool) -> anyhow::Result<Outcome> {
         let mut values = self.plan.settings.options.apply().classify(ErrorKind::InvalidOption)?;
         if self.plan.is_embedded {
             // The program's own connections need it.
@@ -177,7 +177,7 @@ impl Attempt {
         way: Way,
         values: &SettingValues,
         listener: Option<TcpListener>,
-        host: &dyn Host,
+        host: &dyn Process,
     ) -> anyhow::Result<Outcome> {
         let Self { mut facts, mut plan } = self;
         debug_assert!(

@@ -252,7 +252,7 @@ fn what_a_write_without_a_change_found_is_true_or_the_write_fails() {
             _ => PLAN,
         });
         let mut session = LeaderSession::open(&target).unwrap();
-        session.begin(Access::Write { shows_no_row: true }, Duration::ZERO).unwrap();
+        session.begin(Access::Write { provisional: true }, Duration::ZERO).unwrap();
         assert_eq!(session.end().is_ok(), is_true, "{}", session.last_error);
         assert_eq!(lost.load(Ordering::Relaxed), 1);
     }
@@ -280,7 +280,7 @@ fn a_forked_process_sends_nothing_on_the_connection_of_its_parent() {
 fn a_transaction_that_each_leader_is_lost_with_is_not_offered_for_ever() {
     let (target, commits) = leader(|_| PLAN);
     let mut session = LeaderSession::open(&target).unwrap();
-    session.begin(Access::Write { shows_no_row: false }, Duration::ZERO).unwrap();
+    session.begin(Access::Write { provisional: false }, Duration::ZERO).unwrap();
     let page: Box<[u8]> = vec![7; 4096].into();
     let error = session.commit(1, BTreeMap::from([(1, page)]), false).unwrap_err();
     assert!(error.text.starts_with("not committed"), "{error:?}");
@@ -297,7 +297,7 @@ fn a_transaction_that_a_leader_refuses_since_it_hands_over_is_offered_to_the_nex
             ..PLAN
         });
         let mut session = LeaderSession::open(&target).unwrap();
-        session.begin(Access::Write { shows_no_row: false }, Duration::ZERO).unwrap();
+        session.begin(Access::Write { provisional: false }, Duration::ZERO).unwrap();
         session.commit(1, BTreeMap::from([(1, vec![7; 4096].into())]), false).unwrap();
         assert_eq!((session.counts.connects, session.counts.commits), (2, 1));
     }
@@ -342,7 +342,7 @@ fn a_commit_is_called_in_doubt_where_nobody_can_tell_its_outcome() {
         let (target, _) = leader(|number| Plan { serves: number == 0, ..PLAN });
         let mut session = LeaderSession::open(&target).unwrap();
         session.target.directory = directory;
-        session.begin(Access::Write { shows_no_row: false }, Duration::ZERO).unwrap();
+        session.begin(Access::Write { provisional: false }, Duration::ZERO).unwrap();
         let error = session.commit(1, BTreeMap::from([(1, vec![7; 4096].into())]), false).unwrap_err();
         assert!(error.text.starts_with("commit in doubt"), "{error:?}");
         assert_eq!(error.code, code);
@@ -359,7 +359,7 @@ fn the_age_of_a_version_counts_from_the_question() {
     });
     let mut session = LeaderSession::open(&target).unwrap();
     assert!(session.current.validated_at().unwrap() <= *heard.lock().unwrap());
-    session.begin(Access::Write { shows_no_row: false }, Duration::ZERO).unwrap();
+    session.begin(Access::Write { provisional: false }, Duration::ZERO).unwrap();
     session.commit(1, BTreeMap::from([(1, vec![7; 4096].into())]), false).unwrap();
     // Another test may have committed meanwhile.
     assert!(session.current.validated_at().is_none_or(|at| at <= *heard.lock().unwrap()));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::disk::{Completion, Disk, Job, Machine, Packet, content};
 use super::machines::Transition;
-use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Term, Time, Unread};
+use crate::base::{Entry, EntryKind, Index, LogReadError, NodeId, Payload, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::{InstallSnapshot, Message};
 use crate::consensus::membership::Placed;
@@ -350,7 +350,7 @@ impl Ours {
         &self,
         first: Index,
         last: Index,
-    ) -> Result<Vec<Entry>, Unread> {
+    ) -> Result<Vec<Entry>, LogReadError> {
         let within = |it: &&Entry| it.index >= first && it.index <= last;
         let found: Vec<Entry> = self.disk.stored.entries.iter().filter(within).cloned().collect();
         match found.len() as u64 == last.0 + 1 - first.0 {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::{compacted, not_leader, too_old};
-use crate::base::{Entry, Index, Payload, Unread};
+use crate::base::{Entry, Index, LogReadError, Payload};
 use crate::codec::client::Failure;
 use crate::codec::command::shared_frames;
 use crate::engine::ConnectionId;
@@ -72,7 +72,7 @@ pub(super) struct LogReader {
     held: VecDeque<EntryBytes>,
     reading: Option<LogRead>,
     /// The last failure, and how many reads in a row have failed.
-    failed: Option<(Unread, u32)>,
+    failed: Option<(LogReadError, u32)>,
 }
 
 impl LogReader {
@@ -118,9 +118,9 @@ impl LogReader {
         let Wanted { index, bytes, read_to } = wanted;
         let length = |index| node.consensus.entry_shape(index).map(|(_, length)| length);
         let first_length = length(index).ok_or_else(|| compacted(index, node))?;
-        if let Some((Unread { text, passes }, TRIES..)) = &self.failed {
+        if let Some((LogReadError { text, is_transient }, TRIES..)) = &self.failed {
             let reason = format!("entry {index} cannot be read: {text}");
-            return Err(if *passes { not_leader(&reason) } else { too_old(&reason) });
+            return Err(if *is_transient { not_leader(&reason) } else { too_old(&reason) });
         }
         let read = if first_length > CHUNK_BYTES {
             LogRead::Part { index, bytes: bytes.start..read_to.min(first_length) }
@@ -138,7 +138,12 @@ impl LogReader {
         Ok(())
     }
 
-    pub fn handle_read(&mut self, read: &LogRead, result: Result<Vec<Entry>, Unread>, node: &Context<'_>) {
+    pub fn handle_read(
+        &mut self,
+        read: &LogRead,
+        result: Result<Vec<Entry>, LogReadError>,
+        node: &Context<'_>,
+    ) {
         if self.reading.take_if(|reading| *reading == *read).is_none() {
             return;
         }

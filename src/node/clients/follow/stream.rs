@@ -8,7 +8,7 @@ use super::entry::{Loaded, OutgoingEntry, fingerprint};
 use super::log_reader::LogReader;
 use super::times::CommitTimes;
 use super::{check_current, check_history, check_position, compacted, other_history, own_history};
-use crate::base::{Entry, Index, PageNo, Time, Unread};
+use crate::base::{Entry, Index, LogReadError, PageNo, Time};
 use crate::codec::client::follow::{HEARTBEAT_MS, Record, Subscription};
 use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
@@ -127,7 +127,7 @@ impl Stream {
     pub fn handle_log_read(
         &mut self,
         read: &LogRead,
-        result: Result<Vec<Entry>, Unread>,
+        result: Result<Vec<Entry>, LogReadError>,
         node: &Context<'_>,
     ) {
         self.log.handle_read(read, result, node);

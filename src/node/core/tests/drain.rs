@@ -27,7 +27,7 @@ impl World {
     fn open_transaction_of_program(&mut self) {
         self.open(A);
         self.open(B);
-        self.ask_to_begin(A, Access::Write { shows_no_row: true });
+        self.ask_to_begin(A, Access::Write { provisional: true });
         self.confirm_reads();
         let database = &self.databases[&A];
         database.reserve(WriterId(A.0), &database.pin(View::Head)).unwrap();
@@ -88,7 +88,7 @@ impl World {
 #[test]
 fn a_transfer_begins_when_the_open_transaction_has_ended_and_new_writers_wait_until_it_has_failed() {
     let mut world = World::draining();
-    world.ask_to_begin(B, Access::Write { shows_no_row: false });
+    world.ask_to_begin(B, Access::Write { provisional: false });
     world.step();
     assert!(!world.transfers() && world.jobs.is_empty());
     world.program_reads(false);
@@ -135,7 +135,7 @@ fn a_former_leader_tells_why_it_has_transferred() {
 fn a_queued_request_that_is_cancelled_fails_at_once_and_never_runs() {
     let mut world = World::draining();
     let admin = ConnectionId(9);
-    world.ask_to_begin(B, Access::Write { shows_no_row: false });
+    world.ask_to_begin(B, Access::Write { provisional: false });
     world.connect(admin);
     world.send(admin, &Request::Client { id: extension::ASK });
     world.take(admin, usize::MAX);
@@ -223,7 +223,7 @@ fn clients_that_send_sql_are_not_held_up() {
 #[test]
 fn all_who_wait_are_answered_when_the_leadership_is_lost_meanwhile() {
     let mut world = World::draining();
-    world.ask_to_begin(B, Access::Write { shows_no_row: false });
+    world.ask_to_begin(B, Access::Write { provisional: false });
     let other = ConnectionId(9);
     world.connect(other);
     world.send(other, &Request::Add { id: NodeId(3), address: b"c" });
@@ -235,7 +235,7 @@ fn all_who_wait_are_answered_when_the_leadership_is_lost_meanwhile() {
 
 #[test]
 fn after_a_failover_only_new_writes_of_programs_wait() {
-    const WRITE: Access = Access::Write { shows_no_row: false };
+    const WRITE: Access = Access::Write { provisional: false };
     for (loss, quiet_steps, steps) in [
         (LeaderLoss::Handover, 0, 0),
         (LeaderLoss::Closed, 9, 5),

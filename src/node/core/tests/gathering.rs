@@ -5,7 +5,7 @@ use crate::codec::client::pages::{Access, PagesRequest};
 use crate::engine::proposer::DELAY_MAX;
 use crate::node::clients::pages::PagesAccess;
 
-const AUTOCOMMIT: Access = Access::Write { shows_no_row: true };
+const AUTOCOMMIT: Access = Access::Write { provisional: true };
 
 /// So many programs have asked for the write lock, and the first one has it.
 fn world_with_programs(count: u64, access: Access, deltas: bool) -> World {
@@ -70,7 +70,7 @@ fn a_commit_does_not_wait_long_for_a_slow_program() {
 
 #[test]
 fn a_commit_waits_neither_without_a_queue_nor_for_an_explicit_transaction_or_an_earlier_release() {
-    let explicit = Access::Write { shows_no_row: false };
+    let explicit = Access::Write { provisional: false };
     for (count, access, deltas) in
         [(1, AUTOCOMMIT, true), (2, AUTOCOMMIT, true), (8, explicit, true), (8, AUTOCOMMIT, false)]
     {

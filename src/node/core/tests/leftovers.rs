@@ -67,7 +67,7 @@ fn a_transaction_that_an_earlier_leader_did_not_finish_is_no_part_of_the_next_on
 
 #[test]
 fn no_snapshot_is_taken_within_a_transaction() {
-    let policy = SnapshotPolicy::Given { threshold: 1, trailing: 0, dynamic: false };
+    let policy = SnapshotPolicy::Exact { threshold: 1, trailing: 0, dynamic: false };
     let world = with_log(&half_done(), policy);
     let &[first] = world.snapshots.as_slice() else { panic!("one expected, once it has ended") };
     assert_eq!(first, Index(5), "whoever started from an earlier one would lack the pages of entry 3");

@@ -144,8 +144,7 @@ fn only_a_confirmed_leader_says_that_a_commit_is_lost() {
 #[test]
 fn only_a_confirmed_leader_begins_the_transaction_of_a_program() {
     use crate::codec::client::pages::Access;
-    for access in [Access::Read, Access::Write { shows_no_row: false }, Access::Write { shows_no_row: true }]
-    {
+    for access in [Access::Read, Access::Write { provisional: false }, Access::Write { provisional: true }] {
         let mut world =
             World::with_settings(|settings| settings.pages = PagesAccess::Write).and_second_voter();
         world.open(A);

@@ -28,7 +28,7 @@ fn a_disk_that_stays_full_is_told_now_and_then() {
 
 #[test]
 fn a_node_that_stops_has_no_warning_for_its_snapshots() {
-    let policy = SnapshotPolicy::Given { threshold: 1, trailing: 1, dynamic: false };
+    let policy = SnapshotPolicy::Exact { threshold: 1, trailing: 1, dynamic: false };
     let lines = lines_of(|| {
         let mut world = World::with(policy, Duration::from_secs(10));
         assert!(!world.snapshots.is_empty());

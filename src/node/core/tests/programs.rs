@@ -47,7 +47,7 @@ impl World {
         let wait = Duration::ZERO;
         let begin = PagesRequest::Begin { access, known: None, wait, images_max: 0, releases, deltas: false };
         self.send(conn, &Request::Pages { body: &begin.encode() });
-        let place = database.note_pins_of(WriterId(conn.0));
+        let place = database.register_pin(WriterId(conn.0));
         let version = database.pin(View::Committed);
         place.pin().set(&version);
         place.pin().keep(Some(version));
@@ -193,7 +193,7 @@ fn a_pause_of_the_writers_refuses_a_begin_but_no_upgrade() {
     world.fill_log();
     // A snapshot needs the disk space.
     world.measure(1 << 20);
-    for (access, answers) in [(Access::Write { shows_no_row: false }, 1), (Access::Upgrade, 0)] {
+    for (access, answers) in [(Access::Write { provisional: false }, 1), (Access::Upgrade, 0)] {
         let wait = Duration::from_millis(50);
         let begin =
             PagesRequest::Begin { access, known: None, wait, images_max: 0, releases: true, deltas: false };

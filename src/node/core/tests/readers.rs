@@ -35,7 +35,7 @@ struct Reading {
 
 impl Reading {
     fn end(self) -> std::sync::Weak<Version> {
-        self.database.forget_pins_of(&self.place);
+        self.database.unregister_pin(&self.place);
         Arc::downgrade(&self.version)
     }
 }
@@ -60,7 +60,7 @@ impl World {
 
     fn pin(&self, conn: ConnectionId) -> Reading {
         let database = Arc::clone(&self.databases[&conn]);
-        let place = database.note_pins_of(WriterId(conn.0));
+        let place = database.register_pin(WriterId(conn.0));
         let version = database.pin(View::Committed);
         place.pin().set(&version);
         Reading { place, database, version }
@@ -316,7 +316,7 @@ fn a_dump_of_a_database_that_was_deleted_meanwhile_has_the_same_limits() {
 fn who_reads_one_version_again_and_again_has_not_read_it_for_long() {
     let mut world = World::with_limits(20 * u64::from(PAGE));
     let database = Arc::clone(&world.databases[&A]);
-    let place = database.note_pins_of(WriterId(A.0));
+    let place = database.register_pin(WriterId(A.0));
     for round in 0..=14 {
         world.select(A);
         place.pin().set(&database.pin(View::Committed));

@@ -138,7 +138,7 @@ fn a_text_of_which_one_write_was_lost_is_refused_though_the_last_one_stands() {
 
 #[test]
 fn no_snapshot_covers_an_entry_that_could_not_be_applied() {
-    let policy = SnapshotPolicy::Given { threshold: 1, trailing: 1, dynamic: false };
+    let policy = SnapshotPolicy::Exact { threshold: 1, trailing: 1, dynamic: false };
     let mut world = World::with(policy, Duration::ZERO);
     world.core.handle_snapshot(Ok(()), world.now);
     world.snapshots.clear();

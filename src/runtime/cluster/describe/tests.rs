@@ -52,7 +52,7 @@ fn more_servers_than_threads_all_have_their_turn() {
         let id = address.trim_start_matches("node").parse().map_err(|_| 16)?;
         answering(vec![described(id)]).connect(address).map_err(|_| 16)
     });
-    let ids: Vec<u64> = (1..=3 * INQUIRY_THREADS_MAX as u64).collect();
+    let ids: Vec<u64> = (1..=3 * REQUEST_THREADS_MAX as u64).collect();
     let describe = DescribeClient::new(connector);
     assert_eq!(describe.ask(&servers(&ids), TIMEOUT).len(), ids.len());
     describe.stop(TIMEOUT);
@@ -69,7 +69,7 @@ fn a_connect_function_that_hangs_is_called_for_one_server_only_so_often() {
         Err(16)
     });
     let describe = DescribeClient::new(connector);
-    for _ in 0..INQUIRIES_PER_SERVER_MAX {
+    for _ in 0..REQUESTS_PER_SERVER_MAX {
         let asking = describe.clone();
         let wait = crate::runtime::os::threads::start("test-ask", move || {
             assert!(asking.ask(&servers(&[1]), Duration::from_millis(50)).is_empty());
@@ -110,7 +110,7 @@ fn a_connect_function_that_hangs_is_not_called_with_each_search_for_the_leader()
     });
     let describe = DescribeClient::new(connector);
     let addresses = [b"gone".to_vec(), b"leader".to_vec()];
-    for _ in 0..10 * INQUIRIES_PER_SERVER_MAX {
+    for _ in 0..10 * REQUESTS_PER_SERVER_MAX {
         assert!(describe.find_leader(Known::All(&addresses), &describe.budget(TIMEOUT)).is_ok());
     }
     let budget = describe.budget(Duration::from_millis(50));
@@ -119,7 +119,7 @@ fn a_connect_function_that_hangs_is_not_called_with_each_search_for_the_leader()
     drop(release);
     describe.stop(TIMEOUT);
     assert_eq!(describe.calls.running(), 0);
-    assert!(entered.try_iter().count() <= INQUIRIES_PER_SERVER_MAX);
+    assert!(entered.try_iter().count() <= REQUESTS_PER_SERVER_MAX);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn more_silent_spares_than_threads_do_not_hide_one_that_answers() {
     let describe = DescribeClient::new(Connector::concurrent(move |address| {
         inner.connect(if address == "node1" { address } else { "node3" }).map_err(|_| 16)
     }));
-    let mut spares = servers(&Vec::from_iter((1..=INQUIRY_THREADS_MAX as u64 + 1).rev()));
+    let mut spares = servers(&Vec::from_iter((1..=REQUEST_THREADS_MAX as u64 + 1).rev()));
     spares.iter_mut().for_each(|server| server.role = Role::Spare);
     assert!(
         (0..6)

@@ -7,7 +7,7 @@ use crate::base::lock;
 use crate::codec::client::pages::{Access, PagesRequest};
 use crate::pages::MemoryFile;
 
-const HIDDEN: Access = Access::Write { shows_no_row: true };
+const HIDDEN: Access = Access::Write { provisional: true };
 
 fn begin(conn: &mut SqlConn, access: Access) -> Outcome {
     let begin = PagesRequest::Begin {

@@ -58,7 +58,7 @@ impl Upkeep {
                     self.attempt(UpkeepTask::Watch, last);
                 }
                 // After a handover, the next leader's archiver does the rest.
-                let is_replaced = self.context.host != crate::Host::Command && !self.context.leads();
+                let is_replaced = self.context.host != crate::RunsIn::Command && !self.context.leads();
                 if is_replaced { Closing::Done } else { Closing::Audit }
             }
             Closing::Audit => {

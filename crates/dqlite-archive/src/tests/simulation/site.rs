@@ -13,7 +13,7 @@ use super::world::{Key, Machine, Mount, Nodes, Shared, Volume};
 use crate::archiver::context::Context;
 use crate::replica::DatabaseFiles;
 use crate::tests::model::{Model, State, restore_from, state_of};
-use crate::{ArchiverOptions, Decrypt, Encrypt, Host, Lineage, Moment, Replay, Store, Target, ownership};
+use crate::{ArchiverOptions, Decrypt, Encrypt, Lineage, Moment, Replay, RunsIn, Store, Target, ownership};
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 pub const KEEP_FOR: Duration = Duration::from_secs(3 * 86_400);
@@ -132,7 +132,7 @@ impl Site {
         let world =
             Box::new(Machine { nodes, number, started: self.now, name: format!("{cluster}.{number}") });
         let store = Arc::new(Mount(self.volumes[location].share(), number));
-        let host = if number == COMMAND { Host::Command } else { Host::Node(number as u64) };
+        let host = if number == COMMAND { RunsIn::Command } else { RunsIn::Node(number as u64) };
         let context =
             Context::new(store, world, options, (host, format!("node {number}")), self.random.u64(..));
         self.clusters[cluster].archivers[number] = Some(Process::new(context));

@@ -21,7 +21,7 @@ use crate::node::commit_mark::MarkKeeper;
 use crate::node::folder::TransitionLock;
 use crate::node::fork::Registration;
 use crate::node::replica;
-use crate::server::{self, Host, Options};
+use crate::server::{self, Options, Process};
 
 /// How long the local node may take to admit this process.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -154,7 +154,7 @@ struct Run<'a> {
     turns: Arc<TurnService>,
 }
 
-impl Host for Run<'_> {
+impl Process for Run<'_> {
     fn prepare(&self, places: &[&str]) -> anyhow::Result<()> {
         self.registration.set_listen_addresses(places);
         Ok(())

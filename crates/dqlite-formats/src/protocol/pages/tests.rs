@@ -17,8 +17,8 @@ fn samples() -> Vec<PagesRequest> {
     vec![
         begin(Access::Read, None),
         begin(Access::Read, Some((7, 9))),
-        begin(Access::Write { shows_no_row: false }, Some((7, 9))),
-        begin(Access::Write { shows_no_row: true }, None),
+        begin(Access::Write { provisional: false }, Some((7, 9))),
+        begin(Access::Write { provisional: true }, None),
         begin(Access::Upgrade, None),
         PagesRequest::Read { pages: vec![PageNo(3)] },
         PagesRequest::Read { pages: vec![PageNo(3), PageNo(4)] },

@@ -135,7 +135,7 @@ fn a_program_that_writes_pages_loses_the_lock_and_cannot_commit() {
     let scene = Scene::with_table(&[("DQLITE_NODE_PAGES", "write")]);
     let mut program = scene.client("");
     let begin = |it: &mut Connection| {
-        it.begin_pages(Access::Write { shows_no_row: false }, None, Duration::ZERO, 0, true)
+        it.begin_pages(Access::Write { provisional: false }, None, Duration::ZERO, 0, true)
     };
     begin(&mut program).unwrap();
     let pages = program.read_pages(&[1]).unwrap();
