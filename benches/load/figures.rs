@@ -76,7 +76,7 @@ pub fn report(options: &Options, seen: Vec<Seen>, seconds: f64, written: Option<
         "refusals": refusals,
         // Of the commits per connection: 1 is perfectly fair, 0 means that a connection made none.
         "fairness": if mean > 0.0 { (least / mean * 1000.0).round() / 1000.0 } else { 0.0 },
-        "bytes_per_commit": written.filter(|_| total > 0).map(|bytes| bytes / total as u64),
+        "bytes_per_commit": written.and_then(|bytes| bytes.checked_div(total as u64)),
         "commits_ever": ever,
         "memory": memory_kib(options.pid),
     })

@@ -59,7 +59,7 @@ impl Line {
 
     /// When there is something to write, unless the line waits for its sink.
     pub fn due(&self) -> Option<Instant> {
-        self.pieces.front().filter(|_| self.sink == Socket::Ready).map(|piece| piece.due)
+        if self.sink == Socket::Ready { self.pieces.front().map(|piece| piece.due) } else { None }
     }
 
     /// Writes what is due, and reads what came. Writing is first: it may make the room for reading.

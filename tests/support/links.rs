@@ -51,7 +51,8 @@ impl Links {
     }
 
     fn join(&self, (from, to): (&str, &str), here: &UnixStream, there: &TcpStream) -> io::Result<()> {
-        let (mut state, ends) = (self.0.lock().unwrap(), BTreeSet::from([from, to].map(str::to_owned)));
+        let mut state = self.0.lock().unwrap();
+        let ends = BTreeSet::from([from, to].map(str::to_owned));
         if state.refused == ends {
             return Ok(());
         }

@@ -136,5 +136,5 @@ pub(super) fn names(disk: &SimulatedDisk) -> Vec<String> {
 fn a_batch_of_many_bytes_is_written_as_several() {
     let sized = |mib: usize| Entry { payload: Payload::on_disk(mib << 20), ..entry(2, 1, 8) };
     let batches = [[3, 5, 1, 20, 2, 2].map(sized).to_vec(), vec![sized(1)]];
-    assert_eq!(super::in_parts(&batches).map(<[Entry]>::len).collect::<Vec<_>>(), [2, 1, 1, 2, 1]);
+    assert_eq!(super::split_batches(&batches).map(<[Entry]>::len).collect::<Vec<_>>(), [2, 1, 1, 2, 1]);
 }

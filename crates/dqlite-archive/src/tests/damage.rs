@@ -148,7 +148,7 @@ fn the_corpus_of_the_fuzzer_has_a_valid_sample_of_each_layer() {
         let (header, payload) = entries.filter(|it| it.1.len() > 100).min_by_key(|it| it.1.len()).unwrap();
         let header = header.encode()[..RecordHeader::BYTES - 8].to_vec();
         let packed = body::pack(&payload, None).unwrap();
-        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::create_dir_all(folder).unwrap();
         for (name, bytes) in [("header", header), ("body", packed), ("payload", payload)] {
             std::fs::write(folder.join(name), bytes).unwrap();
         }

@@ -29,7 +29,7 @@ fn sample() -> Vec<u8> {
 fn the_fuzz_corpus_is_decoded() {
     let corpus = Path::new("../../fuzz/corpus/changes");
     if std::env::var_os("DQLITE_TEST_REWRITE").is_some() {
-        fs::create_dir_all(&corpus).unwrap();
+        fs::create_dir_all(corpus).unwrap();
         fs::write(corpus.join("two-tables"), sample()).unwrap();
     }
     let files = fs::read_dir(corpus).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
