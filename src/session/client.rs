@@ -15,7 +15,7 @@ use crate::codec::client::follow::Subscription;
 use crate::codec::client::front_end::{self, Restriction};
 use crate::codec::client::load::LoadRequest;
 use crate::codec::client::pages::{PagesError, PagesRequest, RELEASE_BODY};
-use crate::codec::client::request::{OPEN_FOLLOWER_READS, RowDetail};
+use crate::codec::client::request::{OPEN_FOLLOWER_READS, OPEN_SWITCH, RowDetail};
 use crate::codec::client::verify::VerifyRequest;
 use crate::codec::client::{
     Failure, Format, HEARTBEAT_TIMEOUT_MS, Request, Response, Schema, ServerEntry, extension,
@@ -221,12 +221,15 @@ impl Client {
         if !leading && !follower_reads {
             return Err(NOT_LEADER);
         }
-        if self.database.is_some() {
+        let may_switch = self.extensions && flags & OPEN_SWITCH != 0;
+        if self.database.is_some() && !may_switch {
             return Err(ALREADY_OPEN);
         }
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
         }
+        self.database = None;
+        self.follower_reads = false;
         Ok(Next::Ask(
             RequestKind::Open { follower_reads },
             SessionEvent::Open { name: name.to_vec(), follower_reads, detail },

@@ -20,7 +20,7 @@ pub enum SessionEvent {
         /// An old client: stand-bys and spares send it the leader's address, too.
         legacy: bool,
     },
-    /// Open this database: [`Reply::Opened`].
+    /// Open this database, in place of any open one: [`Reply::Opened`].
     Open {
         /// The name, as the client sent it.
         name: Vec<u8>,

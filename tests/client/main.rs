@@ -23,6 +23,7 @@ mod rights;
 mod schema;
 mod sql_differential;
 mod statements;
+mod switch;
 mod takeover;
 mod transactions;
 mod values;

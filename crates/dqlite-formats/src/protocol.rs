@@ -65,6 +65,13 @@ pub mod open {
     /// With [`NULLS`]: a text that is cut at a NUL has the type [`CUT_TEXT`](crate::protocol::value::CUT_TEXT). Earlier releases
     /// ignore it.
     pub const CUTS: u64 = 8;
+
+    /// Closes the connection's open database first, and rolls back its transaction. It applies only after a welcome with
+    /// [`SWITCH_OFFERED`].
+    pub const SWITCH: u64 = 16;
+
+    /// The bit of the welcome's second word that offers [`SWITCH`].
+    pub const SWITCH_OFFERED: u64 = 128;
 }
 
 /// Codes of failures that clients act on.

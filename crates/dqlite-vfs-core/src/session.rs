@@ -79,6 +79,8 @@ struct Leader {
     leadership: Option<Leadership>,
     /// It can keep the write lock over a commit.
     offers_flush: bool,
+    /// It can open another database on this connection.
+    offers_switch: bool,
     /// It may keep a version for this session.
     is_pinned: bool,
     /// It granted the write lock before the transaction began, and may have been replaced since.
@@ -214,13 +216,20 @@ impl LeaderSession {
     /// Finds the leader and opens the database there.
     pub fn connect(&mut self, deadline: Instant) -> Result<(), VfsError> {
         self.current.forget();
-        let connection = self.dialer.connect(deadline).map_err(|error| self.failed(error.into()))?;
+        let connection = match self.recycle_connection() {
+            Some(connection) => connection,
+            None => self.dialer.connect(deadline).map_err(|error| self.failed(error.into()))?,
+        };
         self.set_connection(connection);
         Ok(())
     }
 
     fn set_connection(&mut self, connection: Connection) {
-        self.leader = Leader { offers_flush: connection.offers_flush(), ..Leader::default() };
+        self.leader = Leader {
+            offers_flush: connection.offers_flush(),
+            offers_switch: connection.offers_switch(),
+            ..Leader::default()
+        };
         self.connection.set(Some(connection));
         self.counts.connects += 1;
     }

@@ -139,6 +139,16 @@ impl Connection {
         self.open_with(database, open::NULLS)
     }
 
+    /// Whether [`Self::has_extensions`] has found that the server supports [`Self::switch_to`].
+    pub fn offers_switch(&self) -> bool {
+        self.offers & open::SWITCH_OFFERED != 0
+    }
+
+    /// Opens another database in place of the open one. After an error, the previous one may be open or closed.
+    pub fn switch_to(&mut self, database: &str) -> Result<(), Error> {
+        self.open_with(database, open::NULLS | open::SWITCH)
+    }
+
     fn open_with(&mut self, database: &str, flags: u64) -> Result<(), Error> {
         check_name(database.as_bytes())?;
         let request = Request::Open { filename: without_nul(database)?, flags, vfs: b"volatile" };

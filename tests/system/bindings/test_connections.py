@@ -50,6 +50,26 @@ def test_a_worker_keeps_few_connections_however_many_databases_it_has_closed(pyt
     python(LINKS + AT_A_FOLLOWER + program, free_address(), free_address(), "20")
 
 
+def test_a_worker_that_cycles_through_many_databases_keeps_its_connections(python):
+    program = """
+        def cycles_without_dialling():
+            kept = to_leader()
+            for n, path in enumerate(paths):
+                assert run(path, "SELECT n FROM t") == [expected[n]]
+                if n % 3 == 0:
+                    run(path, "UPDATE t SET n = n + 100")
+                    expected[n] += 100
+            return to_leader() == kept
+
+        expected = list(range(len(paths)))
+        assert any(cycles_without_dialling() for _ in range(5))
+        for n, value in enumerate(expected):
+            assert leader(f"run(node.database('db{n}'), 'SELECT n FROM t')") == [value]
+        follower.kill(), leader.kill()
+    """
+    python(AT_A_FOLLOWER + program, free_address(), free_address(), "20")
+
+
 def test_open_readers_share_a_connection_for_each_database_and_keep_it(python):
     program = """
         def read_all():

@@ -11,7 +11,9 @@ use crate::protocol::front_end::Expiry;
 use crate::protocol::value::append_text;
 use crate::protocol::{Failure, Frame, Params, Schema};
 
-pub use crate::protocol::open::{FOLLOWER_READS as OPEN_FOLLOWER_READS, NULLS as OPEN_NULLS};
+pub use crate::protocol::open::{
+    FOLLOWER_READS as OPEN_FOLLOWER_READS, NULLS as OPEN_NULLS, SWITCH as OPEN_SWITCH,
+};
 
 // Types of requests. Those from 64 on are extensions, which the C library does not have.
 pub const LEADER: u8 = 0;

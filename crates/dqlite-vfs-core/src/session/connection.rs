@@ -124,6 +124,13 @@ impl SharedConnection {
         self.is_own().then(|| self.shared.lock())
     }
 
+    /// Gives up the connection, unless a request on it has failed.
+    pub fn into_inner(self) -> Option<Connection> {
+        let mut state = self.state()?;
+        state.read_due_answer();
+        if state.failure.is_some() { None } else { state.connection.take() }
+    }
+
     /// Replaces the connection.
     pub fn set(&mut self, connection: Option<Connection>) {
         self.address = connection.as_ref().map(|connection| connection.address().to_owned());

@@ -12,9 +12,9 @@ use std::cell::LazyCell;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use dqlite_wire::Access;
+use dqlite_wire::{Access, Connection};
 
-use super::{Leader, LeaderSession, NodeRun};
+use super::{Leader, LeaderSession, NodeRun, is_leader_lost};
 use crate::base::error::{VfsError, code};
 use crate::base::{lock, messages};
 use crate::local::node::LocalNode;
@@ -186,6 +186,33 @@ impl LeaderSession {
         self.expire();
     }
 
+    /// If the pool is full, switches its oldest connection to this session's database. A new connection would evict that
+    /// one anyway, and takes a handshake and several round trips instead of one.
+    pub(super) fn recycle_connection(&self) -> Option<Connection> {
+        let directory = self.target.directory.as_deref()?;
+        let limit = if LocalNode::is_hosted(directory) { HOST_SHARED_MAX } else { IDLE_MAX };
+        let mut idle = sessions();
+        if idle.iter().filter(|other| !other.is_claimed()).count() < limit {
+            return None;
+        }
+        let at = idle.iter().position(|other| {
+            other.leader.offers_switch
+                && !other.is_claimed()
+                && other.target.directory == self.target.directory
+                && other.run.is_same_as(&self.run)
+        })?;
+        let oldest = idle.remove(at);
+        drop(idle);
+        let mut connection = oldest.connection.into_inner()?;
+        match connection.switch_to(self.database()) {
+            Ok(()) => return Some(connection),
+            Err(error) if is_leader_lost(&error) => self.close_idle_connections_to(connection.address()),
+            // The caller dials, and reports the error if it recurs.
+            Err(_) => {}
+        }
+        None
+    }
+
     /// Between transactions: puts a shared connection back, with its pages.
     pub(super) fn return_connection(&mut self) {
         if !self.is_shared() || !self.is_own() {
@@ -209,11 +236,14 @@ impl LeaderSession {
 
     /// The leader is lost. Its connections in the pool are closed too, or a borrower would wait for it once more.
     pub(super) fn leave_leader(&mut self) {
-        if self.target.directory.is_some() {
-            sessions()
-                .retain(|it| it.target.directory != self.target.directory || it.leader() != self.leader());
-        }
+        self.close_idle_connections_to(self.leader());
         self.drop_connection();
+    }
+
+    fn close_idle_connections_to(&self, leader: &str) {
+        if self.target.directory.is_some() {
+            sessions().retain(|it| it.target.directory != self.target.directory || it.leader() != leader);
+        }
     }
 
     /// Exchanges connections, transactions, versions and pages.

@@ -117,6 +117,8 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     }
 
     pub fn handle_open(&mut self, name: Vec<u8>, follower_reads: bool, detail: RowDetail) {
+        // The client may be switching from another database.
+        self.close_sql();
         self.client.options = OpenOptions { follower_reads, detail, only_replaces: false };
         self.check_open(name);
     }
@@ -149,7 +151,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
             return self.fail(failure);
         }
         if !matches!(self.client.sql, SqlState::None) {
-            // The connection from an earlier leadership is still being closed.
+            // The client's previous SQLite connection is still being closed.
             return self.client.queue(Queued::Open(name));
         }
         if self.client.is_read_only() && self.node.databases.find(&name).is_none() {
