@@ -232,7 +232,8 @@ impl PageStore {
     /// Spills and imports leave the last bytes of the disk to votes, and to the snapshot that frees more.
     pub(super) fn check_space(&self, pages: usize, space: &FreeSpace) -> io::Result<()> {
         let left = self.unspilled_bytes_max().min(SEGMENT_BYTES);
-        let is_short = |free: u64| free < left + bytes_of_slots(pages);
+        // With zero bytes free, try the write: this user may be able to use space that is reserved for root.
+        let is_short = |free: u64| free > 0 && free < left + bytes_of_slots(pages);
         if self.file.free_bytes().is_some_and(is_short) && space.usage().free < pages {
             return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"));
         }

@@ -11,9 +11,12 @@ use super::memory_file::MemoryFile;
 use super::seeded_bugs::SeededBug;
 use super::{Caching, Import, PageStore, RetainedSlots};
 use crate::base::{PageAddress, PageNo, Prng, SLOT_BYTES, lock};
+use crate::disk::SimulatedDisk;
 use crate::pages::{
-    Changes, CommitDenied, Database, Page, StoredPage, Version, View, WriteLockError, WriterId, page1,
+    Changes, CommitDenied, Database, MemoryBudget, Page, StoredPage, Version, View, WriteLockError, WriterId,
+    page1,
 };
+use crate::storage::page_file::{PageFile, PageFileOptions};
 
 type Interlude = Rc<dyn Fn()>;
 
@@ -584,4 +587,28 @@ fn a_database_within_the_budget_is_evicted_only_on_request_and_a_failure_stops_n
     file.len_max.store(0, Ordering::Relaxed);
     assert_eq!(spill_on_request(), 1499);
     assert_eq!([&wanted, &other].map(|db| db.pin(View::Committed).tree.count_held()), [1, 1500]);
+}
+
+#[test]
+fn a_request_for_addresses_writes_nothing_to_a_disk_without_free_space() {
+    let mut disk = SimulatedDisk::new(1);
+    let options = PageFileOptions {
+        budget: MemoryBudget::DEFAULT,
+        new_id: 1,
+        threads: Box::new(()),
+        counters: Arc::default(),
+    };
+    let file = PageFile::open(&mut disk, options).unwrap();
+    let db = database();
+    file.store().attach(&db);
+    commit_all(&db, 1500, 1);
+    let operations_on_request = |capacity| {
+        disk.set_capacity(capacity);
+        let before = disk.operations();
+        db.pin(View::Committed).request_addresses();
+        file.store().spill().unwrap();
+        disk.operations() - before
+    };
+    assert_eq!(operations_on_request(Some(disk.used_bytes())), 0);
+    assert!(operations_on_request(None) > 0);
 }

@@ -88,8 +88,7 @@ impl PageIo for Access {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        // Treat zero as unknown: this user may still be able to use space that is reserved for root.
-        self.file.free_bytes().ok().filter(|free| *free > 0)
+        self.file.free_bytes().ok()
     }
 
     fn punch_hole(&self, bytes: Range<u64>) {
