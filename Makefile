@@ -47,11 +47,13 @@ BUILT            := $(BUILT)/$(if $(UNOPTIMISED),debug,$(PROFILE))
 # Cargo unifies features among the selected packages, so each other selection compiles the library and many dependencies again.
 # Tests select the whole workspace; a cross build tests only the library.
 TEST_PACKAGES := $(if $(CROSS),-p dqlite-lib,--workspace)
+# The profile `test` optimises the library a little. That does not pay for the few tests of other platforms.
+TEST_PROFILE := --profile $(if $(CROSS)$(PLATFORM_FEATURES),dev,test)
 BUILD = --locked $(FEATURES) $(PLATFORM_FEATURES)
 ifeq ($(PROFILE),test)
 # An example has the features of tests.
-BUILD_LIBRARY  = $(CARGO) build $(BUILD) $(TEST_PACKAGES) --example test_library
-BUILD_PROGRAMS = $(CARGO) build $(BUILD) --workspace --lib --bins --examples
+BUILD_LIBRARY  = $(CARGO) build $(BUILD) $(TEST_PROFILE) $(TEST_PACKAGES) --example test_library
+BUILD_PROGRAMS = $(CARGO) build $(BUILD) $(TEST_PROFILE) --workspace --lib --bins --examples
 LIBRARY_ARCHIVE := $(BUILT)/examples/libtest_library.a
 else
 BUILD_LIBRARY  = $(CARGO) rustc $(BUILD) -p dqlite-lib --lib --crate-type staticlib --profile $(LIBRARY_PROFILE)

@@ -19,12 +19,12 @@
 	test locked-test newest-sqlite-test bundled-test ffi-test install-test program-test release-test go-test crash-test \
 	large-test format-test message-test arm64-test bench failover demo-build demo demo-programs
 
-TEST := test --locked $(PLATFORM_FEATURES) $(TEST_PACKAGES)
+TEST := test --locked $(TEST_PROFILE) $(PLATFORM_FEATURES) $(TEST_PACKAGES)
 # For tests that are chosen by name, after `--`: a filter that matches none fails.
 FILTERED_TEST = tools/rust_filters.py $(CARGO) $(TEST)
 # The server and the examples that the Rust tests use, whatever PROFILE is.
 NODE       := $(TARGET)/debug/dqlite-node
-BUILD_NODE := $(CARGO) build --locked $(PLATFORM_FEATURES) --workspace --bins --examples
+BUILD_NODE := $(CARGO) build --locked $(TEST_PROFILE) $(PLATFORM_FEATURES) --workspace --bins --examples
 
 # Each commit has its own seed for random tests. Only the command line sets another: the name is common in the environment.
 SEED := $(shell tools/seed)
@@ -37,7 +37,7 @@ reference:
 	$(BUILD_NODE)
 	tools/reference $(NODE)
 
-# Without optimisation, which builds in a fifth of the time, and finds overflows. Cargo locks its folder, so all is built first.
+# With debug assertions, which also find overflows. Cargo locks its folder, so all is built first.
 CHECK = PROFILE=test GO=v3 MAKE='$(MAKE)' DQLITE_TEST_SEED=$(SEED) tools/check $@
 check: deps
 	@$(CHECK) test-build then test 'fmt ffi-example-test go-example-test demo-test smoke-scenarios'
@@ -46,7 +46,7 @@ check-all: check
 	@$(CHECK) test-build then 'deny lint install-test ffi-suite-test' check-scenarios 'go-suite-test server-files-test seeded-history-test'
 
 test-build:
-	$(CARGO) build --locked $(PLATFORM_FEATURES) --workspace --lib --bins --examples --tests
+	$(CARGO) build --locked $(TEST_PROFILE) $(PLATFORM_FEATURES) --workspace --lib --bins --examples --tests
 	@$(SUBMAKE) all programs package-parts
 
 fmt:
@@ -138,7 +138,7 @@ SCENARIOS = tools/scenarios --libraries='$(DIST)' --program=$(NODE) --seed=$(SEE
 # For the scenarios with the marker `serial`, which keep the processors busy, and print a line of figures.
 SERIAL := --numprocesses=0 --capture=no
 
-# Without optimisation, unless PROFILE is given.
+# On the build of the Rust tests, unless PROFILE is given.
 .PHONY: scenarios scenario-test
 scenarios:
 	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=test) scenario-test

@@ -11,7 +11,7 @@ COMPARISON = PROFILE=$(LIBRARY_PROFILE) tests/system/comparison/run
 .PHONY: compare-release compare-builds compare-record record-counts
 # Without optimisation, unless PROFILE is given.
 compare-release:
-	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=test) compare-builds
+	@$(SUBMAKE) $(if $(filter file,$(origin PROFILE)),PROFILE=dev) compare-builds
 
 compare-builds: shared programs
 	$(COMPARISON) $(COMPARE) '$(DIST)' '$(EARLIER)'
