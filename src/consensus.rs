@@ -35,7 +35,7 @@
 //!
 //! An (index, term) pair never identifies two different entries, even if the first was lost:
 //!
-//! - A failed write or sync makes this node *unavailable*, for good.
+//! - A failed write or sync makes this node permanently *unavailable*.
 //! - A full disk is different. All entries that were not durable are dropped, including any configuration among them.
 //!   The term and vote are kept in memory, and are rewritten before anything that depends on them is sent. raft-rs
 //!   restarts as a follower on the durable part of the log, so it never again appends in the term that it led. Then,

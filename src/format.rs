@@ -32,7 +32,7 @@ pub enum Class {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatError {
     pub class: Class,
-    /// The message. It begins with the C library's, if that has one for this defect.
+    /// The message. It begins with the C library's message, if there is one for this defect.
     pub text: String,
 }
 

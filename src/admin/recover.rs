@@ -60,7 +60,7 @@ impl fmt::Display for WriteError {
 ///
 /// # Errors
 /// `DQLITE_MISUSE` for an invalid list; `DQLITE_ERROR` if the directory is in use, or cannot be loaded or
-/// written. Each has a text, even where C has none: an operator who recovers a cluster needs it.
+/// written. Each has a message, even where C has none: an operator who recovers a cluster needs it.
 pub fn recover(config: &NodeOptions, members: Vec<Member>) -> Result<(), AdminError> {
     let configuration = configuration(members)
         .map_err(|text| AdminError::misuse(format!("{PREFIX}{text}; nothing was changed")))?;
@@ -167,7 +167,7 @@ fn write_and_rename<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Resu
 /// memory only.
 ///
 /// # Errors
-/// `DQLITE_ERROR` if the log cannot be loaded. With a text, unlike in C.
+/// `DQLITE_ERROR` if the log cannot be loaded. Unlike in C, the error has a message.
 pub fn describe_last_entry(config: &NodeOptions) -> Result<LastEntry, AdminError> {
     let failed = |text: String| AdminError::error(format!("dqlite_node_describe_last_entry(): {text}"));
     let lock = DirectoryLock::take(&config.directory);

@@ -84,7 +84,7 @@ pub const READ_PAGES_MAX: usize = 4096;
 pub const REFRESH_PROGRESS_CALLS_MAX: u64 = 250;
 pub const REFRESH_CPU_MAX: Duration = Duration::from_millis(50);
 
-/// First statements of refused transactions that one database remembers; with more the oldest is forgotten.
+/// First statements of refused transactions that one database remembers. Beyond this, the oldest is forgotten.
 pub const CONTENDED_STATEMENTS_MAX: usize = 256;
 
 /// In-flight proposals per database. Beyond this, finished transactions wait and are merged into one proposal. With a
@@ -97,11 +97,11 @@ pub const BURST_TRANSACTIONS_MAX: usize = 16;
 /// Pages of one merged FRAMES entry; a single transaction may hold more, and is never split.
 pub const GROUP_PAGES_MAX: usize = 256;
 
-/// Bytes of finished transactions that are not yet committed, per database; with more no write lock is
+/// Bytes of finished transactions that are not yet committed, per database. Beyond this, no write lock is
 /// granted.
 pub const SPECULATIVE_BYTES_MAX: usize = 64 << 20;
 
-/// Finished transactions that are not yet committed, per database; with more no write lock is granted.
+/// Finished transactions that are not yet committed, per database. Beyond this, no write lock is granted.
 pub const SPECULATIVE_TRANSACTIONS_MAX: usize = 4096;
 
 /// Page bytes of one transaction on a node that is the only voter. A larger commit fails with code 13. Members added
@@ -116,7 +116,7 @@ pub const REPLICATED_TRANSACTION_BYTES_MAX: u64 = 488 << 20;
 /// to send all uncommitted entries in one message, including those from elections and membership changes.
 pub const BACKLOG_BYTES_MAX: u64 = PEER_PAYLOAD_BYTES_MAX - (4 << 20);
 
-/// The number of such entries, for the same reason.
+/// The maximum number of uncommitted entries, which must also fit in one message.
 pub const BACKLOG_ENTRIES_MAX: u64 = PEER_ENTRIES_MAX as u64 - 1024;
 
 /// Payload bytes of recent log entries kept in memory; older ones are read from the segments. This is part of the 64
@@ -155,7 +155,7 @@ pub const STATEMENT_CACHE_BYTES_MAX: usize = 512 << 10;
 pub const STATEMENT_CACHE_COUNT_MAX: usize = 128;
 
 /// The stack size of threads that run SQL, in bytes. Only the touched part uses memory. In addition to
-/// [`SQL_STACK_COMPILING_MAX`], it holds 3,500 levels, or a pattern of 25,000 wildcards, which needs 3.1 MiB.
+/// [`SQL_STACK_COMPILING_MAX`], it holds 3,500 nesting levels, or a pattern of 25,000 wildcards, which needs 3.1 MiB.
 pub const SQL_STACK_BYTES: usize = 8 << 20;
 
 /// The stack usage up to which SQLite may start to compile another trigger, cascade or subquery, or to run a virtual
@@ -185,7 +185,7 @@ pub const STATEMENT_COSTS_MAX: usize = 4096;
 /// Statements that the event loop runs one after another before it reads sockets again.
 pub const INLINE_PER_TURN_MAX: usize = 64;
 
-/// Bytes that the event loop writes to one client before it serves the others again. Else a client that reads
+/// Bytes that the event loop writes to one client before it serves the others again. Otherwise a client that reads
 /// fast enough would block them for as long as a dump takes.
 pub const FLUSH_PER_TURN_BYTES: usize = 256 << 10;
 
@@ -222,8 +222,8 @@ pub const LOG_READ_RETRY: Duration = Duration::from_secs(1);
 /// Memory of all temporary files of the process together; larger ones go to an unlinked file on disk.
 pub const TEMPORARY_BYTES_MAX: usize = 64 << 20;
 
-/// The same for the journals of transactions and savepoints. It holds the largest transaction, so that rows can be deleted
-/// on a full disk.
+/// The memory limit for the journals of transactions and savepoints. It holds the largest transaction, so that rows can
+/// be deleted on a full disk.
 pub const UNDO_BYTES_MAX: usize = 2 << 30;
 
 /// Bytes of finished rows messages that a query gathers before it stops for them to be written.
@@ -236,7 +236,7 @@ pub const HELD_ROWS_BYTES_MAX: usize = 64 << 20;
 /// peer answers. A single message may be larger.
 pub const PEER_QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// Messages that may wait for one peer; with more the oldest is dropped.
+/// Messages that may wait for one peer. Beyond this, the oldest is dropped.
 pub const PEER_QUEUE_MESSAGES_MAX: usize = 1024;
 
 /// Messages that stay queued for a peer after a failed connection attempt, as in the C library.
@@ -257,7 +257,7 @@ pub const PEER_MESSAGE_AGE_MAX: Duration = Duration::from_secs(30);
 /// The pause before redialling a peer that has closed its side while one message is queued, as in the C library.
 pub const PEER_CLOSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Peers for which channels are kept; with more the least recently used one is closed.
+/// Peers for which channels are kept. Beyond this, the least recently used one is closed.
 pub const PEER_CHANNELS_MAX: usize = 256;
 
 /// Concurrent attempts to connect to peers; any further attempt fails at once. The host's connect function may hang.
@@ -302,18 +302,18 @@ pub const READ_AGE_MAX_ELECTION_TIMEOUTS: u32 = 2;
 /// directory whose previous process made such a promise.
 pub const PROMISE_MAX: Duration = Duration::from_millis(900);
 
-/// How long a reader may use an old version, whatever memory that keeps; see [`READER_BYTES_MAX`].
+/// How long a reader may use an old version, regardless of how much memory it pins; see [`READER_BYTES_MAX`].
 pub const READER_AGE_MAX: Duration =
     Duration::from_millis(dqlite_formats::settings::OLD_READER_GRACE_MS.default);
 
 /// Bytes of replaced pages per database that readers older than [`READER_AGE_MAX`] may keep in memory, or a
-/// quarter of the database where that is more; beyond, the oldest readers are interrupted.
+/// quarter of the database where that is more. Beyond this, the oldest readers are interrupted.
 pub const READER_BYTES_MAX: u64 = dqlite_formats::settings::OLD_READER_MIB_MAX.default << 20;
 
 /// On a node with a memory budget, a dump is aborted if its client reads nothing for this long.
 pub const DUMP_IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// Bytes of a leader's snapshot that have arrived and wait to be stored; with more, the connection is not
+/// Bytes of a leader's snapshot that have arrived and wait to be stored. Beyond this, the connection is not
 /// read.
 pub const INTAKE_BYTES_MAX: usize = 4 << 20;
 
@@ -350,7 +350,7 @@ pub const MEMORY_RESERVE_BYTES: usize = 32 << 20;
 pub const FREE_PAGES_MAX: usize = 8192;
 
 /// Bytes of freed pages after which the allocator is asked to return memory to the system. Otherwise it would keep
-/// nearly all of it for ever.
+/// nearly all of it forever.
 pub const RECLAIM_BYTES: usize = 32 << 20;
 
 /// The number of closed SQLite connections that frees about [`RECLAIM_BYTES`].

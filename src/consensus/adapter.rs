@@ -99,7 +99,7 @@ impl Consensus {
         }
     }
 
-    /// Makes this node unavailable, for good.
+    /// Makes this node permanently unavailable.
     pub fn fail(&mut self, text: &str) {
         self.replica.fail(text);
         self.report_failure();

@@ -36,7 +36,7 @@ const LATE_TIMEOUTS: usize = 2;
 const MUCH_SLOWER: u64 = 4;
 
 /// The limit of the backoff between handovers, as a multiple of the first delay. Without a backoff, leadership would
-/// rotate for ever if it is the leader's own load that makes a disk slow.
+/// rotate forever if it is the leader's own load that makes a disk slow.
 const BACKOFF_MAX: usize = 64;
 
 /// How far the disk of this leader is behind the others'.

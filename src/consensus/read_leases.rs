@@ -8,7 +8,7 @@
 //! | 4. A read includes that entry, and all that the holder has acknowledged. | `holder` |
 //! | 5. The leader also commits only what is on its own disk, so it applies each entry before a holder can. | `commit_gate` |
 //! | 6. An append without an offer revokes the lease. No promise is released while a lease may hold. | `grants` |
-//! | 7. A holder for which commits wait most of the time, or once for long, gets no offer until it keeps up. | `pace` |
+//! | 7. A holder for which commits wait most of the time, or once for a long time, gets no offer until it keeps up. | `pace` |
 //!
 //! Leases are not offered during a membership change, so a holder gives up its lease before it acknowledges the change.
 //! A lease therefore overlaps at most one change, whose majorities still intersect the majority that has promised.

@@ -28,7 +28,7 @@ use crate::codec::peer::AppendResult;
 #[expect(clippy::large_enum_variant, reason = "a node has one, and nearly always the large variant")]
 enum State {
     Running(RawNode<LogView>),
-    /// The node has stopped taking part, for good.
+    /// The node has permanently stopped taking part.
     Unavailable {
         text: String,
         reported: bool,
@@ -108,7 +108,7 @@ impl RaftReplica {
         }
     }
 
-    /// Makes this node unavailable, for good.
+    /// Makes this node permanently unavailable.
     pub(super) fn fail(&mut self, text: &str) {
         if self.is_running() {
             log::error!("node {} at {} is unavailable: {text}", self.config.id, self.config.address);
@@ -235,7 +235,7 @@ impl RaftReplica {
         match raft.state {
             StateRole::Leader => raft.prs().iter().len() > 1,
             StateRole::Follower | StateRole::Candidate | StateRole::PreCandidate => {
-                // A node that cannot be elected also has to forget a silent leader, or it would refuse its vote for ever.
+                // A node that cannot be elected also has to forget a silent leader, or it would refuse its vote forever.
                 let in_lease = raft.leader_id != 0 && raft.election_elapsed < raft.election_timeout();
                 raft.promotable() || in_lease || self.configurations.may_finish_removal_of(self.config.id)
             }

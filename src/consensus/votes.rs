@@ -5,7 +5,7 @@
 //! granted. Otherwise, if the node voted for itself and has the shorter log, neither node could ever be elected.
 //!
 //! A node grants votes whatever its own role is, whereas the C library's stand-bys and spares refuse. A C cluster is
-//! therefore leaderless for ever if its sole voter fails between appending and sending the entry that promotes a second
+//! therefore leaderless forever if its sole voter fails between appending and sending the entry that promotes a second
 //! voter: the first needs the vote of the second, which does not know that it is a voter. Granting is safe, because a
 //! vote counts only if the candidate's configuration says so, and is cast once per term.
 //!

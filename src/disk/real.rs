@@ -61,7 +61,7 @@ impl RealDisk {
         })
     }
 
-    /// The number of the operation on this directory that has run longest, if any runs.
+    /// The ID of the longest-running operation on this directory, if any.
     pub fn oldest_operation(&self) -> Option<u64> {
         self.pending.oldest()
     }

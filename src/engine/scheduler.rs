@@ -30,7 +30,7 @@ pub struct Timeouts {
     pub wait: Duration,
     /// Whether `wait` was set, and is not the default. It then applies behind a long autocommit statement too.
     pub is_wait_set: bool,
-    /// How long a transaction may idle with the write lock while others wait; `None` is for ever.
+    /// How long a transaction may idle with the write lock while others wait; `None` is forever.
     pub idle: Option<Duration>,
 }
 
@@ -187,7 +187,7 @@ impl WriteQueue {
         }
     }
 
-    /// `conn` starts the statement for which it has got a grant.
+    /// `conn` starts the statement for which it has received a grant.
     pub fn handle_started(&mut self, conn: ConnectionId, now: Time) {
         if self.holder == Holder::Running(conn, None) {
             self.holder = Holder::Running(conn, Some(now));

@@ -1,6 +1,6 @@
 //! Segments: files of log entries in batches, each batch with its checksums. The first index of a closed one
-//! is in its name; in an open one entries are counted. Batches of ours have a [`Mark`] that confirms their
-//! index.
+//! is in its name; in an open one entries are counted. Batches written by this library have a [`Mark`] that confirms
+//! their index.
 
 mod behind;
 mod mark;

@@ -136,7 +136,7 @@ impl Core {
         self.consensus.handle_sql_waits(moves);
     }
 
-    /// The number of the disk operation that has run longest, if any runs. Call before `handle_time`.
+    /// Records the ID of the longest-running disk operation, if any. Call before `handle_time`.
     pub fn handle_disk_waits(&mut self, oldest: Option<u64>) {
         self.consensus.handle_disk_waits(oldest);
     }

@@ -84,7 +84,7 @@ impl Pin {
         lock(&self.kept).take_if(|kept| kept.seq() == seq).map(Garbage::of_reader)
     }
 
-    /// Replaces the kept version by `committed`, if that has the same number and so the same content. The old copy
+    /// Replaces the kept version with `committed`, if both have the same number and so the same content. The old copy
     /// holds pages that were evicted since, and slots that other databases have given up. No request may run on the
     /// connection.
     pub fn refresh(&self, committed: &Arc<Version>) -> Garbage {

@@ -198,7 +198,7 @@ impl Manager {
         self.seen.candidates.handle_failure(id, self.round);
     }
 
-    /// Stops for good: this node is about to leave, and hands over its role itself.
+    /// Stops permanently: this node is about to leave, and hands over its role itself.
     pub fn switch_off(&mut self) {
         self.state = State::Off;
         self.effects.clear();

@@ -1,4 +1,4 @@
-//! Loading at a start: from a directory to the state of the core and of the writer, with or without a page file.
+//! Loading at startup: from a directory to the state of the core and of the writer, with or without a page file.
 
 pub mod cluster;
 

@@ -1,8 +1,8 @@
 //! Invalidation of compiled statements, after changes that the connection makes itself.
 //!
 //! `sqlite3_step` does not recompile all that is stale. It checks only the schemas whose tables a statement opens, and
-//! misses the end of `defer_foreign_keys`. So any change of a schema or a setting outdates all statements, and so does the
-//! end of its transaction, which may undo it. The connection's owner reports the changes of other connections.
+//! misses the end of `defer_foreign_keys`. So any change of a schema or a setting invalidates all statements, and so
+//! does the end of its transaction, which may undo it. The connection's owner reports the changes of other connections.
 
 use super::codes::SqlError;
 use super::effects::StatementEffects;

@@ -1,7 +1,7 @@
 //! Memo: results of a pure function of a text, shared by threads.
 //!
 //! The key is the whole text, so no collision of hashes can give a wrong result. No thread waits for the lock, which in a
-//! forked child may be held for ever: it computes the result itself instead.
+//! forked child may be held forever: it computes the result itself instead.
 
 use std::collections::BTreeMap;
 use std::sync::RwLock;

@@ -2,7 +2,7 @@
 //!
 //! Go programs put SQLite into single-thread mode at their start: then it has no mutexes at all. The first
 //! node of a process tries to undo that, and finds out which mode is in force. In single-thread mode every
-//! SQLite call of ours takes one fair lock, which is handed over at yield points. Otherwise the lock costs
+//! SQLite call by this library takes one fair lock, which is handed over at yield points. Otherwise the lock costs
 //! one relaxed load.
 #![expect(unsafe_code, reason = "configures and probes SQLite")]
 
@@ -58,9 +58,9 @@ pub struct Mode {
 /// The reason why SQLite cannot be used at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThreadsError {
-    /// It was compiled without mutexes; the number `sqlite3_threadsafe` returned.
+    /// It was compiled without mutexes. Holds the value that `sqlite3_threadsafe` returned.
     NotThreadSafe(i32),
-    /// The connection that probes the mode could not be opened; SQLite's code.
+    /// The connection that probes the mode could not be opened. Holds SQLite's result code.
     Probe(i32),
 }
 
@@ -127,7 +127,7 @@ pub fn mode() -> Option<Mode> {
     MODE.get().copied()
 }
 
-/// Takes the lock around one or more SQLite calls, if one is needed. Holds nest.
+/// Takes the lock around one or more SQLite calls, if one is needed. The lock is reentrant.
 pub fn enter() -> Guard {
     Guard(LOCKED.load(Ordering::Relaxed).then(|| LOCK.enter()))
 }
@@ -156,7 +156,7 @@ pub fn moves_while_waiting() -> Option<u64> {
     (LOCKED.load(Ordering::Relaxed) && LOCK.waiting() > 0).then(|| LOCK.moves())
 }
 
-/// Lets waiting threads into SQLite. Only where SQLite itself holds none of its global mutexes: in a progress
+/// Lets waiting threads into SQLite. Call it only where SQLite itself holds none of its global mutexes: in a progress
 /// handler, at the entry of a VFS method, between rows.
 pub fn yield_now() {
     if LOCKED.load(Ordering::Relaxed) {

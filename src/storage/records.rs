@@ -189,7 +189,7 @@ impl History {
         }
     }
 
-    /// Removes the void records; call it at a start, once the term is stored.
+    /// Removes the void records; call it at startup, once the term is stored.
     pub(super) fn void_records<D: Disk>(self, disk: &mut D, found: FoundLog<'_>) -> io::Result<()> {
         let Some(entry) = self.recovery() else { return Ok(()) };
         let name = entry.to_string();

@@ -101,7 +101,8 @@ unsafe fn with_file(
     let Some(file) = (unsafe { file.cast::<RawFile>().as_mut().and_then(|raw| raw.file.as_mut()) }) else {
         return failure;
     };
-    // A panic is a broken invariant of ours; the file's state is still memory-safe, and SQLite gets an error.
+    // A panic means that an internal invariant is broken; the file's state is still memory-safe, and SQLite gets an
+    // error.
     catch_unwind(AssertUnwindSafe(|| body(file))).unwrap_or(failure)
 }
 

@@ -44,7 +44,8 @@ impl Lineage {
         store.create(&object_name(self.cluster), self.to_string().as_bytes()).map(drop)
     }
 
-    /// The position of the restored state in the new cluster's log: that of every restored node's first snapshot.
+    /// The position of the restored state in the new cluster's log, which is the position of every restored node's
+    /// first snapshot.
     pub(crate) fn start(&self) -> Position {
         Position::new(self.cluster, 1, 2)
     }

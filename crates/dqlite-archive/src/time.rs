@@ -1,4 +1,4 @@
-//! Times as people write them. An archive has microseconds since 1970.
+//! Times as people write them. An archive stores microseconds since 1970.
 
 mod fields;
 

@@ -9,7 +9,7 @@ pub use dqlite_formats::protocol::frame::{Frame, HEADER_BYTES, Header, Schema, b
 /// The reason why a stream of messages ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
-    /// A message without a body. No client sends one, and the C library stops reading for ever when it gets one.
+    /// A message without a body. No client sends one, and the C library stops reading forever when it gets one.
     Empty,
     /// A message longer than the limit.
     TooLong { found: u64, max: u64 },

@@ -67,7 +67,7 @@ impl PeerReader {
         Self::default()
     }
 
-    /// The same for a sender that has offered this library's extensions.
+    /// Creates a reader for a sender that has offered this library's extensions.
     pub fn with_deltas() -> Self {
         Self { deltas: Some(DeltaDecoder::default()), ..Self::default() }
     }

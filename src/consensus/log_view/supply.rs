@@ -28,7 +28,7 @@ pub(super) struct Supply {
     retry_to: Option<(u64, Time)>,
     /// Peers that get no snapshot for now.
     pauses: BTreeMap<NodeId, SnapshotPause>,
-    /// The pauses of earlier leaderships, where a test has seeded the bug that they last.
+    /// The pauses of earlier leaderships, kept only if a test injects that bug.
     #[cfg(test)]
     outlived: std::collections::BTreeSet<NodeId>,
 }
@@ -56,7 +56,7 @@ impl LogView {
         self.supply = Supply::default();
     }
 
-    /// The same with a seeded bug: pauses of the last leadership never end.
+    /// Like `begin_supply`, with a seeded bug: pauses of the last leadership never end.
     #[cfg(test)]
     pub(in crate::consensus) fn begin_supply_wrongly(&mut self) {
         let mut outlived = std::mem::take(&mut self.supply.outlived);
@@ -70,7 +70,7 @@ impl LogView {
         self.supply.append_floor = floor.0;
     }
 
-    /// Entries up to `last` cannot be read: for good, or until this time. Peers that need them get a snapshot.
+    /// Entries up to `last` cannot be read: permanently, or until this time. Peers that need them get a snapshot.
     pub(in crate::consensus) fn note_unreadable(&mut self, last: Index, until: Option<Time>) {
         match until {
             Some(until) => self.supply.retry_to = self.supply.retry_to.max(Some((last.0, until))),

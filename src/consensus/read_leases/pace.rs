@@ -122,7 +122,7 @@ impl Pace {
         self.slow_since.is_some()
     }
 
-    /// Whether it has been slow for long, and has not begun to pay its debt.
+    /// Whether it has been slow for a long time, and has not begun to pay its debt.
     pub(super) fn stays_slow(&self) -> bool {
         self.slow_since.is_some_and(|since| self.updated.since(since) >= LASTING)
             && self.debt + DEBT_MAX > SLOW_DEBT

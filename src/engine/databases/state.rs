@@ -36,7 +36,7 @@ impl DatabaseState {
         head.n_pages() == 1 && head.held(PageNo(1)).is_some_and(|first| page1::is_base(first.as_slice()))
     }
 
-    /// Whether the database was deleted for good: no uncommitted version could restore it.
+    /// Whether the database was deleted permanently: no uncommitted version could restore it.
     pub fn is_deleted(&self) -> bool {
         let version = self.database.pin(View::Committed);
         let marked = || version.held(PageNo(1)).is_some_and(|first| page1::is_marker(first.as_slice()));

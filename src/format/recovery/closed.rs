@@ -109,7 +109,7 @@ impl<'a> Planner<'a> {
             return Ok(Vec::new());
         }
         // If the open segments fill the gap between the closed ones and the snapshot, they directly follow the closed
-        // ones. A snapshot of ours may be taken in the middle of an open segment, and C reads such a directory in the
+        // ones. This library may take a snapshot in the middle of an open segment, and C reads such a directory in the
         // same way.
         let mut run: Vec<&ClosedSegment> = Vec::new();
         let mut run_end = Index(0);

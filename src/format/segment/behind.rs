@@ -196,8 +196,8 @@ fn end_of(at: usize, head: &BatchHead) -> usize {
     at.saturating_add(usize::try_from(len).unwrap_or(usize::MAX))
 }
 
-/// Whether a good head of ours is at `at`. Only its first entry header has a mark. So the entry headers of two
-/// such heads never coincide, and a search reads each word a few times at most.
+/// Whether a valid head written by this library is at `at`. Only its first entry header has a mark. So the entry
+/// headers of two such heads never coincide, and a search reads each word a few times at most.
 fn is_marked_head(bytes: &[u8], at: usize) -> bool {
     let count = count(bytes, at);
     if !(1..=BATCH_ENTRIES_MAX).contains(&count) {

@@ -56,7 +56,7 @@ enum Content<R: Read> {
 }
 
 impl<R: Read> SnapshotReader<R> {
-    /// Begins to read a file of `len` bytes. `expected` is its checksum in case it is uncompressed.
+    /// Begins to read a file of `len` bytes. `expected` is its checksum if it is uncompressed.
     ///
     /// # Errors
     /// The file cannot be read, has a damaged LZ4 header, or is a page table.
@@ -94,7 +94,7 @@ impl<R: Read> SnapshotReader<R> {
     /// Decodes and verifies the whole payload. `keep` takes each page as it comes, or says why it cannot.
     ///
     /// # Errors
-    /// The defect, the C library's message first; nothing of the data may be used then.
+    /// Returns the defect, starting with the C library's message. None of the data may be used after an error.
     pub fn decode<P>(
         &mut self,
         keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,

@@ -48,7 +48,7 @@ pub(super) struct Client {
     program: Program,
     trace: ConnectionTrace,
     gone: bool,
-    /// When the client last sent bytes. `None` if it has got a large result since, which it may still be reading:
+    /// When the client last sent bytes. `None` if it has received a large result since, which it may still be reading:
     /// sockets and proxies buffer megabytes, so the node cannot see its progress.
     silent_since: Option<Time>,
 }

@@ -129,7 +129,7 @@ impl Confirmation {
         self.pinned = false;
     }
 
-    /// The request has got its reply, or a failure instead.
+    /// The request has received its reply, or a failure instead.
     pub fn handle_replied(&mut self) {
         self.pinned &= matches!(std::mem::take(&mut self.reply), Wait::Nothing | Wait::Confirmed);
     }

@@ -1,10 +1,10 @@
 //! Identity checks: whether servers use their own ids. This covers this node at its start, and others that
 //! connect.
 //!
-//! No file records the ID of its node, and not every peer names its cluster (see `admission`). And members
-//! may know a server by another address than it sends. So most contradictions are only logged, as in the C
-//! library. One is an error: an id that two servers use at the same time. A node of another cluster, or one
-//! with a wrong id, would acknowledge entries that the real member does not have.
+//! No file records the ID of its node, and not every peer names its cluster (see `admission`). Members may also know a
+//! server by an address other than the one it sends. So most contradictions are only logged, as in the C library. One
+//! is an error: an id that two servers use at the same time. A node of another cluster, or one with a wrong id, would
+//! acknowledge entries that the real member does not have.
 
 use std::collections::BTreeMap;
 

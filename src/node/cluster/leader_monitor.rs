@@ -125,7 +125,7 @@ impl LeaderMonitor {
 
     fn contact(&mut self, id: NodeId) -> &mut Contact {
         if self.contacts.len() >= PEERS_MAX && !self.contacts.contains_key(&id) {
-            // Members send again soon. A client that claims many ids must not take their place for good.
+            // Members send again soon. A client that claims many ids must not take their place permanently.
             self.contacts.clear();
         }
         self.contacts.entry(id).or_default()

@@ -1,4 +1,4 @@
-//! Routes what concerns the cluster: messages of peers, its identity, changes of members and leadership transfers.
+//! Routes cluster events: peer messages, the cluster identity, membership changes and leadership transfers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Core {
     /// Passes in the cluster state from the data directory; call this before any connection. Without the call
     /// the node never makes an identity.
     ///
-    /// `founds`: a sole member creates an identity at once. Otherwise it waits for a write or a member, since
+    /// If `founds` is set, a sole member creates an identity at once. Otherwise it waits for a write or a member, since
     /// programs empty the directory of their first node and expect it to follow the others again, as it does
     /// with the C library.
     pub fn set_cluster_files(&mut self, files: ClusterFiles, founds: bool, now: Time) {
@@ -37,7 +37,7 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// Another thread has found something out for admission.
+    /// Handles a result from another thread that is needed to admit peers.
     pub fn handle_identity_event(&mut self, event: IdentityEvent, now: Time) {
         self.with_peers(now, |peers, node, outbox| peers.handle_identity_event(event, node, outbox));
         self.run_until_idle(now);
@@ -48,7 +48,7 @@ impl Core {
         self.leader_monitor.handle_unreachable(id, text, now);
     }
 
-    /// The probe of the leader with this number has ended.
+    /// Handles the result of the leader probe whose ID is `probe`.
     pub fn handle_probed(&mut self, probe: u64, found: Probed, now: Time) {
         self.consensus.handle_probed(probe, found, now);
         self.run_until_idle(now);
@@ -61,7 +61,7 @@ impl Core {
         self.run_until_idle(now);
     }
 
-    /// Programs begin no further transactions at this leader. Returns whether the stop should wait for open ones.
+    /// Stops programs from beginning transactions at this leader. Returns whether the stop should wait for open ones.
     pub fn defers_stop(&mut self, now: Time) -> bool {
         self.with_clients(now, |clients, node| clients.defers_stop(node))
     }

@@ -56,8 +56,8 @@ pub struct DescribeClient {
 /// Decides whether a leader is that of the wanted cluster.
 pub type LeaderFilter = dyn Fn(&mut Client, &Budget) -> Result<bool, AskError> + Send + Sync;
 
-/// Running requests per address; some may hang for long. Not per server: a server that hung may have moved,
-/// or another one may have its id.
+/// Running requests per address; some may hang for a long time. They are not counted by server ID: a server that hung
+/// may have moved, or another one may have its id.
 #[derive(Default)]
 struct InFlight(BTreeMap<String, usize>);
 
@@ -148,7 +148,7 @@ impl DescribeClient {
     }
 
     /// Metadata of the servers that respond in time. Servers with too many unanswered requests get no further
-    /// one. Blocks meanwhile.
+    /// one. This call blocks.
     pub fn ask(&self, servers: &[Server], timeout: Duration) -> BTreeMap<NodeId, NodeMetadata> {
         let budget = self.budget(timeout);
         let begun = self
@@ -326,7 +326,7 @@ impl DescribeClient {
     }
 
     /// Requests the voters' reports, from which a leader learns whether another voter should lead. Returns
-    /// those that arrive in time. Those of the C library and of releases before 7 are left out. Blocks
+    /// those that arrive in time. Voters that run the C library or a release before 7 are left out. Blocks
     /// meanwhile.
     pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
         let budget = self.budget(timeout);
@@ -370,7 +370,7 @@ fn collect<T>(
 }
 
 fn voter_report(id: NodeId, report: &Report) -> Option<VoterReport> {
-    // Another node may have got the voter's IP address.
+    // Another node may have taken over the voter's IP address.
     report.get(item::ID).filter(|found| *found == id.0)?;
     let wish = LeadWish {
         preference: LeadPreference::parse(&report.get(item::LEAD)?)?,

@@ -17,7 +17,7 @@ pub struct DroppedLogs {
 }
 
 impl DroppedLogs {
-    /// Finds and reports the copies of earlier runs. Call it at a start.
+    /// Finds and reports the copies left by earlier runs. Call it at startup.
     pub fn load(&self, disk: &mut RealDisk, directory: &Path) {
         self.directory
             .get_or_init(|| std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned()));

@@ -55,7 +55,7 @@ impl NotReady {
 }
 
 impl Meters {
-    /// The node's verdict: that of its core, with what the program and the probes know.
+    /// The node's health, combined from its core, the program and the probes.
     pub fn health(&self, core: &Core, now: Time) -> Health {
         let mut health = core.health(lock(&self.leader_list.0).as_ref(), now);
         health.own.extend(lock(&self.not_ready.0).as_ref().map(|reason| ProblemKind::Held.with(reason)));

@@ -34,7 +34,7 @@ struct Probe {
 }
 
 impl Probes {
-    /// Starts `write`, unless a probe of the disk is running or current.
+    /// Starts `write`, unless a probe of the disk is running or its result is still current.
     pub fn check_disk(&self, write: impl FnOnce() -> io::Result<()> + Send + 'static) {
         // Other errors, such as a sandbox's refusal, say nothing about the log's writes.
         let is_fault =

@@ -74,8 +74,8 @@ impl Dials {
     }
 
     /// Connects to node `to` on a new thread. At its end it calls `report` with a non-blocking socket, on
-    /// which the opening bytes are written. `member`: the peer belongs to the cluster, and its dial does not
-    /// wait for others.
+    /// which the opening bytes are written. If the peer is a cluster `member`, a higher limit on concurrent dials
+    /// applies.
     ///
     /// # Errors
     /// No thread can be started, too many dials are running, or the node is stopping.

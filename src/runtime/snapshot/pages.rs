@@ -33,7 +33,7 @@ impl<'a> SnapshotPages<'a> {
         Self { import, synced: None, count: Cell::new(0), spare: Cell::new(Some(0)) }
     }
 
-    /// For loading at a start. A node serves readers even on a full disk, so pages may then stay in memory,
+    /// For loading at startup. A node serves readers even on a full disk, so pages may then stay in memory,
     /// slightly beyond the budget.
     pub fn for_start(file: Option<&PageFile>) -> Self {
         let spare = file.map_or(0, |file| file.store().overflow_bytes_max());

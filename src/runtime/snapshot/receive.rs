@@ -102,7 +102,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Ends the thread soon, also when all bytes have come: checking gigabytes takes minutes.
+    /// Ends the thread soon, even if all bytes have arrived: checking gigabytes takes minutes.
     pub fn cancel(self) {
         self.queued.cancelled.store(true, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
 //! Load: replaces all pages of a database in one transaction.
 //!
-//! Clients that may not write pages may load, so the structure of the file is checked here. That gives them
-//! no more power than `writable_schema` does, which is why defensive mode refuses both.
+//! Even clients without permission to write pages may load a database, so the structure of the file is checked here.
+//! That gives them no more power than `writable_schema` does, which is why defensive mode refuses both.
 
 use std::sync::Arc;
 

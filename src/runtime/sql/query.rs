@@ -78,8 +78,8 @@ impl SqlConn {
         Ok(Running { id, kept: false })
     }
 
-    /// Runs the first step. SQLite checks the schema there, and compiles the statement again if that has
-    /// changed: the columns are known only then.
+    /// Runs the first step. SQLite checks the schema there, and compiles the statement again if the schema has changed:
+    /// the columns are known only then.
     fn begin_rows(&mut self, running: Running) -> Result<(Rows, Step), Halt> {
         let id = running.id;
         let writes = self.writes(id);

@@ -57,7 +57,7 @@ fn check_metadata(disk: &mut impl Disk) -> io::Result<Option<String>> {
     Ok(first.and_then(|first| metadata::newer(first, second?)).err().map(|error| error.to_string()))
 }
 
-/// Reads a file. A missing file counts as empty, as it does at a start.
+/// Reads a file. A missing file counts as empty, as it does at startup.
 fn content(disk: &mut impl Disk, name: &str) -> io::Result<Vec<u8>> {
     match disk.read_all(name) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),

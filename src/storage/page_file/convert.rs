@@ -1,4 +1,4 @@
-//! Conversion at a start: from the C library's snapshots to page tables, and the way back.
+//! Conversion at startup: from the C library's snapshots to page tables, and the way back.
 
 use std::io;
 

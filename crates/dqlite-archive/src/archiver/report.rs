@@ -127,8 +127,8 @@ pub fn run(context: &Context, cluster: &Cluster) {
     }
 }
 
-/// Registers the archiver's location and branch with its own node, if that leads. A short run may end before the
-/// first regular report.
+/// Registers the archiver's location and branch with its own node, if that node is the leader. A short run may end
+/// before the first regular report.
 pub fn introduce(context: &Context, cluster: &Cluster) {
     let state = context.health(|it| it.state(context.world.now(), context.world.wall()));
     let Some((times, health)) = state else { return };
@@ -196,7 +196,7 @@ fn history_in(report: &Report) -> Option<u64> {
     report.get(item::CLUSTER_RECORD).map(|identity| identity.id.0)
 }
 
-/// Sends a report to a node, if that belongs to the cluster `history`.
+/// Sends a report to a node, if the node belongs to the cluster `history`.
 fn send_report(
     mut connection: Connection,
     history: Option<u64>,

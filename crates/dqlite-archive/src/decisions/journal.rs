@@ -66,7 +66,7 @@ impl Journal {
         format!("{}\n{location}\n", numbers.map(|it| it.to_string()).join(" "))
     }
 
-    /// Records the wall clock at a start. An earlier reading becomes trusted once the clock is a retention period
+    /// Records the wall clock at startup. An earlier reading becomes trusted once the clock is a retention period
     /// past it: even if that reading was ahead, what was stored before it is old enough by then.
     pub fn handle_start(&mut self, wall: Duration, keep_for: Duration) {
         self.handle_reading(wall.as_secs());

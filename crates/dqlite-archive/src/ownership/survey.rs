@@ -1,6 +1,6 @@
 //! A survey reads the newest claim of a location, and the ends of its timelines.
 //!
-//! A location gains a timeline with each restore, so a *bounded* survey, as at a start, takes the ends of old ones
+//! A location gains a timeline with each restore, so a *bounded* survey, as at startup, takes the ends of old ones
 //! from the claim. A *late writer* is an old cluster that runs again. It gets a marker in the top folder, which
 //! makes later surveys read its timeline too.
 

@@ -230,7 +230,7 @@ impl Archive {
         self.timelines.iter().filter(may_follow).find(is_later).or(claimant)
     }
 
-    /// The owner, if that has the same cluster identity as this timeline and has replaced it.
+    /// The owner, if it has the same cluster identity as this timeline and has replaced it.
     pub fn owning_branch(&self, timeline: u64) -> Option<u64> {
         let history = |id| self.timelines.iter().find(|it| it.id() == id).map(Timeline::history);
         let owner = self.ownership.owner().ok().flatten()?;
@@ -413,7 +413,7 @@ impl Archive {
         let Plan { log, keys, last_record, database, .. } = done.plan();
         let known = self.ownership();
         let mut owner = log.timeline;
-        // A claimant that was passed over may have got its first record.
+        // A claimant that was passed over may have received its first record.
         if self.is_plain(Target::Newest)
             && (!known.passed_over().is_empty() || ownership::has_changed(&log.store, known, owner)?)
         {

@@ -69,7 +69,7 @@ impl Route {
         Cluster::new(self.connector(), &servers).with_brief_check()
     }
 
-    /// A connection to the directory's node, which fails after `limit`.
+    /// Connects to the directory's node, with a deadline of `limit` from now.
     pub fn own(&self, limit: Duration) -> Result<Connection, Error> {
         Connection::connect(&self.connector(), &self.own, Instant::now() + limit)
     }

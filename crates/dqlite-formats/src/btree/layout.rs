@@ -8,14 +8,14 @@ pub const TABLE_INTERIOR: u8 = 5;
 pub const INDEX_LEAF: u8 = 10;
 pub const TABLE_LEAF: u8 = 13;
 
-/// Uses of pages, as the pointer map of a database with auto-vacuum numbers them.
+/// Page types in the pointer map of an auto-vacuum database.
 pub const ROOT: u8 = 1;
 pub const FREE: u8 = 2;
 pub const OVERFLOW_FIRST: u8 = 3;
 pub const OVERFLOW: u8 = 4;
 pub const NODE: u8 = 5;
 
-/// Bytes of an entry of the pointer map: the use, and the parent page.
+/// Bytes of an entry of the pointer map: the page type and the parent page.
 pub const MAP_ENTRY_BYTES: usize = 5;
 
 /// The minimum space that a cell occupies.

@@ -17,7 +17,7 @@ const PART: u64 = 0xeeee_eeee_eeee_eeee;
 /// The size at which a rows message ends with the part marker. The C library uses the machine's page size.
 pub const ROWS_MESSAGE_BYTES: usize = 4096;
 
-/// Cells whose type codes share one word of a row's header.
+/// The number of cells whose type codes share one word of a row's header.
 const CELLS_PER_WORD: usize = 16;
 
 /// The marker at the end of a rows message.

@@ -13,7 +13,7 @@ use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Silence after which a connection is probed. It costs a packet a minute. Without it, machines that vanished
-/// would keep their descriptors, and transactions, for ever.
+/// would keep their descriptors, and transactions, forever.
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 
 /// The time between two probes.

@@ -7,7 +7,7 @@ use std::ptr;
 /// Runs `body` with all signals blocked, so that the threads it starts inherit that: the host's signals are for
 /// the host's threads, and a Go program crashes when a handler runs on a thread without the stack it set up.
 pub fn with_signals_blocked<R>(body: impl FnOnce() -> R) -> R {
-    /// Gives the caller's mask back, also when `body` panics.
+    /// Restores the caller's mask, even if `body` panics.
     struct Restore(Option<libc::sigset_t>);
     impl Drop for Restore {
         fn drop(&mut self) {

@@ -82,7 +82,7 @@ impl Member {
         connection.and_then(ask).unwrap_or_else(|error| Self::new(server, Err(error.to_string())))
     }
 
-    /// Has the member run these checks, and replaces its report with the new one.
+    /// Asks the member to run these checks, and replaces its report with the new one.
     pub fn ask_again(&mut self, checks: u64) {
         if self.answer.is_ok()
             && let Some(connection) = &mut self.connection

@@ -1,4 +1,4 @@
-//! Statements that block writers or run for long.
+//! Statements that block writers or run for a long time.
 
 use dqlite_formats::protocol::activity::{ActiveConnection, State};
 use dqlite_wire::{Connection, Error, code};
@@ -24,7 +24,7 @@ pub fn ask(member: &mut Connection) -> Result<Vec<ActiveConnection>, Error> {
     }
 }
 
-/// The connections that have blocked writers for long.
+/// The connections that have blocked writers for a long time.
 pub fn problems(members: &[Member]) -> Vec<String> {
     lines(members, |it| {
         let time = elapsed(it.blocking_ns.filter(|ns| *ns > LONG_NS)?);
@@ -34,7 +34,7 @@ pub fn problems(members: &[Member]) -> Vec<String> {
     })
 }
 
-/// The statements that have run for long. By itself that does not make the cluster unhealthy.
+/// The statements that have run for a long time. By itself that does not make the cluster unhealthy.
 pub fn slow(members: &[Member]) -> Vec<String> {
     lines(members, |it| {
         (matches!(it.state, State::Running | State::Sending) && it.age_ns > LONG_NS).then(|| {

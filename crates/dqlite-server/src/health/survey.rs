@@ -73,7 +73,7 @@ impl Survey {
         }
     }
 
-    /// Has the voters that do not lead connect to each other, as they must when the leader stops.
+    /// Asks the voting followers to connect to each other, as they must when the leader stops.
     pub fn check_links(&mut self) {
         let followers = self.members.iter_mut().skip(1).filter(|it| it.server.role == Role::Voter);
         together(followers, |member| member.ask_again(check::LINKS));

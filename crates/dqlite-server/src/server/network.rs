@@ -297,7 +297,7 @@ pub async fn shake_hands(
     }
 }
 
-/// How many handshakes may be under way when a client has got this descriptor, which was the lowest free one.
+/// How many handshakes may be under way when a client has received this descriptor, which was the lowest free one.
 fn handshakes_max(descriptor: i32, limit: Option<u64>) -> usize {
     let first_reserved = limit.map_or(u64::MAX, |limit| limit - RESERVED_DESCRIPTORS.min(limit / 4));
     if u64::from(descriptor.unsigned_abs()) < first_reserved {

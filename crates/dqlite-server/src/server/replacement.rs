@@ -1,4 +1,4 @@
-//! An empty node takes the place of the silent member whose address it has got: with `--peers` within seconds, and with
+//! An empty node takes the place of the silent member whose address it now has: with `--peers` within seconds, and with
 //! `--join` after `--forget-after`.
 //!
 //! The leader removes nobody while a voter is down, and a dead voter keeps its vote until another node can take it. The new

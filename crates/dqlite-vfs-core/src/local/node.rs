@@ -1,6 +1,6 @@
 //! Local node: the node on this machine, and what the connections of this process share to read from it.
 //!
-//! Invariant: a forked child neither calls nor drops anything of its parent's node, whose mutexes may be locked for ever.
+//! Invariant: a forked child neither calls nor drops anything of its parent's node, whose mutexes may be locked forever.
 
 use std::path::Path;
 use std::sync::atomic::AtomicU64;

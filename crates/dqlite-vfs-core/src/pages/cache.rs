@@ -55,7 +55,8 @@ impl Cache {
         Self::in_pool(POOL.get_or_init(|| Arc::new(Pool::new(all))), each.min(all))
     }
 
-    /// A cache for pages of a node on this machine. Unless the environment has limits, all of them share a smaller pool.
+    /// A cache for pages of a node on this machine. Unless the environment sets limits, all such caches share a smaller
+    /// pool.
     pub fn of_local_node() -> Self {
         static POOL: OnceLock<Arc<Pool>> = OnceLock::new();
         if limits() != [None; 2] {

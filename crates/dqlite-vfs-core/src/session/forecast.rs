@@ -29,7 +29,7 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    /// A transaction was asked for at `asked`. `is_unchanged`: nobody else has written since the last one.
+    /// Records a transaction requested at `asked`. `is_unchanged` means that nobody else has written since the last one.
     pub fn handle_begin(&mut self, may_follow: bool, asked: Instant, is_unchanged: bool) {
         let follows = self.committed.take().is_some_and(|at| asked.duration_since(at) < UNUSED_MAX);
         self.streak = if may_follow && follows && is_unchanged { self.streak.saturating_add(1) } else { 0 };
@@ -61,7 +61,7 @@ impl Forecast {
         self.is_contended = true;
     }
 
-    /// A transaction has got a reservation. It counts as a wrong guess until it is claimed.
+    /// A transaction has received a reservation. It counts as a wrong guess until it is claimed.
     pub fn handle_reserved(&mut self) {
         self.credit = self.credit.saturating_sub(1);
     }

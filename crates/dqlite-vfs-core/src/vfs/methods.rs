@@ -19,7 +19,7 @@ use crate::file::{Lock, MainFile};
 use crate::sqlite;
 use crate::stubs::{node_folder, route};
 
-/// The state behind a file of ours.
+/// The state behind a file of this VFS.
 pub enum File {
     Main {
         file: Box<MainFile>,

@@ -1,7 +1,7 @@
 //! Finds a server to follow. The leader is asked first, since it learns of commits first.
 //!
 //! A position counts as lost only when no server can resume from it: logs differ in length, and a server that has
-//! received a snapshot has none before it.
+//! received a snapshot has no entries before that snapshot.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

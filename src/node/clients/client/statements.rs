@@ -121,7 +121,7 @@ impl ActiveClient<'_, '_> {
         Ok(self.client.session.early_interrupt())
     }
 
-    /// The client has got the write lock. Returns whether its request still waited for the lock.
+    /// The client has acquired the write lock. Returns whether its request still waited for the lock.
     pub fn start_granted(&mut self) -> bool {
         let SqlState::AwaitsLock { request, since } = &mut self.client.sql else { return false };
         self.counters.writers_waited.record(self.node.now.since(*since));

@@ -40,7 +40,7 @@ impl DescribeClient {
     /// Connects to the leader, with the help of any of these servers. A server without a valid answer gets
     /// the request again until the budget ends: it may know no leader yet, or name one that is down. So does
     /// a server that was down before another one named it. An address where the connect function hangs gets
-    /// no further call until one has returned. Blocks meanwhile.
+    /// no further call until one has returned. This call blocks.
     ///
     /// # Errors
     /// No server responds, or none knows the leader.

@@ -64,7 +64,7 @@ impl Fallback {
     }
 }
 
-/// Whether the request has got past the proxy.
+/// Whether the request has passed through the proxy.
 fn is_from_server(route: Route<'_>, outcome: &Result<Answer, Failure>) -> bool {
     match outcome {
         Ok((head, body)) => {

@@ -38,7 +38,7 @@ impl Shared {
         &self.directory
     }
 
-    /// False in a forked child, which has no supervisor thread, and whose copy of the mutex may be locked for ever.
+    /// False in a forked child, which has no supervisor thread, and whose copy of the mutex may be locked forever.
     pub fn is_of_this_process(&self) -> bool {
         self.process == std::process::id()
     }

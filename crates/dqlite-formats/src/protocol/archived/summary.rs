@@ -12,7 +12,7 @@ const BRANCH_ITEM: &str = "archive_branch";
 /// What all archivers of one location have told a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveSummary {
-    /// Empty if the archiver or the node is of release 4 or 5.
+    /// Empty if the archiver or the node runs release 4 or 5.
     pub location: String,
     /// The branch that the node remembers as archived in this location.
     pub branch: Option<Branch>,

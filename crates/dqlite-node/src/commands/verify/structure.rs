@@ -22,7 +22,7 @@ pub enum Structure {
 pub struct Structures(pub BTreeMap<String, Structure>);
 
 impl Structures {
-    /// Has the nodes with these addresses check their copies.
+    /// Asks the nodes at these addresses to check their copies.
     pub fn check(nodes: &mut Nodes, database: &[u8], holders: &[&str]) -> Self {
         let asked = nodes.replicas().into_iter().filter(|node| holders.contains(&node.address()));
         Self(BTreeMap::from_iter(together(asked, |node| {

@@ -14,7 +14,7 @@ use rustix::net::{self, AddressFamily, SendAncillaryBuffer, SocketType, sockopt}
 pub use super::system::{SEND_FLAGS, peer_pid, set_ack_timeout};
 use crate::platform::{BoundSocket, SocketFile};
 
-/// The least buffer of a Unix socket. The BSDs begin with 8 KiB: a system call for every two pages.
+/// The minimum buffer size of a Unix socket. The BSDs begin with 8 KiB: a system call for every two pages.
 const UNIX_BUFFER_BYTES: usize = 128 << 10;
 
 /// `IOV_MAX` of all supported systems.

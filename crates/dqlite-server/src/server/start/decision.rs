@@ -418,7 +418,7 @@ fn enter(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
         Start::Join if !has_peers => Way::Join,
         // Others may have seen it lead, and wait for it. A node that joins has no log before it has an identity.
         Start::Join if is_first_peer && was_founding => Way::FinishFounding,
-        // A restore would wait for ever for an empty directory.
+        // A restore would wait forever for an empty directory.
         Start::Join if is_first_peer && facts.directory.has_log_without_identity && restores => {
             return Err(Refusal::StrayLog {
                 directory: facts.directory.name(),
