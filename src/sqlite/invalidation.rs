@@ -21,7 +21,7 @@ pub(super) struct Invalidation {
 
 impl Conn {
     /// Empties the cache, and marks the statements in use as outdated.
-    pub fn outdate_statements(&mut self) {
+    pub fn invalidate_statements(&mut self) {
         let _guard = threads::enter();
         self.freeing(|conn| conn.statements.outdate());
     }
@@ -40,7 +40,7 @@ impl Conn {
     /// Call this before each reuse. It sees the end of every transaction, since it takes a statement to begin the next.
     pub(super) fn outdate_after_transaction(&mut self) -> Result<(), SqlError> {
         if self.invalidation.may_revert && !self.in_transaction() {
-            self.outdate_statements();
+            self.invalidate_statements();
             self.invalidation.may_revert = self.defers_foreign_keys()?;
         }
         Ok(())
@@ -68,7 +68,7 @@ impl Conn {
     }
 
     fn note_change(&mut self) {
-        self.outdate_statements();
+        self.invalidate_statements();
         self.invalidation.may_revert = true;
     }
 

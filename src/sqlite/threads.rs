@@ -152,7 +152,7 @@ pub fn try_hold_for_fork() -> Option<impl Any> {
 }
 
 /// Progress of SQLite while threads wait for the lock: the number changes whenever one gets in.
-pub fn moves_while_waiting() -> Option<u64> {
+pub fn lock_progress() -> Option<u64> {
     (LOCKED.load(Ordering::Relaxed) && LOCK.waiting() > 0).then(|| LOCK.moves())
 }
 

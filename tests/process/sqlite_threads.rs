@@ -316,10 +316,10 @@ fn a_connection_is_lent_while_another_thread_is_inside_sqlite() {
         let _held = threads::enter();
         let conn = &mut conn;
         let lent = scope.spawn(move || conn.interrupter());
-        while !lent.is_finished() && threads::moves_while_waiting().is_none() {
+        while !lent.is_finished() && threads::lock_progress().is_none() {
             thread::yield_now();
         }
-        threads::moves_while_waiting().is_some()
+        threads::lock_progress().is_some()
     });
     assert!(!waits);
 }

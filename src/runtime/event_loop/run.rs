@@ -242,7 +242,7 @@ impl EventLoop {
             self.serve_access(now);
         }
         self.handle_messages(now);
-        self.core.handle_sql_waits(sqlite::threads::moves_while_waiting());
+        self.core.handle_sql_waits(sqlite::threads::lock_progress());
         self.core.handle_disk_waits(self.directory.oldest_operation());
         self.core.handle_time(now);
         self.answer_without_space(now);

@@ -59,7 +59,7 @@ impl SqlConn {
         if self.control.has_same_schema() || !needs(self) {
             return Ok(());
         }
-        self.conn.outdate_statements();
+        self.conn.invalidate_statements();
         match self.control.track_schema(|| self.conn.compare_cookies()) {
             // Ignore a malformed schema, so that a statement that repairs it can compile. Other statements
             // get this error again.
@@ -77,7 +77,7 @@ impl SqlConn {
         {
             return Ok(());
         }
-        self.conn.outdate_statements();
+        self.conn.invalidate_statements();
         let mut compared = Ok(());
         if self.control.spoil_schema(|| compared = self.conn.compare_cookies()) {
             self.schema_epoch = epoch;
