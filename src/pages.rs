@@ -219,7 +219,7 @@ pub enum ApplyError {
         /// The length of the image.
         found: usize,
     },
-    /// No database of ours has a page of this number.
+    /// The page number is 0, too large, or that of SQLite's lock-byte page.
     PageNumber { found: u32 },
     /// Page 1 has an impossible page count.
     PageCount {

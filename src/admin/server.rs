@@ -338,7 +338,7 @@ impl ManagedServer {
     ///
     /// A server that comes back to its cluster starts even without a leader: it may be the one that is
     /// missing for a majority. C needs a leader, so a cluster that was stopped as a whole does not come back
-    /// unless its servers are started again and again.
+    /// unless its servers are started repeatedly.
     ///
     /// `has_list`: whether `store` is from an earlier start of this server, not from the program that ran the
     /// node.

@@ -58,7 +58,7 @@ pub(super) fn last_write(replica: &RaftReplica) -> Index {
     last_write_up_to(replica, replica.last_index())
 }
 
-/// The same among the entries up to `end`.
+/// Like `last_write`, but only among the entries up to `end`.
 pub(super) fn last_write_up_to(replica: &RaftReplica, end: Index) -> Index {
     last_before(replica, end, &[EntryKind::Barrier, EntryKind::Change])
 }

@@ -21,15 +21,15 @@ use crate::codec::peer::{AppendEntries, LogSummary};
 pub(super) enum Difference {
     /// Both logs have this entry with the same term, but its content, or that of an earlier entry, differs.
     Content(Index),
-    /// The sender has another entry in place of this committed one.
+    /// The sender has a different entry in place of this committed one.
     Committed(Index),
     /// The sender's log is older than this one.
     OlderLog,
-    /// The sender leads with members that this log has replaced.
+    /// The sender leads with a configuration that this log has replaced.
     OtherMembers,
     /// This node follows another leader in the sender's term, or leads as the only voter.
     SecondLeader,
-    /// The logs have the same writes, but perhaps other entries after them.
+    /// The logs have the same writes, but possibly different entries after them.
     AfterWrites,
 }
 
@@ -89,7 +89,7 @@ pub(super) fn compare(
     if let Some(index) = find_other_content(replica, append, summary) {
         return Some(Difference::Content(index));
     }
-    // A deposed leader may well have other entries, as long as it has not committed them.
+    // A deposed leader may have different entries, as long as it has not committed them.
     let is_current = append.term >= replica.term();
     if let Some((index, ..)) = find_conflict(replica, append).filter(|it| is_current || it.0 <= append.commit)
     {
@@ -107,7 +107,7 @@ pub(super) fn compare(
     // A higher term deposes a working leader only if the present voters can have elected the sender.
     let is_elected_here =
         !summary.is_only_voter && !has_old_members && is_voter(replica.configuration(), from);
-    // A recovery may well go back before the last change of members.
+    // A recovery may revert to a state before the last membership change.
     let is_old_copy =
         summary.is_only_voter && has_old_members && !recovery::is_after_log(replica, append.term);
     if is_old_copy || (has_other_leader && !is_elected_here) {
@@ -175,7 +175,7 @@ fn differ(theirs: [Option<NonZeroU32>; 4], own: impl Fn(u64) -> Option<NonZeroU3
     digests.any(|(span, theirs)| own(span).zip(theirs).is_some_and(|(own, theirs)| own != theirs))
 }
 
-/// The entries with other content that raft-rs would skip, since it has their index and term.
+/// The entries with different content that raft-rs would skip, since it has their index and term.
 fn other_entries<'a>(log: &'a LogView, append: &'a AppendEntries) -> impl Iterator<Item = &'a Entry> {
     let repeated = append.entries.iter().filter(|entry| log.term_at(entry.index) == Some(entry.term));
     repeated.filter(|entry| log.fingerprints().differs_from(entry))

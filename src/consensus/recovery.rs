@@ -39,7 +39,7 @@ pub(super) fn last_write(replica: &RaftReplica) -> (Term, Index) {
     write_at_or_before(replica, replica.last_index())
 }
 
-/// The same among the entries up to `end`.
+/// Like `last_write`, but only among the entries up to `end`.
 pub(super) fn write_at_or_before(replica: &RaftReplica, end: Index) -> (Term, Index) {
     let index = last_write_up_to(replica, end);
     (replica.term_at(index).unwrap_or_default(), index)

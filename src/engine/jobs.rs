@@ -64,7 +64,7 @@ impl Progress {
     }
 }
 
-/// How far a connection's transaction in SQLite has come.
+/// The state of a connection's SQLite transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
     /// No transaction is open.

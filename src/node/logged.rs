@@ -1,4 +1,4 @@
-//! Warnings that come again and again, with each attempt of another server for example, and are logged once per
+//! Warnings that recur, with each attempt of another server for example, and are logged once per
 //! interval.
 
 use std::time::Duration;

@@ -119,7 +119,7 @@ impl StoredState {
 #[derive(Clone, Debug)]
 pub struct NodeStats {
     pub id: NodeId,
-    /// Its role in the current configuration; `None` when it is no member.
+    /// Its role in the current configuration; `None` when it is not a member.
     pub role: Option<Role>,
     pub leads: bool,
     /// What verifications have found, if there has been one.

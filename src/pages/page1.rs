@@ -108,7 +108,7 @@ pub fn marker(previous: &[u8]) -> Page {
     with_empty_schema(image)
 }
 
-/// Whether SQLite reserves bytes at the end of each page: no database of ours does that.
+/// Whether SQLite reserves bytes at the end of each page: replicated databases never do.
 pub(super) fn reserves_bytes(image: &[u8]) -> bool {
     image.get(RESERVED) != Some(&0)
 }
@@ -143,7 +143,7 @@ pub fn counter(image: &[u8]) -> u32 {
     field(image, COUNTER)
 }
 
-/// Whether an image of ours may be stored for a database of `n_pages` pages: its header must have the values
+/// Whether a locally produced image may be stored for a database of `n_pages` pages: its header must have the values
 /// that other nodes expect.
 pub fn is_sound(image: &[u8], n_pages: u32) -> bool {
     let counters = (field(image, COUNTER), field(image, VALID_FOR));

@@ -10,7 +10,7 @@ use crate::base::{NodeId, Role, Time};
 /// The number of rounds, each a second or more, for which a failed promotion counts against its server.
 const FAILURE_ROUNDS: u64 = 600;
 
-/// Keeps servers that answer requests, but cannot replicate, from being chosen for promotion again and again.
+/// Keeps servers that answer requests, but cannot replicate, from being chosen for promotion repeatedly.
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     /// The round of each server's last failed promotion.

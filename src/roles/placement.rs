@@ -16,7 +16,7 @@ const HEALTHY_FOR: Duration = Duration::from_secs(60);
 /// The pause after a transfer: the first, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(3600));
 
-/// What the leader takes from a voter's report.
+/// The parts of a voter's report that the leader uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterReport {
     pub wish: LeadWish,
@@ -33,7 +33,7 @@ pub(super) struct Placement {
     healthy: BTreeMap<NodeId, (VoterReport, Time)>,
     /// The former leader, if it reports that a client chose the current one.
     chosen_through: Option<NodeId>,
-    /// A client has named this leader itself.
+    /// A client explicitly chose this node as the leader.
     is_chosen: bool,
 }
 

@@ -41,7 +41,7 @@ pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>)
     });
 }
 
-/// Whether this table shows the size of the database or its header, which change without a page that a query reads.
+/// Whether this table exposes the database's size or header, which can change even if no page that a query reads does.
 pub(super) fn shows_header(table: &[u8]) -> bool {
     table.get(..7).is_some_and(|start| start.eq_ignore_ascii_case(b"pragma_"))
         || [&b"dbstat"[..], b"sqlite_dbpage"].iter().any(|name| table.eq_ignore_ascii_case(name))
@@ -56,7 +56,7 @@ pub struct HostFunctions {
 }
 
 impl HostFunctions {
-    /// Whether the list stays right when the schema changes.
+    /// Whether the list remains valid when the schema changes.
     pub fn is_lasting(&self) -> bool {
         !self.has_tables
     }

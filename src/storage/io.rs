@@ -193,7 +193,7 @@ impl<D: Disk> Io<D> {
         self.classify(done, || format!("rename {from} to {to}"))
     }
 
-    /// Deletes a name; it is no error if it is gone already.
+    /// Deletes a name; it is not an error if it is already gone.
     pub fn unlink(&mut self, name: &str) -> Result<(), StorageError> {
         self.check()?;
         self.names_changed = true;

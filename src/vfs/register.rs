@@ -91,7 +91,7 @@ unsafe extern "C" fn open(
             take_binding().map(|control| File::Main(MainFile::new(control)))
         } else if flags & ffi::SQLITE_OPEN_MAIN_JOURNAL != 0
             && !name.is_null()
-            // SAFETY: SQLite has made this name for a journal, and opens that between calls on its database's file.
+            // SAFETY: SQLite has made this name for a journal, and opens it between calls on its database's file.
             && let Some(journal) = unsafe { journal_of(ffi::sqlite3_database_file_object(name)) }
         {
             Some(File::Journal(journal))

@@ -44,7 +44,7 @@ impl Node {
 
     /// The path under which this process's SQLite opens a database of the cluster. Its first use creates the database.
     ///
-    /// The file only names the database, so a copy of it is no backup. A name has at most 240 bytes, where each one
+    /// The file only names the database, so a copy of it is not a backup. A name has at most 240 bytes, where each one
     /// counts as three unless it is one of `a-z`, `0-9`, `_` and `-`. It must not end with `-wal` or `-journal`.
     pub fn database(&self, name: &str) -> Result<PathBuf, Error> {
         self.database_with(name, "")

@@ -32,7 +32,7 @@ pub type WritePage<'a> = dyn FnMut(u32, &[u8]) -> Checked<()> + 'a;
 #[derive(Clone, Copy)]
 pub struct Pages<'a> {
     pub count: u32,
-    /// Bytes of each page.
+    /// The page size in bytes.
     pub size: u32,
     /// Reads the page with a number from 1 to `count`.
     pub read: &'a dyn Fn(u32) -> Checked<Arc<[u8]>>,

@@ -142,7 +142,7 @@ struct Plan {
     archive: Option<ArchivePlan>,
     /// The previous start's archive, if this start has a different one or `--archive off`.
     ended_archive: Option<String>,
-    /// Lines for the log, about kept options.
+    /// Lines for the log, about stored options.
     notes: Vec<String>,
 }
 

@@ -211,7 +211,7 @@ fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
     Ok(None)
 }
 
-/// Opens the file if it is one of ours.
+/// Opens the file if this VFS handles it.
 fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     let name = name?;
     if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 {

@@ -28,7 +28,7 @@ pub(in crate::consensus) struct Grants {
 }
 
 impl Grants {
-    /// When the last lease ends; `None` if none may hold.
+    /// When the last lease ends; `None` if there are no leases.
     pub(in crate::consensus) fn end(&self) -> Option<Time> {
         self.ends.values().copied().max()
     }
@@ -108,7 +108,7 @@ impl Grants {
         self.paces.remove(&id);
     }
 
-    /// Drops the leases that have ended, and sends a new commit index to the holders. Returns those to revoke.
+    /// Drops the leases that have ended, and sends a new commit index to the holders. Returns the holders to revoke.
     pub(in crate::consensus) fn advance(&mut self, replica: &mut RaftReplica, now: Time) -> BTreeSet<NodeId> {
         let before = self.ends.len();
         self.ends.retain(|_, end| now < *end);

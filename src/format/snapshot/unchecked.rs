@@ -12,7 +12,7 @@ pub struct Decoded<P> {
     pub databases: Vec<SnapshotDatabase<P>>,
     /// Whether all databases were decoded.
     pub is_whole: bool,
-    /// Why the bytes from some point on could not be read. Zeros stand in their place.
+    /// Why the bytes from some point on could not be read. They are replaced by zeros.
     pub unreadable: Option<String>,
 }
 

@@ -53,7 +53,7 @@ impl Clients {
         }
     }
 
-    /// Uncommitted versions were discarded on a full disk; the replies of the `held` clients waited for one.
+    /// A full disk caused uncommitted versions to be discarded. The `held` clients' replies were waiting for them.
     pub fn handle_versions_lost(&mut self, held: &[ConnectionId], node: &mut Context<'_>) {
         self.with_each(held, node, |client| client.fail_held());
         self.with_each(&self.connections(), node, |client| client.roll_back_provisional());

@@ -80,7 +80,7 @@ pub(super) struct Confirmation {
     reply: Wait,
     /// The version that the client's transaction has pinned was confirmed for an earlier reply.
     pinned: bool,
-    /// This node has named itself as the leader to the client.
+    /// This node has told the client that it is the leader.
     has_named_itself: bool,
 }
 

@@ -193,7 +193,7 @@ impl Core {
         }
     }
 
-    /// The node stops: snapshots that are being written or received end with it, which is no failure. No new
+    /// The node stops: snapshots that are being written or received end with it, which is not a failure. No new
     /// one begins: its thread would keep the directory locked after the stop.
     pub fn end_snapshots(&mut self) {
         self.snapshots.handle_stop();

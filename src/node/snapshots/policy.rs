@@ -1,8 +1,8 @@
 //! Snapshot policy: when a snapshot is due.
 //!
-//! By default that depends on bytes, so that an unchanged database is not written again and again. Numbers
+//! By default that depends on bytes, so that an unchanged database is not written repeatedly. Numbers
 //! that the program set through the C API take precedence. They are followed exactly, as in C, while
-//! snapshots are small. Programs choose a small threshold to bound C's memory; with much data it would only
+//! snapshots are small. Programs choose a small threshold to bound C's memory; with large databases it would only
 //! wear out the disk.
 
 use crate::base::{Index, Term, Time};
@@ -90,7 +90,7 @@ impl SnapshotSchedule {
         self.budget = Some(budget);
     }
 
-    /// Whether a snapshot of so much data is a page table, assuming that disk space is not short.
+    /// Whether a snapshot of `database_bytes` of data is a page table, assuming that disk space is not short.
     pub fn has_table(&self, database_bytes: u64) -> bool {
         self.budget.is_some_and(|budget| budget.wants_table(database_bytes))
     }

@@ -1,4 +1,4 @@
-//! Seeded bugs: tests switch one on to check that they would find it. The library has none: there the check is a
+//! Seeded bugs: tests switch one on to check that they would find it. Outside tests, the check is a
 //! constant.
 
 use super::PageStore;

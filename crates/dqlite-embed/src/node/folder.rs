@@ -1,4 +1,4 @@
-//! The subdirectory of embedding programs: a stub for each database, and the file of the lock for starts and stops.
+//! The subdirectory for embedding programs: a stub for each database, and the lock file for starts and stops.
 
 use std::fs::File;
 use std::io;

@@ -16,7 +16,7 @@ pub struct Record {
     pub len: usize,
     /// The page of the record's cell, and its byte range there.
     pub local: (Page, Range<usize>),
-    /// The same for its overflow pages.
+    /// The record's overflow pages, and its byte range in each.
     pub overflow: Vec<(Page, Range<usize>)>,
 }
 

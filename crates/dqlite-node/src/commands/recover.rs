@@ -45,7 +45,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         .map_err(offline::reason)?;
     let lists_members = has_any(&[SERVER_INFO, NODE_STORE, APP[1]]);
     if lists_members {
-        // Else the next start would look for the old members, and might find some.
+        // Otherwise the next start would look for the old members, and might find some.
         keep_only_member(directory, id, address).with_context(|| {
         format!(
             "the log has {address} as the only member now, but the recovery has not finished: run it again"

@@ -22,7 +22,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of unanswered probes after which the connection is closed.
 const KEEPALIVE_PROBES: u32 = 6;
 
-/// The flag of `mmap` for pages that mostly stay untouched. Without it Linux refuses more of them than it has memory.
+/// The flag of `mmap` for pages that mostly stay untouched. Without it, Linux refuses mappings larger than memory.
 #[cfg(target_os = "linux")]
 pub const MAP_UNRESERVED: i32 = libc::MAP_NORESERVE;
 /// Other systems need no such flag.
@@ -34,7 +34,7 @@ pub fn address_space_limit() -> Option<u64> {
     [Resource::As, Resource::Data].into_iter().filter_map(|limit| getrlimit(limit).current).min()
 }
 
-/// Whether the error says that the system or file system lacks the operation. `ENOTSUP` is a number of its own on
+/// Whether the error says that the system or file system lacks the operation. `ENOTSUP` is a distinct error code on
 /// macOS, and ZFS answers `EINVAL`.
 pub fn is_unsupported(error: Errno) -> bool {
     [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INVAL].contains(&error)

@@ -1,7 +1,7 @@
-//! Where the kept options came from, so that an option that is taken out of the configuration file or the environment
-//! does not live on in the data directory.
+//! Where the stored options came from, so that an option that is taken out of the configuration file or the environment
+//! does not persist in the data directory.
 //!
-//! The origins are comments in the kept file, since earlier releases refuse unknown keys.
+//! The origins are comments in the stored options file, since earlier releases refuse unknown keys.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Origin {
 pub struct Origins(BTreeMap<String, Origin>);
 
 impl Origins {
-    /// From the text of a kept file.
+    /// Parses the origins from the text of the stored options file.
     pub fn parse(text: &str) -> Self {
         let mut origins = BTreeMap::new();
         for origin in [Origin::File, Origin::Environment] {
@@ -50,7 +50,7 @@ impl Origins {
         Self(origins)
     }
 
-    /// The lines for a kept file.
+    /// The comment lines for the stored options file.
     pub fn comments(&self) -> String {
         let line = |origin: Origin| {
             let keys = self.0.iter().filter(|(_, it)| **it == origin).map(|(key, _)| key.as_str());
@@ -78,7 +78,7 @@ impl Sources<'_> {
         self.command_line.clone().or(self.file.cloned().unwrap_or_default())
     }
 
-    /// Completes the given options with the kept ones, except those that their source has dropped. Also returns lines
+    /// Completes the given options with the stored ones, except those that their source has dropped. Also returns lines
     /// for the log, about each option that ends, or stays although this start's sources lack it.
     pub fn merge(&self, kept: &Settings) -> anyhow::Result<(Settings, Vec<String>)> {
         let line = Table::try_from(self.command_line)?;

@@ -43,7 +43,7 @@ pub struct TurnService {
 pub(super) struct OpenTurn(Arc<TurnService>);
 
 impl TurnService {
-    /// For the node in this data directory.
+    /// Creates the service for the node in this data directory.
     pub fn new(directory: &Path) -> Arc<Self> {
         let state = Mutex::new(State { phase: Phase::Serving, open_turns: 0, sockets: Vec::new() });
         Arc::new(Self { directory: directory.to_owned(), state, turn_has_ended: Condvar::new() })

@@ -189,7 +189,7 @@ pub unsafe fn note_journal(file: *mut ffi::sqlite3_file) {
         }
         ffi::SQLITE_OK
     };
-    // SAFETY: by the contract above; a file with these methods is one of ours.
+    // SAFETY: by the contract above; a file with these methods was opened by this VFS.
     unsafe {
         if file.as_ref().is_some_and(|file| ptr::eq(file.pMethods, &METHODS)) {
             with_file(file, ffi::SQLITE_OK, body);

@@ -1,4 +1,4 @@
-//! TLS to the store. As with curl, the CA bundle may have the server's own certificate, which ureq's connector refuses.
+//! TLS to the store. As with curl, the CA bundle may contain the server's own certificate, which ureq's connector refuses.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -119,7 +119,7 @@ impl Transport for TlsTransport {
     }
 }
 
-/// Accepts what a listed CA has signed, and what is listed itself. Dates, name and key are checked in either case.
+/// Accepts a certificate that is listed or signed by a listed CA. Dates, name and key are checked in either case.
 #[derive(Debug)]
 struct Bundle {
     listed: Certificates,

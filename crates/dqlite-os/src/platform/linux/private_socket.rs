@@ -14,7 +14,7 @@ pub fn private_name(public: SocketAddr) -> io::Result<String> {
     Ok(format!("dqlite-node-{public}"))
 }
 
-/// The same for a node without a port. It is random, so that no other user takes it first.
+/// Like `private_name`, for a node without a port. The name is random, so that no other user takes it first.
 pub fn random_private_name() -> io::Result<String> {
     Ok(format!("dqlite-node-{:016x}", getrandom::u64().map_err(io::Error::other)?))
 }

@@ -25,7 +25,7 @@ pub fn private_name(public: SocketAddr) -> io::Result<String> {
     Ok(socket_in(&std::env::temp_dir(), &format!("dqlite-node-{}-{random:016x}", public.port())))
 }
 
-/// The same for a node without a port.
+/// Like `private_name`, for a node without a port.
 pub fn random_private_name() -> io::Result<String> {
     private_name(([0; 4], 0).into())
 }

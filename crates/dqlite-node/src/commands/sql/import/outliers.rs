@@ -1,4 +1,4 @@
-//! Finds rows that a report has besides its data, such as units or totals. They may be data, so they get a warning only.
+//! Finds rows that do not look like data, such as units or totals. They may still be data, so they only cause a warning.
 
 use super::column::{excerpt, is_number};
 use super::csv::Row;
@@ -20,7 +20,7 @@ pub struct Outliers {
 struct Counts {
     numbers: u64,
     others: u64,
-    /// Line and excerpt of the first value that is no number.
+    /// Line and excerpt of the first value that is not a number.
     first_other: Option<(u64, String)>,
 }
 
