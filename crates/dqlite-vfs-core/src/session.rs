@@ -216,10 +216,7 @@ impl LeaderSession {
     /// Finds the leader and opens the database there.
     pub fn connect(&mut self, deadline: Instant) -> Result<(), VfsError> {
         self.current.forget();
-        let connection = match self.recycle_connection() {
-            Some(connection) => connection,
-            None => self.dialer.connect(deadline).map_err(|error| self.failed(error.into()))?,
-        };
+        let connection = self.dialer.connect(deadline).map_err(|error| self.failed(error.into()))?;
         self.set_connection(connection);
         Ok(())
     }
@@ -320,7 +317,14 @@ impl LeaderSession {
                         Resumed::Lost => Err(self.lost()),
                     };
                 }
-                self.connect(*deadline)?;
+                // Before the deadline starts: the pooled connection may lead to a leader that has fallen silent.
+                match self.recycle_connection(false) {
+                    Some(connection) => {
+                        self.current.forget();
+                        self.set_connection(connection);
+                    }
+                    None => self.connect(*deadline)?,
+                }
             }
             let known = self.current.id();
             let releases = self.releases();

@@ -188,16 +188,18 @@ impl LeaderSession {
 
     /// If the pool is full, switches its oldest connection to this session's database. A new connection would evict that
     /// one anyway, and takes a handshake and several round trips instead of one.
-    pub(super) fn recycle_connection(&self) -> Option<Connection> {
+    pub(super) fn recycle_connection(&self, will_share: bool) -> Option<Connection> {
         let directory = self.target.directory.as_deref()?;
-        let limit = if LocalNode::is_hosted(directory) { HOST_SHARED_MAX } else { IDLE_MAX };
+        let is_host = LocalNode::is_hosted(directory);
+        let limit = if is_host && will_share { HOST_SHARED_MAX } else { IDLE_MAX };
+        let competes = |other: &Self| !other.is_claimed() && (!is_host || other.is_shared() == will_share);
         let mut idle = sessions();
-        if idle.iter().filter(|other| !other.is_claimed()).count() < limit {
+        if idle.iter().filter(|other| competes(other)).count() < limit {
             return None;
         }
         let at = idle.iter().position(|other| {
             other.leader.offers_switch
-                && !other.is_claimed()
+                && competes(other)
                 && other.target.directory == self.target.directory
                 && other.run.is_same_as(&self.run)
         })?;

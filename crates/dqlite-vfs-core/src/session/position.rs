@@ -27,7 +27,8 @@ impl Positions for LeaderSession {
         // The leader keeps only one version for a connection.
         self.expire();
         let set = self.request_position().or_else(|| {
-            let connection = self.recycle_connection().or_else(|| self.dialer.connect_once(SEARCH).ok())?;
+            let connection =
+                self.recycle_connection(true).or_else(|| self.dialer.connect_once(SEARCH).ok())?;
             self.current.forget();
             self.set_connection(connection);
             self.leader.shared = Some(Arc::default());

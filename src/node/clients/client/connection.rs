@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::replacement::is_for_replacement;
-use super::{ActiveClient, Client, OpenOptions, Queued, SqlState, Transaction};
+use super::{ActiveClient, Client, OpenOptions, Program, Queued, SqlState, Transaction};
 use crate::base::Time;
 use crate::codec::client::{Failure, RowDetail, failure};
 use crate::engine::databases::DatabaseState;
@@ -119,6 +119,7 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
     pub fn handle_open(&mut self, name: Vec<u8>, follower_reads: bool, detail: RowDetail) {
         // The client may be switching from another database.
         self.close_sql();
+        self.client.program = Program::default();
         self.client.options = OpenOptions { follower_reads, detail, only_replaces: false };
         self.check_open(name);
     }
