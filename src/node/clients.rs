@@ -227,7 +227,7 @@ impl Clients {
 
     pub fn handle_sql_closed(&mut self, conn: ConnectionId, db: DatabaseId, node: &mut Context<'_>) {
         if let Some(state) = node.databases.get(db) {
-            // In case SQLite could not close the connection: otherwisethe write lock would never be free
+            // In case SQLite could not close the connection: otherwise the write lock would never be free
             // again.
             state.database.release(WriterId(conn.0));
         }

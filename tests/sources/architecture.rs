@@ -325,7 +325,7 @@ const PLATFORM_TEXTS: &[&str] =
 const FILE_LINES_MAX: usize = 700;
 
 /// The number of `Result<_, String>` in all crates. Callers only show these errors. Lower it when you remove one.
-const STRING_ERRORS_MAX: usize = 999;
+const STRING_ERRORS_MAX: usize = 209;
 
 /// Strings that must not stay in any file.
 const LEFTOVERS: &[&str] =

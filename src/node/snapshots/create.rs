@@ -237,7 +237,7 @@ impl Snapshotter {
 
     /// Number of log entries that must stay before the snapshot that is being written. `followed` has the
     /// next entry of each FOLLOW client. Those since the last snapshot stay while disk space is ample:
-    /// otherwisea transaction that causes a snapshot would be deleted before anybody could read it.
+    /// otherwise a transaction that causes a snapshot would be deleted before anybody could read it.
     pub fn choose_trailing(
         &mut self,
         consensus: &Consensus,

@@ -73,7 +73,7 @@ impl PageStore {
         2 * self.spill_at()
     }
 
-    /// [`Self::unspilled_max`] in bytes.
+    /// Returns [`Self::unspilled_max`] in bytes.
     pub(in crate::pages) fn unspilled_bytes_max(&self) -> u64 {
         bytes_of_slots(self.unspilled_max())
     }

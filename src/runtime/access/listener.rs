@@ -8,7 +8,6 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::Duration;
 
-use dqlite_os::platform::peer_user;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rustix::io::Errno;
@@ -18,7 +17,7 @@ use super::dialer::{AccessDialer, KnownMembers};
 use super::file::AccessFile;
 use super::message::{AccessAnswer, AccessToken, REPLICA, REQUEST_BYTES_MAX, TURNS};
 use crate::base::Time;
-use crate::platform;
+use crate::platform::{self, peer_user};
 use crate::runtime::net::listener::Listener;
 use crate::runtime::net::{ACCEPT_RETRY, Acceptor, Stream};
 

@@ -147,7 +147,7 @@ impl EventLoop {
     }
 
     /// Reads old entries of the log for a peer that lags. One thread reads all chunks: each takes a segment's
-    /// memory, and the allocator would keep that much forevery thread.
+    /// memory, and the allocator would keep that much for every thread.
     pub(super) fn read_entries(&mut self, first: Index, last: Index, now: Time) {
         if self.transfers.entries.is_none() {
             let (sender, asked) = unbounded();

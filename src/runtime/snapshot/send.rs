@@ -275,12 +275,12 @@ mod tests {
     fn the_connection_outlasts_a_pause_of_its_peer_and_ends_with_its_machine() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let near = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        #[cfg(all(target_os = "linux", not(feature = "portable")))]
+        #[cfg(target_os = "linux")]
         rustix::net::sockopt::set_tcp_user_timeout(&near, 5).unwrap();
         let disk = directory(&snapshot::encode_payload_header(0));
         let end = TransferEnd::default();
         super::run(&disk, &job(), near.try_clone().unwrap().into(), &end, LONG, |_| end.end()).unwrap();
-        #[cfg(all(target_os = "linux", not(feature = "portable")))]
+        #[cfg(target_os = "linux")]
         assert_eq!(rustix::net::sockopt::tcp_user_timeout(&near), Ok(60_000));
         assert_eq!(rustix::net::sockopt::socket_keepalive(&near), Ok(true));
     }

@@ -135,7 +135,7 @@ impl World {
 
     fn elect(&mut self, leader: Option<u64>) {
         self.leader = leader;
-        self.term = self.term + 1;
+        self.term += 1;
         for (id, machine) in &mut self.members {
             machine.manager.handle_leading(leader == Some(*id), at(self.now));
         }
@@ -282,8 +282,8 @@ fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_go
         let own = world.members[&leader].preference;
         assert_eq!(world.ids(|it| it.role == Role::Voter && it.preference > own), [0; 0], "seed {seed}");
         assert_eq!(world.replacements(), [0; 0], "seed {seed}");
-        moves = moves + world.moves;
-        forgotten = forgotten + world.forgotten;
+        moves += world.moves;
+        forgotten += world.forgotten;
     }
     assert!(moves > 16 && forgotten > 16, "{moves} transfers, {forgotten} removals");
 }

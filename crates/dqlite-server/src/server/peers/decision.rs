@@ -3,7 +3,7 @@
 //! Invariant: a cluster is founded only after a moment at which no peer had data or was about to get any.
 //!
 //! - Only the first peer in the sorted list founds a cluster, and only if all peers have that list. So there is one
-//! founder.
+//!   founder.
 //! - A node answers as empty under a random token, and stops doing so before it writes anything. A later wait has
 //!   another token.
 //! - Each node publishes the tokens of its last round. The founder needs all of these views to equal its own. Then every
