@@ -97,7 +97,7 @@ fn the_minor_version_of_the_crates_rises_with_the_release() {
 fn members_require_their_own_version_of_each_other() {
     let expected = concat!("version = \"=", env!("CARGO_PKG_VERSION"), "\"");
     let mut dependencies = table("Cargo.toml", "workspace.dependencies");
-    dependencies.retain(|line| line.starts_with("dqlite-lib"));
+    dependencies.retain(|line| line.starts_with("dqlite"));
     assert!(!dependencies.is_empty());
     assert_eq!(dependencies.iter().find(|line| !line.contains(expected)), None);
 }
