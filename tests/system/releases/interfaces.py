@@ -49,6 +49,7 @@ def offered(installation: Installation, scratch: Path, known: set[str]) -> set[s
     variables = candidates("variable", r'"((?:LIBDQLITE|LIBCOWSQL|DQLITE)_(?!TEST_)[A-Z_]+)"')
     found = {*_files(installation), *_commands(installation, scratch), *_variables(installation, scratch, variables)}
     found |= set(_node_files(installation, scratch / "node-files"))
+    found |= _follower_status(installation, scratch)
     address, metrics = free_address(), free_address()
     options = ["--new-cluster", "--address", address, "--metrics", metrics, "--memory", "16", "--pages", "write", "--archive", str(scratch / "store")]
     with installation.serve(scratch / "interfaces", address, *options) as node:
@@ -128,6 +129,16 @@ def _node_files(installation: Installation, prefix: Path) -> Iterator[str]:
 
 def _status(installation: Installation, node: Node) -> Iterator[str]:
     return _keys("status", json.loads(installation.program.run("status", "--servers", node.address, "--json").stdout))
+
+
+def _follower_status(installation: Installation, scratch: Path) -> set[str]:
+    """A follower always reports `may_lack_voter`. A lone leader does so only until its first check of the roles."""
+    first, second = free_address(), free_address()
+    with installation.serve(scratch / "leader", first, "--new-cluster", "--address", first) as leader:
+        leader.wait_for_leader()
+        with installation.serve(scratch / "follower", second, "--join", first, "--address", second):
+            keys = {"status-key members[].report.may_lack_voter"}
+            return keys & _collect(lambda: _status(installation, leader), keys)
 
 
 def _reports(installation: Installation, node: Node) -> Iterator[str]:
