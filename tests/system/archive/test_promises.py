@@ -206,6 +206,14 @@ def test_refused_bases_show_in_status(cluster, archive):
     archive.wait_for_rows(db.query(ALL_ROWS))
 
 
+def test_an_indirect_path_into_the_data_directory_gets_a_warning(cluster):
+    (cluster.folder / "other").mkdir()
+    (cluster.folder / "link").symlink_to(".")
+    for name, path, is_inside in [("a", "link/a-archive", False), ("b", "link/b/archive", True), ("c", "other/../c/archive", True)]:
+        node, _ = first_node(cluster, "--archive", str(cluster.folder / path), name=name)
+        assert ("is inside the data directory" in node.output()) == is_inside, path
+
+
 @in_each_store
 def test_bad_input_is_refused(cluster, archive):
     node, _ = first_node(cluster)

@@ -97,6 +97,13 @@ impl ArchivePlan {
                 !is_inside,
                 "--archive: a directory outside the data directory expected, found {location}"
             );
+            // Release 7 served with such a location, so it must not stop an upgrade.
+            if files::resolve(&path)?.starts_with(files::resolve(data)?) {
+                notes.push(format!(
+                    "--archive: {location} is inside the data directory, and would be lost with it: give a directory \
+                     outside it"
+                ));
+            }
             location = path.to_str().context("--archive: a path in UTF-8 expected")?.to_owned();
             settings.options.set(&ARCHIVE, location.as_str());
         }

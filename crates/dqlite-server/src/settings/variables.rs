@@ -7,6 +7,8 @@ use std::path::Path;
 use dqlite::admin::SettingValues;
 use dqlite_formats::settings::{MEMORY_MIB, Setting, Unit};
 
+use crate::files;
+
 pub const NODE_PREFIX: &str = "DQLITE_NODE_";
 
 /// Whether the environment sets this option of a node.
@@ -19,14 +21,8 @@ pub fn sets(option: &str) -> bool {
 pub fn check_data_directory(target: &Path) -> anyhow::Result<()> {
     let name = variable(NODE_PREFIX, "data");
     let Some(data) = value_of(&name) else { return Ok(()) };
-    let resolved = |path: &Path| {
-        let path = std::path::absolute(path)?;
-        let known =
-            path.ancestors().find_map(|it| Some(it.canonicalize().ok()?.join(path.strip_prefix(it).ok()?)));
-        std::io::Result::Ok(known.unwrap_or(path))
-    };
-    let data = resolved(Path::new(&data))?;
-    let new = resolved(target)?;
+    let data = files::resolve(Path::new(&data))?;
+    let new = files::resolve(target)?;
     if data != new {
         let text =
             format!("{name} is {}, so a node would not start with {}", data.display(), target.display());
