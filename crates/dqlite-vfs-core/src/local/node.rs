@@ -212,6 +212,11 @@ impl LocalNode {
 pub struct Attachment(Option<(Arc<LocalNode>, Box<dyn ReplicaReader>)>);
 
 impl Attachment {
+    #[cfg(test)]
+    pub fn with_reader(node: Arc<LocalNode>, reader: Box<dyn ReplicaReader>) -> Self {
+        Self(Some((node, reader)))
+    }
+
     /// Attaches to the node that is running now. Every transaction must call this first, since a killed
     /// node's lease may still look valid.
     pub fn attach(&mut self, target: &Target) -> Option<(&LocalNode, &mut dyn ReplicaReader)> {

@@ -152,6 +152,10 @@ impl LocalReads {
             return Ok(());
         }
         let (_, reader) = self.node.get().ok_or("the process was forked within this transaction")?;
+        if page == 1 {
+            // Even a failed read may overwrite the image.
+            self.first.1 = None;
+        }
         let image = if page == 1 { &mut self.first.0 } else { &mut self.buffer };
         image.resize(version.page_size as usize, 0);
         reader.read(page, image)?;

@@ -1,10 +1,13 @@
-//! How `stale=forever` begins a read on a node that reaches no leader.
+//! Local reads on a node that reaches no leader.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Floor, Freshness, LocalNode, Positions, ReplicaReader, ReplicaVersion, Target, Version};
+use super::{
+    Attachment, Floor, Freshness, LocalNode, LocalReads, Positions, ReplicaReader, ReplicaVersion, Target,
+    Version,
+};
 use crate::local::attached_commits;
 use crate::local::replica::Replica;
 
@@ -58,7 +61,8 @@ impl ReplicaReader for Reader {
         None
     }
     fn release(&mut self) {}
-    fn read(&self, _: u32, _: &mut [u8]) -> Result<(), String> {
+    fn read(&self, _: u32, out: &mut [u8]) -> Result<(), String> {
+        out.fill(0xff);
         Err("no pages".to_owned())
     }
     fn read_unchanged(&self, _: (u64, u64), _: u32, _: &mut [u8]) -> bool {
@@ -127,4 +131,18 @@ fn a_read_never_goes_back_behind_what_the_connection_has_seen() {
         let mut freshness = Freshness { floor, ..Freshness::default() };
         assert_eq!(begins(&mut freshness, &LocalNode::new(CutOff).unwrap(), false), is_local, "{floor:?}");
     }
+}
+
+#[test]
+fn a_failed_read_of_page_1_discards_the_cached_image() {
+    let old = Reader::default().pin().unwrap();
+    let mut local = LocalReads {
+        node: Attachment::with_reader(LocalNode::new(CutOff).unwrap(), CutOff.reader("app")),
+        version: Some(ReplicaVersion { id: (1, 2), ..old }),
+        first: (vec![1; 512], Some(old.id)),
+        ..LocalReads::default()
+    };
+    local.load(1).unwrap_err();
+    local.version = Some(old);
+    assert_eq!(local.load(1), Err("no pages".to_owned()));
 }
