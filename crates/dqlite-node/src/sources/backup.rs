@@ -4,7 +4,9 @@ pub mod collection;
 pub mod database_name;
 mod unfinished;
 
+use std::cell::Cell;
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -19,22 +21,39 @@ use crate::terminal::progress::Progress;
 /// The subdirectory for backups that are being written or deleted. Each run removes what a killed run has left there.
 pub const UNFINISHED: &str = ".unfinished";
 
-/// Returns any damage for which `restore` and `load` would reject the file. Callers keep the file anyway, since the
+/// Why a written file has failed its check.
+pub enum Defect {
+    /// The database is damaged.
+    Damage(String),
+    /// Reading the file failed, which says nothing about its source.
+    Unreadable(String),
+}
+
+/// Returns any defect for which `restore` and `load` would reject the file. Callers keep the file anyway, since the
 /// cluster may have no better state.
-pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
+pub fn defect(path: &Path, progress: &Progress) -> anyhow::Result<Option<Defect>> {
     let first = sqlite::read_header(path)?;
     let file = fs::File::open(path)?;
     let size = header::page_size(&first).context("the server sent no database")?;
     let found = u32::try_from(file.metadata()?.len() / u64::from(size))?;
+    let failure = Cell::new(None);
     let read = |no: u32| {
         let mut image = vec![0; size as usize];
         let read = file.read_exact_at(&mut image, u64::from(no - 1) * u64::from(size));
-        read.map_err(|error| format!("page {no} cannot be read: {error}"))?;
+        read.map_err(|error| {
+            let text = format!("page {no} cannot be read: {error}");
+            // A file that is shorter than its header says is damaged.
+            if error.kind() != ErrorKind::UnexpectedEof {
+                failure.set(Some(format!("{text}; check the disk, and do not rely on this file")));
+            }
+            text
+        })?;
         progress.add(size.into());
         Ok(image.into())
     };
     let pages = Pages { count: header::page_count(&first).unwrap_or(found), size, read: &read };
-    Ok(header::check(&first).and_then(|()| dqlite_formats::btree::check(pages)).err())
+    let damage = header::check(&first).and_then(|()| dqlite_formats::btree::check(pages)).err();
+    Ok(failure.take().map(Defect::Unreadable).or(damage.map(Defect::Damage)))
 }
 
 /// Checks that the target is absent, or is an older backup that is closed. This protects other files, such as a
