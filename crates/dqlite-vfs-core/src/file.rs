@@ -23,6 +23,7 @@ use crate::stubs::target::Target;
 use busy::BusyWait;
 use exclusive::Exclusive;
 use failures::Failures;
+pub use failures::try_hold_connections;
 use locks::KnownWrites;
 pub use pragmas::Answer;
 use shown::ShownHeader;

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use dqlite_wire::Cluster;
 
+use crate::file::try_hold_connections;
 use crate::local::node::LocalNode;
+use crate::stubs::marker::try_hold_paths;
+use crate::vfs::names::try_hold_names;
 
 /// What the VFS needs for the stubs of embedded nodes.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +26,12 @@ impl LocalNode {
     pub fn close(&self) {
         crate::session::close_shared_connections();
     }
+}
+
+/// For a fork handler: locks the static mutexes whose data a child keeps using, or none if one is in use.
+#[doc(hidden)]
+pub fn try_hold_for_fork() -> Option<impl Sized> {
+    Some((try_hold_names()?, try_hold_paths()?, try_hold_connections()?))
 }
 
 /// Makes the VFS the default one of the SQLite that the program links, unless `set_table` has named another. It opens

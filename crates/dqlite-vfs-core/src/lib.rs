@@ -38,9 +38,9 @@ mod vfs;
 
 pub use base::error::Outcome;
 pub use base::messages::print;
-pub use host::Embedder;
 #[cfg(feature = "linked")]
 pub use host::register_linked;
+pub use host::{Embedder, try_hold_for_fork};
 pub use local::node::LocalNode;
 /// The name of [`LocalNode`] in release 6.
 pub use local::node::LocalNode as OwnNode;

@@ -18,7 +18,7 @@ use crate::stubs::{marker, node_folder, route, stub};
 mod below;
 mod journal;
 mod methods;
-mod names;
+pub mod names;
 mod pragma;
 
 use journal::Journal;

@@ -131,9 +131,12 @@ fn process_locks() -> Box<dyn Any> {
     let begun = Instant::now();
     loop {
         let locks = dqlite::admin::try_hold_process_locks();
-        if locks.is_some() || begun.elapsed() > LOCKS_TIMEOUT {
-            return Box::new((locks, dqlite_os::resolver::hold_for_fork()));
+        let vfs_locks = dqlite_vfs_core::try_hold_for_fork();
+        if (locks.is_some() && vfs_locks.is_some()) || begun.elapsed() > LOCKS_TIMEOUT {
+            return Box::new((locks, vfs_locks, dqlite_os::resolver::hold_for_fork()));
         }
+        // The thread that we wait for may need one of these.
+        drop((locks, vfs_locks));
         dqlite_wire::pause(LOCKS_PAUSE);
     }
 }

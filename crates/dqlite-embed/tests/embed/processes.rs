@@ -206,6 +206,10 @@ fn a_forked_child_gets_the_locks_that_other_threads_had() {
         meanwhile();
     });
     assert_child_gets(|meanwhile| {
+        let _held = std::iter::repeat_with(dqlite_vfs_core::try_hold_for_fork).flatten().next();
+        meanwhile();
+    });
+    assert_child_gets(|meanwhile| {
         let _held = dqlite_os::resolver::hold_for_fork();
         meanwhile();
     });

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::transaction::{Lock, Transaction};
 use crate::base::error::{VfsError, code};
+use crate::base::try_lock;
 
 #[derive(Default)]
 pub struct Failures {
@@ -53,6 +54,11 @@ impl Failures {
 }
 
 static CONNECTIONS: Mutex<BTreeMap<usize, Weak<Shared>>> = Mutex::new(BTreeMap::new());
+
+/// Locks the table of connections for a fork, unless it is in use.
+pub fn try_hold_connections() -> Option<impl Sized> {
+    try_lock(&CONNECTIONS)
+}
 
 /// The state that siblings share. Relaxed ordering suffices, as SQLite uses a connection on one thread at a
 /// time.

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::stub;
-use crate::base::messages;
+use crate::base::{messages, try_lock};
 
 const SUFFIX: &str = ".dqlite";
 
@@ -29,8 +29,14 @@ struct Known {
     reported: BTreeSet<PathBuf>,
 }
 
+static KNOWN: Mutex<Known> = Mutex::new(Known { stubs: BTreeMap::new(), reported: BTreeSet::new() });
+
+/// Locks the known paths for a fork, unless they are in use.
+pub fn try_hold_paths() -> Option<impl Sized> {
+    try_lock(&KNOWN)
+}
+
 fn known() -> MutexGuard<'static, Known> {
-    static KNOWN: Mutex<Known> = Mutex::new(Known { stubs: BTreeMap::new(), reported: BTreeSet::new() });
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use libsqlite3_sys::sqlite3_file;
 
-use crate::base::lock;
+use crate::base::{lock, try_lock};
 
 /// One name for each connection. The weak references of closed connections have expired.
 static OPEN: Mutex<Vec<Weak<[u8]>>> = Mutex::new(Vec::new());
@@ -86,6 +86,11 @@ pub fn note_journal_owner(journal: *const c_char, file: *mut sqlite3_file) -> Ar
 pub fn find_journal_owner(journal: *const c_char) -> *mut sqlite3_file {
     let owner = lock(&OWNERS).iter().filter_map(Weak::upgrade).find(|it| it.name_address == journal.addr());
     owner.map_or(ptr::null_mut(), |owner| owner.file.load(Relaxed))
+}
+
+/// Locks both lists for a fork, unless one is in use.
+pub fn try_hold_names() -> Option<impl Sized> {
+    Some((try_lock(&OPEN)?, try_lock(&OWNERS)?))
 }
 
 #[cfg(test)]
