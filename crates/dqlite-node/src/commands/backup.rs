@@ -69,24 +69,24 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
     let database = database.to_owned();
     let file = partial.path().join("database");
     let whole = file.clone();
-    let found = with_progress(move |progress| {
+    let damage = with_progress(move |progress| {
         fill_one(leader, &database, &whole, progress)?;
         // A database without a schema was only ever opened, or has been deleted. It must not replace an older backup.
         let has_schema = header::has_schema(&sqlite::read_header(&whole)?);
         ensure!(has_schema, "the database '{database}' has no tables: nothing was written");
         progress.stage("checking", Some(fs::metadata(&whole)?.len()));
-        defect(&whole, progress)
+        match defect(&whole, progress)? {
+            Some(Defect::Unreadable(text)) => bail!("the new backup is discarded: {text}"),
+            Some(Defect::Damage(text)) => Ok(Some(text)),
+            None => Ok(None),
+        }
     })?;
     // Check again, since a program may have opened the existing target in the meantime.
     check_replaceable(target)?;
     fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
     sync_names(parent(target))?;
-    match found {
-        Some(Defect::Damage(text)) => {
-            warn(format_args!("{}: {}; {AS_IT_IS}", target.display(), Flaw::Damage(text)));
-        }
-        Some(Defect::Unreadable(text)) => warn(format_args!("{}: {text}", target.display())),
-        None => {}
+    if let Some(text) = damage {
+        warn(format_args!("{}: {}; {AS_IT_IS}", target.display(), Flaw::Damage(text)));
     }
     Ok(())
 }

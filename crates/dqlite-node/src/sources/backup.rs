@@ -23,14 +23,13 @@ pub const UNFINISHED: &str = ".unfinished";
 
 /// Why a written file has failed its check.
 pub enum Defect {
-    /// The database is damaged.
+    /// The database is damaged. The file is worth keeping, since the cluster may have no better state.
     Damage(String),
     /// Reading the file failed, which says nothing about its source.
     Unreadable(String),
 }
 
-/// Returns any defect for which `restore` and `load` would reject the file. Callers keep the file anyway, since the
-/// cluster may have no better state.
+/// Returns any defect for which `restore` and `load` would reject the file.
 pub fn defect(path: &Path, progress: &Progress) -> anyhow::Result<Option<Defect>> {
     let first = sqlite::read_header(path)?;
     let file = fs::File::open(path)?;
@@ -44,7 +43,7 @@ pub fn defect(path: &Path, progress: &Progress) -> anyhow::Result<Option<Defect>
             let text = format!("page {no} cannot be read: {error}");
             // A file that is shorter than its header says is damaged.
             if error.kind() != ErrorKind::UnexpectedEof {
-                failure.set(Some(format!("{text}; check the disk, and do not rely on this file")));
+                failure.set(Some(format!("{text}; check the disk")));
             }
             text
         })?;
