@@ -48,6 +48,13 @@ const RESUME_LOCK_WAIT: Duration = Duration::from_secs(2);
 /// How many page images the response to a begin may carry, or deltas of the same total size.
 const BEGIN_IMAGES: u64 = 16;
 
+/// The cache size while a node in this process supplies pages. It is enough for the pages that every commit changes.
+const LOCAL_CACHE_BYTES: usize = 256 << 10;
+
+/// The same for a group's session. The node lacks what other machines have just changed, and fetching that would hold
+/// the write lock for a round trip. Cached pages need no request, since the leader sends deltas for them.
+const GROUP_CACHE_BYTES: usize = 4 << 20;
+
 /// The instance of a database, and the term and run of its leader. Within one leadership, a schema cookie
 /// identifies one schema.
 pub type Leadership = (u64, u64, u64);
@@ -102,6 +109,7 @@ pub struct LeaderSession {
     claim: Option<Arc<()>>,
     waits: WaitConnection,
     current: CurrentVersion,
+    local_cache_bytes: usize,
     /// How the current transaction began. All but reads have the write lock.
     access: Access,
     forecast: Forecast,
@@ -129,6 +137,7 @@ impl LeaderSession {
             claim: None,
             waits: WaitConnection::default(),
             current: CurrentVersion::new(cache),
+            local_cache_bytes: LOCAL_CACHE_BYTES,
             access: Access::Read,
             forecast: Forecast::default(),
             counts: Counts::default(),
@@ -211,6 +220,12 @@ impl LeaderSession {
     /// Makes the next read ask the leader, since the program may have seen a newer version elsewhere.
     pub fn expire(&mut self) {
         self.current.set_validated(None);
+    }
+
+    /// Prepares the session for use by a group, until it is closed.
+    pub fn prepare_for_group(&mut self) {
+        self.stop_early_locks();
+        self.local_cache_bytes = GROUP_CACHE_BYTES;
     }
 
     /// Finds the leader and opens the database there.
@@ -371,7 +386,7 @@ impl LeaderSession {
 
     /// The image of a page of the current version.
     pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
-        if !self.current.load(page) {
+        if !self.has_page(page) {
             self.fetch(page)?;
         }
         match self.current.page(page) {

@@ -183,7 +183,7 @@ impl Writers {
             Some(session) => session,
             None => LeaderSession::new(&self.target, own.database()).ok()?,
         };
-        session.stop_early_locks();
+        session.prepare_for_group();
         if !session.is_connected() {
             session.connect(Instant::now() + CONNECT).ok()?;
         }

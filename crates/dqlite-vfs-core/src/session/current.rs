@@ -17,9 +17,6 @@ use crate::pages::read_ahead::{Limits, ReadAhead};
 use crate::pages::version::Version;
 use crate::stubs::target::Target;
 
-/// The cache size while the local node supplies pages. It is enough for the pages that every commit changes.
-const LOCAL_CACHE_BYTES: usize = 256 << 10;
-
 /// Counts this process's commits and its waits for commits. Even stale reads must reflect both.
 static COMMITS: AtomicU64 = AtomicU64::new(0);
 
@@ -128,7 +125,8 @@ impl CurrentVersion {
     }
 
     /// Tries to load the page from the local node unless it is cached. Returns whether it is cached now.
-    pub fn load(&mut self, page: u32) -> bool {
+    /// `local_limit` is the cache size while a node in this process supplies pages.
+    pub fn load(&mut self, page: u32, local_limit: usize) -> bool {
         if self.cache.get(page).is_some() {
             return true;
         }
@@ -137,7 +135,7 @@ impl CurrentVersion {
         };
         self.cache.insert(page, image);
         if self.local.replaces_cache() {
-            self.cache.shrink_to(LOCAL_CACHE_BYTES);
+            self.cache.shrink_to(local_limit);
             // The few misses that remain would add up to requests for whole regions.
             self.read_ahead = ReadAhead::default();
         }
@@ -155,9 +153,9 @@ impl CurrentVersion {
     }
 
     /// A commit has succeeded. If another connection of this process has committed meanwhile, its version may be newer.
-    pub fn note_commit(&mut self, target: &Target, asked: Asked) {
+    pub fn note_commit(&mut self, target: &Target, asked: Asked, local_limit: usize) {
         if self.local.note_commit(target, self.version) {
-            self.cache.shrink_to(LOCAL_CACHE_BYTES);
+            self.cache.shrink_to(local_limit);
         }
         let is_newest = COMMITS.fetch_add(1, Ordering::AcqRel) == asked.commits;
         self.validated = is_newest.then_some(Asked { commits: asked.commits + 1, ..asked });

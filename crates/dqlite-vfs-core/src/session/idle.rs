@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dqlite_wire::{Access, Connection};
 
-use super::{Leader, LeaderSession, NodeRun, is_leader_lost};
+use super::{LOCAL_CACHE_BYTES, Leader, LeaderSession, NodeRun, is_leader_lost};
 use crate::base::error::{VfsError, code};
 use crate::base::{lock, messages};
 use crate::local::node::LocalNode;
@@ -26,6 +26,30 @@ pub(super) const IDLE_MAX: usize = 16;
 
 /// How many shared connections the node's own process keeps in addition. A machine has only one such process.
 pub(super) const HOST_SHARED_MAX: usize = 64;
+
+/// The limit that an unclaimed session counts towards.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quota {
+    Idle,
+    HostShared,
+}
+
+impl Quota {
+    fn of(is_host: bool, is_shared: bool) -> Self {
+        if is_host && is_shared { Self::HostShared } else { Self::Idle }
+    }
+
+    fn limit(self) -> usize {
+        match self {
+            Self::Idle => IDLE_MAX,
+            Self::HostShared => HOST_SHARED_MAX,
+        }
+    }
+
+    fn counts(self, session: &LeaderSession, is_host: bool) -> bool {
+        !session.is_claimed() && Self::of(is_host, session.is_shared()) == self
+    }
+}
 
 pub(super) struct SessionPool {
     pid: u32,
@@ -140,7 +164,8 @@ impl LeaderSession {
         let is_host = directory.is_some_and(LocalNode::is_hosted);
         let mut idle = sessions();
         if (self.is_connected() || is_unused) && self.is_own() {
-            Self { last_error: String::new(), ..self }.keep_in(&mut idle, is_host);
+            Self { last_error: String::new(), local_cache_bytes: LOCAL_CACHE_BYTES, ..self }
+                .keep_in(&mut idle, is_host);
         }
     }
 
@@ -149,8 +174,8 @@ impl LeaderSession {
     pub(super) fn keep_in(self, idle: &mut Vec<Self>, is_host: bool) {
         let mut room = self.current.cache().bytes_max();
         idle.push(self);
-        close_oldest(idle, HOST_SHARED_MAX, |session| is_host && session.is_shared());
-        close_oldest(idle, IDLE_MAX, |session| !(is_host && session.is_shared()));
+        close_oldest(idle, Quota::HostShared, is_host);
+        close_oldest(idle, Quota::Idle, is_host);
         for session in idle.iter_mut().rev() {
             match room.checked_sub(session.current.cache().bytes()) {
                 Some(rest) => room = rest,
@@ -191,10 +216,10 @@ impl LeaderSession {
     pub(super) fn recycle_connection(&self, will_share: bool) -> Option<Connection> {
         let directory = self.target.directory.as_deref()?;
         let is_host = LocalNode::is_hosted(directory);
-        let limit = if is_host && will_share { HOST_SHARED_MAX } else { IDLE_MAX };
-        let competes = |other: &Self| !other.is_claimed() && (!is_host || other.is_shared() == will_share);
+        let quota = Quota::of(is_host, will_share);
+        let competes = |other: &Self| quota.counts(other, is_host);
         let mut idle = sessions();
-        if idle.iter().filter(|other| competes(other)).count() < limit {
+        if idle.iter().filter(|other| competes(other)).count() < quota.limit() {
             return None;
         }
         let at = idle.iter().position(|other| {
@@ -272,10 +297,10 @@ impl LeaderSession {
     }
 }
 
-/// Closes all but the newest `count` of the unclaimed sessions that match `is_of_kind`.
-fn close_oldest(idle: &mut Vec<LeaderSession>, count: usize, is_of_kind: impl Fn(&LeaderSession) -> bool) {
-    let counts = |session: &LeaderSession| is_of_kind(session) && !session.is_claimed();
-    let mut excess = idle.iter().filter(|session| counts(session)).count().saturating_sub(count);
+/// Closes the oldest sessions beyond the quota.
+fn close_oldest(idle: &mut Vec<LeaderSession>, quota: Quota, is_host: bool) {
+    let counts = |session: &LeaderSession| quota.counts(session, is_host);
+    let mut excess = idle.iter().filter(|session| counts(session)).count().saturating_sub(quota.limit());
     idle.retain(|session| {
         let is_closed = excess > 0 && counts(session);
         excess -= usize::from(is_closed);
