@@ -17,7 +17,7 @@ use dqlite_wire::{Connection, Error, Parts, code};
 
 use self::partial::Partial;
 use crate::files::{parent, sync_names};
-use crate::sources::backup::{Defect, Unfinished, check_replaceable, collection, database_name, defect};
+use crate::sources::backup::{Unfinished, check_replaceable, collection, damage, database_name};
 use crate::sources::import::{AS_IT_IS, Flaw};
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
@@ -75,11 +75,7 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
         let has_schema = header::has_schema(&sqlite::read_header(&whole)?);
         ensure!(has_schema, "the database '{database}' has no tables: nothing was written");
         progress.stage("checking", Some(fs::metadata(&whole)?.len()));
-        match defect(&whole, progress)? {
-            Some(Defect::Unreadable(text)) => bail!("the new backup is discarded: {text}"),
-            Some(Defect::Damage(text)) => Ok(Some(text)),
-            None => Ok(None),
-        }
+        damage(&whole, progress)
     })?;
     // Check again, since a program may have opened the existing target in the meantime.
     check_replaceable(target)?;

@@ -16,7 +16,7 @@ use dqlite_formats::btree::header;
 
 use crate::files::{parent, sync_names};
 use crate::sources::archive::{self, Access, Choice};
-use crate::sources::backup::{Defect, Unfinished, check_replaceable, database_name, defect};
+use crate::sources::backup::{Unfinished, check_replaceable, damage, database_name};
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
 use crate::terminal::{print, visible};
@@ -235,15 +235,11 @@ fn finish(file: &Path, progress: &Progress) -> anyhow::Result<bool> {
     platform::sync_all(&File::open(file)?)?;
     progress.stage("checking", Some(fs::metadata(file)?.len()));
     let found = match header::page_size(&sqlite::read_header(file)?) {
-        Some(_) => defect(file, progress)?,
-        None => Some(Defect::Damage("it has no SQLite header".to_owned())),
+        Some(_) => damage(file, progress)?,
+        None => Some("it has no SQLite header".to_owned()),
     };
-    match &found {
-        Some(Defect::Damage(text)) => {
-            progress.note(format_args!("damage: the exported database is corrupt: {text}"));
-        }
-        Some(Defect::Unreadable(text)) => progress.note(format_args!("the exported file: {text}")),
-        None => {}
+    if let Some(text) = &found {
+        progress.note(format_args!("damage: the exported database is corrupt: {text}"));
     }
     Ok(found.is_none())
 }

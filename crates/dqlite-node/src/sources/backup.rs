@@ -21,21 +21,14 @@ use crate::terminal::progress::Progress;
 /// The subdirectory for backups that are being written or deleted. Each run removes what a killed run has left there.
 pub const UNFINISHED: &str = ".unfinished";
 
-/// Why a written file has failed its check.
-pub enum Defect {
-    /// The database is damaged. The file is worth keeping, since the cluster may have no better state.
-    Damage(String),
-    /// Reading the file failed, which says nothing about its source.
-    Unreadable(String),
-}
-
-/// Returns any defect for which `restore` and `load` would reject the file.
-pub fn defect(path: &Path, progress: &Progress) -> anyhow::Result<Option<Defect>> {
+/// Returns any damage for which `restore` and `load` would reject the file. Callers keep the file anyway, since the
+/// cluster may have no better state. Fails if the file cannot be read, since it must then not replace an older one.
+pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
     let first = sqlite::read_header(path)?;
     let file = fs::File::open(path)?;
     let size = header::page_size(&first).context("the server sent no database")?;
     let found = u32::try_from(file.metadata()?.len() / u64::from(size))?;
-    let failure = Cell::new(None);
+    let read_error = Cell::new(None);
     let read = |no: u32| {
         let mut image = vec![0; size as usize];
         let read = file.read_exact_at(&mut image, u64::from(no - 1) * u64::from(size));
@@ -43,7 +36,7 @@ pub fn defect(path: &Path, progress: &Progress) -> anyhow::Result<Option<Defect>
             let text = format!("page {no} cannot be read: {error}");
             // A file that is shorter than its header says is damaged.
             if error.kind() != ErrorKind::UnexpectedEof {
-                failure.set(Some(format!("{text}; check the disk")));
+                read_error.set(Some(error));
             }
             text
         })?;
@@ -52,7 +45,10 @@ pub fn defect(path: &Path, progress: &Progress) -> anyhow::Result<Option<Defect>
     };
     let pages = Pages { count: header::page_count(&first).unwrap_or(found), size, read: &read };
     let damage = header::check(&first).and_then(|()| dqlite_formats::btree::check(pages)).err();
-    Ok(failure.take().map(Defect::Unreadable).or(damage.map(Defect::Damage)))
+    match read_error.take() {
+        Some(error) => Err(error).context("the new file cannot be read back, so check its disk"),
+        None => Ok(damage),
+    }
 }
 
 /// Checks that the target is absent, or is an older backup that is closed. This protects other files, such as a
