@@ -51,9 +51,9 @@ const BEGIN_IMAGES: u64 = 16;
 /// The cache size while a node in this process supplies pages. It is enough for the pages that every commit changes.
 const LOCAL_CACHE_BYTES: usize = 256 << 10;
 
-/// The same for a group's session. The node lacks what other machines have just changed, and fetching that would hold
+/// The same for groups of workers. The node lacks what other machines have just changed, and fetching that would hold
 /// the write lock for a round trip. Cached pages need no request, since the leader sends deltas for them.
-const GROUP_CACHE_BYTES: usize = 4 << 20;
+const WORKERS_CACHE_BYTES: usize = 4 << 20;
 
 /// The instance of a database, and the term and run of its leader. Within one leadership, a schema cookie
 /// identifies one schema.
@@ -222,10 +222,9 @@ impl LeaderSession {
         self.current.set_validated(None);
     }
 
-    /// Prepares the session for use by a group, until it is closed.
-    pub fn prepare_for_group(&mut self) {
-        self.stop_early_locks();
-        self.local_cache_bytes = GROUP_CACHE_BYTES;
+    /// Caches more pages until the session is closed, in place of the workers whose statements it carries.
+    pub fn cache_for_workers(&mut self) {
+        self.local_cache_bytes = WORKERS_CACHE_BYTES;
     }
 
     /// Finds the leader and opens the database there.

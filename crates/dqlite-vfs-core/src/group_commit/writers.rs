@@ -64,6 +64,10 @@ impl RecentProcesses {
         }
         self.other.is_some_and(|at| now < at + RECENT)
     }
+
+    fn has_seen_several(&self) -> bool {
+        self.other.is_some()
+    }
 }
 
 impl Writers {
@@ -183,7 +187,10 @@ impl Writers {
             Some(session) => session,
             None => LeaderSession::new(&self.target, own.database()).ok()?,
         };
-        session.prepare_for_group();
+        session.stop_early_locks();
+        if lock(&self.processes).has_seen_several() {
+            session.cache_for_workers();
+        }
         if !session.is_connected() {
             session.connect(Instant::now() + CONNECT).ok()?;
         }

@@ -65,6 +65,10 @@ impl CurrentVersion {
         &self.cache
     }
 
+    pub fn shrink_cache_to(&mut self, bytes: usize) {
+        self.cache.shrink_to(bytes);
+    }
+
     pub fn page(&mut self, page: u32) -> Option<&[u8]> {
         self.cache.get(page)
     }

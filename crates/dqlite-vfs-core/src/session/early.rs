@@ -102,8 +102,8 @@ impl LeaderSession {
         true
     }
 
-    /// Forgets the forecast. The next begin request ends any lock that was taken early.
-    pub(super) fn stop_early_locks(&mut self) {
+    /// Prepares the session for use by a group. The group's begin request ends any lock that was taken early.
+    pub fn stop_early_locks(&mut self) {
         self.forecast = Forecast::default();
         self.connection.claim_next();
     }

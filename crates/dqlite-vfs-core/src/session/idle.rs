@@ -152,6 +152,10 @@ impl LeaderSession {
 
     /// Keeps the session for a later connection of this process.
     pub fn close(mut self) {
+        if self.local_cache_bytes > LOCAL_CACHE_BYTES {
+            self.local_cache_bytes = LOCAL_CACHE_BYTES;
+            self.current.shrink_cache_to(LOCAL_CACHE_BYTES);
+        }
         let has_shared = self.claim.is_some();
         if has_shared {
             self.borrow_connection(false);
@@ -164,8 +168,7 @@ impl LeaderSession {
         let is_host = directory.is_some_and(LocalNode::is_hosted);
         let mut idle = sessions();
         if (self.is_connected() || is_unused) && self.is_own() {
-            Self { last_error: String::new(), local_cache_bytes: LOCAL_CACHE_BYTES, ..self }
-                .keep_in(&mut idle, is_host);
+            Self { last_error: String::new(), ..self }.keep_in(&mut idle, is_host);
         }
     }
 
