@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import sys
 import time
 from contextlib import closing, suppress
 from pathlib import Path
@@ -10,7 +11,7 @@ from pathlib import Path
 import pytest
 from embedded.test_histories import Writer, check_history
 from embedded.test_read_leases import Workers
-from harness import require, until
+from harness import Process, require, until
 
 
 class TurnWorkers(Workers):
@@ -20,13 +21,16 @@ class TurnWorkers(Workers):
         super().__init__(*arguments, is_provisional=True, **options)
 
     def wait_for_local_reads(self):
-        """Waits until a worker of each directory has had a further turn, so that faults hit that path."""
+        self.wait_for_turns(0, 1, 2)
+
+    def wait_for_turns(self, *directories):
+        """Waits until a worker of each of these directories has had a further turn, so that faults hit that path."""
         offset = self.file.stat().st_size
 
         def all_take_turns():
             time.sleep(0.1)
             counts = {(event["run"], found[1]) for event in self.events(offset) if (found := re.search(r"(\d+) turns", event.get("status", "")))}
-            return all(any(sum(run == self.runs[process] for run, _ in counts) > 1 for process in self.processes[n::3]) for n in range(3))
+            return all(any(sum(run == self.runs[process] for run, _ in counts) > 1 for process in self.processes[n::3]) for n in directories)
 
         until("turns on each node", all_take_turns, 180)
 
@@ -97,3 +101,32 @@ def test_histories_of_turns_through_cuts_and_lost_commits(examples, server, fold
             lambda: workers.lose_quorum(loses_commits=True),
         ]
         check_history(workers, [*chance.sample(faults, len(faults)), workers.wait_for_commits])
+
+
+@pytest.mark.soak
+def test_histories_of_turns_under_a_leader_of_release_7(examples, server, folder, seed, earlier_release, short_idle_timeout):
+    environment = server.environment | {"PYTHONPATH": str(earlier_release(7, "python") / "python")}
+    host = "import sys, dqlite_embed; node = dqlite_embed.Node(sys.argv[1], reads='local'); node.wait_until_ready(120); print('serving', flush=True); input()"
+    with closing(TurnWorkers(examples / "history_writer", server, folder, seed, threads=3)) as workers:
+        workers.start(workers.processes)
+        _, guest, other, _ = workers.processes
+
+        def under_old_leader(fault):
+            """The guest's workers attach to the old node, which has no turns. The guest takes over when that is killed."""
+            guest.stop()
+            with Process([sys.executable, "-c", host, folder / "data1"], environment, folder / "old.log") as old:
+                old.wait_for("serving")
+                workers.start([guest])
+                server.require("transfer", "--servers", ",".join(workers.peers), workers.peers[1])
+                workers.wait_for_turns(0, 2)
+                assert workers.at_leader() == [guest]
+                fault(old)
+                workers.wait_for_turns(0, 2)
+            workers.wait_for_commits()
+
+        faults = [
+            lambda: under_old_leader(lambda _: workers.kill_node([other])),
+            lambda: under_old_leader(lambda _: workers.kill_worker(other)),
+            lambda: under_old_leader(lambda old: workers.pause([old], lambda: workers.wait_for_commits(without=[guest]))),
+        ]
+        check_history(workers, [*faults, workers.wait_for_commits])
