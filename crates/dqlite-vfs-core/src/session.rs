@@ -48,13 +48,6 @@ const RESUME_LOCK_WAIT: Duration = Duration::from_secs(2);
 /// How many page images the response to a begin may carry, or deltas of the same total size.
 const BEGIN_IMAGES: u64 = 16;
 
-/// The cache size while a node in this process supplies pages. It is enough for the pages that every commit changes.
-const LOCAL_CACHE_BYTES: usize = 256 << 10;
-
-/// The same for groups of workers. The node lacks what other machines have just changed, and fetching that would hold
-/// the write lock for a round trip. Cached pages need no request, since the leader sends deltas for them.
-const WORKERS_CACHE_BYTES: usize = 4 << 20;
-
 /// The instance of a database, and the term and run of its leader. Within one leadership, a schema cookie
 /// identifies one schema.
 pub type Leadership = (u64, u64, u64);
@@ -109,7 +102,6 @@ pub struct LeaderSession {
     claim: Option<Arc<()>>,
     waits: WaitConnection,
     current: CurrentVersion,
-    local_cache_bytes: usize,
     /// How the current transaction began. All but reads have the write lock.
     access: Access,
     forecast: Forecast,
@@ -137,7 +129,6 @@ impl LeaderSession {
             claim: None,
             waits: WaitConnection::default(),
             current: CurrentVersion::new(cache),
-            local_cache_bytes: LOCAL_CACHE_BYTES,
             access: Access::Read,
             forecast: Forecast::default(),
             counts: Counts::default(),
@@ -222,9 +213,9 @@ impl LeaderSession {
         self.current.set_validated(None);
     }
 
-    /// Caches more pages until the session is closed, in place of the workers whose statements it carries.
+    /// Caches more pages while the session serves groups, in place of the workers whose statements it carries.
     pub fn cache_for_workers(&mut self) {
-        self.local_cache_bytes = WORKERS_CACHE_BYTES;
+        self.current.cache_for_workers();
     }
 
     /// Finds the leader and opens the database there.
@@ -385,7 +376,7 @@ impl LeaderSession {
 
     /// The image of a page of the current version.
     pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
-        if !self.has_page(page) {
+        if !self.current.load(page) {
             self.fetch(page)?;
         }
         match self.current.page(page) {

@@ -142,7 +142,7 @@ impl LeaderSession {
 
     fn note_commit(&mut self, asked: Asked) {
         self.counts.commits += 1;
-        self.current.note_commit(&self.target, asked, self.local_cache_bytes);
+        self.current.note_commit(&self.target, asked);
     }
 
     /// Retakes the write lock after a commit was lost for `reason`. Succeeds only if nobody else has written
@@ -202,6 +202,6 @@ impl LeaderSession {
 
     /// Whether a page of the current version can be read without a request.
     pub fn has_page(&mut self, page: u32) -> bool {
-        self.current.load(page, self.local_cache_bytes)
+        self.current.load(page)
     }
 }

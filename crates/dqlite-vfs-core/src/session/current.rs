@@ -17,6 +17,13 @@ use crate::pages::read_ahead::{Limits, ReadAhead};
 use crate::pages::version::Version;
 use crate::stubs::target::Target;
 
+/// The cache size while the local node supplies pages. It is enough for the pages that every commit changes.
+const LOCAL_CACHE_BYTES: usize = 256 << 10;
+
+/// The same for groups of workers. The node lacks what other machines have just changed, and fetching that would hold
+/// the write lock for a round trip. Cached pages need no request, since the leader sends deltas for them.
+const WORKERS_CACHE_BYTES: usize = 4 << 20;
+
 /// Counts this process's commits and its waits for commits. Even stale reads must reflect both.
 static COMMITS: AtomicU64 = AtomicU64::new(0);
 
@@ -40,6 +47,7 @@ pub struct CurrentVersion {
     cache: Cache,
     read_ahead: ReadAhead,
     local: LocalPages,
+    local_cache_bytes: usize,
 }
 
 impl CurrentVersion {
@@ -50,6 +58,7 @@ impl CurrentVersion {
             cache,
             read_ahead: ReadAhead::default(),
             local: LocalPages::default(),
+            local_cache_bytes: LOCAL_CACHE_BYTES,
         }
     }
 
@@ -65,8 +74,15 @@ impl CurrentVersion {
         &self.cache
     }
 
-    pub fn shrink_cache_to(&mut self, bytes: usize) {
-        self.cache.shrink_to(bytes);
+    pub fn cache_for_workers(&mut self) {
+        self.local_cache_bytes = WORKERS_CACHE_BYTES;
+    }
+
+    pub fn stop_caching_for_workers(&mut self) {
+        if self.local_cache_bytes == WORKERS_CACHE_BYTES {
+            self.local_cache_bytes = LOCAL_CACHE_BYTES;
+            self.cache.shrink_to(LOCAL_CACHE_BYTES);
+        }
     }
 
     pub fn page(&mut self, page: u32) -> Option<&[u8]> {
@@ -129,8 +145,7 @@ impl CurrentVersion {
     }
 
     /// Tries to load the page from the local node unless it is cached. Returns whether it is cached now.
-    /// `local_limit` is the cache size while a node in this process supplies pages.
-    pub fn load(&mut self, page: u32, local_limit: usize) -> bool {
+    pub fn load(&mut self, page: u32) -> bool {
         if self.cache.get(page).is_some() {
             return true;
         }
@@ -139,7 +154,7 @@ impl CurrentVersion {
         };
         self.cache.insert(page, image);
         if self.local.replaces_cache() {
-            self.cache.shrink_to(local_limit);
+            self.cache.shrink_to(self.local_cache_bytes);
             // The few misses that remain would add up to requests for whole regions.
             self.read_ahead = ReadAhead::default();
         }
@@ -157,9 +172,9 @@ impl CurrentVersion {
     }
 
     /// A commit has succeeded. If another connection of this process has committed meanwhile, its version may be newer.
-    pub fn note_commit(&mut self, target: &Target, asked: Asked, local_limit: usize) {
+    pub fn note_commit(&mut self, target: &Target, asked: Asked) {
         if self.local.note_commit(target, self.version) {
-            self.cache.shrink_to(local_limit);
+            self.cache.shrink_to(self.local_cache_bytes);
         }
         let is_newest = COMMITS.fetch_add(1, Ordering::AcqRel) == asked.commits;
         self.validated = is_newest.then_some(Asked { commits: asked.commits + 1, ..asked });

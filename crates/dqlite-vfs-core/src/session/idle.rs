@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dqlite_wire::{Access, Connection};
 
-use super::{LOCAL_CACHE_BYTES, Leader, LeaderSession, NodeRun, is_leader_lost};
+use super::{Leader, LeaderSession, NodeRun, is_leader_lost};
 use crate::base::error::{VfsError, code};
 use crate::base::{lock, messages};
 use crate::local::node::LocalNode;
@@ -152,10 +152,7 @@ impl LeaderSession {
 
     /// Keeps the session for a later connection of this process.
     pub fn close(mut self) {
-        if self.local_cache_bytes > LOCAL_CACHE_BYTES {
-            self.local_cache_bytes = LOCAL_CACHE_BYTES;
-            self.current.shrink_cache_to(LOCAL_CACHE_BYTES);
-        }
+        self.current.stop_caching_for_workers();
         let has_shared = self.claim.is_some();
         if has_shared {
             self.borrow_connection(false);
@@ -280,6 +277,7 @@ impl LeaderSession {
     pub fn exchange(&mut self, other: &mut Self) {
         self.counts.connects += u64::from(self.leadership() != other.leadership());
         self.swap_connections(other);
+        self.current.stop_caching_for_workers();
     }
 
     fn swap_connections(&mut self, other: &mut Self) {
