@@ -47,7 +47,8 @@ pub struct CurrentVersion {
     cache: Cache,
     read_ahead: ReadAhead,
     local: LocalPages,
-    local_cache_bytes: usize,
+    /// The session serves groups of workers.
+    is_for_workers: bool,
 }
 
 impl CurrentVersion {
@@ -58,7 +59,7 @@ impl CurrentVersion {
             cache,
             read_ahead: ReadAhead::default(),
             local: LocalPages::default(),
-            local_cache_bytes: LOCAL_CACHE_BYTES,
+            is_for_workers: false,
         }
     }
 
@@ -75,12 +76,11 @@ impl CurrentVersion {
     }
 
     pub fn cache_for_workers(&mut self) {
-        self.local_cache_bytes = WORKERS_CACHE_BYTES;
+        self.is_for_workers = true;
     }
 
     pub fn stop_caching_for_workers(&mut self) {
-        if self.local_cache_bytes == WORKERS_CACHE_BYTES {
-            self.local_cache_bytes = LOCAL_CACHE_BYTES;
+        if std::mem::take(&mut self.is_for_workers) {
             self.cache.shrink_to(LOCAL_CACHE_BYTES);
         }
     }
@@ -154,7 +154,7 @@ impl CurrentVersion {
         };
         self.cache.insert(page, image);
         if self.local.replaces_cache() {
-            self.cache.shrink_to(self.local_cache_bytes);
+            self.cache.shrink_to(self.local_cache_bytes());
             // The few misses that remain would add up to requests for whole regions.
             self.read_ahead = ReadAhead::default();
         }
@@ -166,7 +166,9 @@ impl CurrentVersion {
         let version = self.version?;
         let page_size = version.page_size as usize;
         let capacity = self.cache.bytes_max() / page_size;
-        let room = capacity.saturating_sub(self.cache.bytes() / page_size);
+        // All machines would wait while a group fetches a whole region, which the local node soon supplies anyway.
+        let room =
+            if self.is_for_workers { 0 } else { capacity.saturating_sub(self.cache.bytes() / page_size) };
         let ahead = self.read_ahead.handle_miss(page, Limits { page_size, capacity, room });
         Some(self.cache.missing(page, ahead, version.n_pages))
     }
@@ -174,7 +176,7 @@ impl CurrentVersion {
     /// A commit has succeeded. If another connection of this process has committed meanwhile, its version may be newer.
     pub fn note_commit(&mut self, target: &Target, asked: Asked) {
         if self.local.note_commit(target, self.version) {
-            self.cache.shrink_to(self.local_cache_bytes);
+            self.cache.shrink_to(self.local_cache_bytes());
         }
         let is_newest = COMMITS.fetch_add(1, Ordering::AcqRel) == asked.commits;
         self.validated = is_newest.then_some(Asked { commits: asked.commits + 1, ..asked });
@@ -187,6 +189,8 @@ impl CurrentVersion {
     /// A commit of this process has made `version` on a connection of the local node's process.
     pub fn note_commit_in_turn(&mut self, target: &Target, version: Option<Version>) {
         self.local.note_commit(target, version);
+        // The few writes between turns must not add up to requests for whole regions.
+        self.read_ahead = ReadAhead::default();
         COMMITS.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -200,6 +204,10 @@ impl CurrentVersion {
         self.version = None;
         self.validated = None;
         self.clear_cache();
+    }
+
+    fn local_cache_bytes(&self) -> usize {
+        if self.is_for_workers { WORKERS_CACHE_BYTES } else { LOCAL_CACHE_BYTES }
     }
 
     fn clear_cache(&mut self) {

@@ -41,13 +41,16 @@ static PROCESS: Mutex<Option<Arc<ProcessTurns>>> = Mutex::new(None);
 pub struct Choice {
     contended_until: Instant,
     paused_until: Instant,
+    /// The last write was a turn, so the worker's own session is out of date, and would fetch each page while it
+    /// holds the write lock. Only the node knows whether that would delay other writers.
+    has_had_turn: bool,
     /// What the last turn has read.
     pages: Vec<u32>,
 }
 
 impl Choice {
     pub fn new(now: Instant) -> Self {
-        Self { contended_until: now, paused_until: now, pages: Vec::new() }
+        Self { contended_until: now, paused_until: now, has_had_turn: false, pages: Vec::new() }
     }
 
     pub fn handle_contention(&mut self, now: Instant) {
@@ -56,16 +59,19 @@ impl Choice {
 
     pub fn handle_turn_end(&mut self, pages: Vec<u32>, now: Instant) {
         self.pages = pages;
+        self.has_had_turn = true;
         self.handle_contention(now);
     }
 
     pub fn pause(&mut self, time: Duration, now: Instant) {
         self.paused_until = self.paused_until.max(now + time);
+        self.has_had_turn = false;
     }
 
     /// The pages to ask for along with a turn. `None`: the next write uses the worker's own session.
     pub fn next_turn(&self, now: Instant) -> Option<Vec<u32>> {
-        (self.paused_until..self.contended_until).contains(&now).then(|| self.pages.clone())
+        let expects_writers = self.has_had_turn || now < self.contended_until;
+        (expects_writers && now >= self.paused_until).then(|| self.pages.clone())
     }
 }
 

@@ -186,3 +186,14 @@ fn a_worker_asks_for_turns_only_after_it_has_met_a_writer_and_not_in_a_pause() {
     let after = [Duration::ZERO, AFTER_DECLINE, CONTENTION_MEMORY].map(|time| choice.next_turn(start + time));
     assert_eq!(after, [None, Some(vec![1, 5]), None]);
 }
+
+#[test]
+fn after_a_turn_a_worker_asks_again_until_it_is_declined() {
+    let start = Instant::now();
+    let mut choice = Choice::new(start);
+    choice.handle_turn_end(vec![1], start);
+    let later = start + 100 * CONTENTION_MEMORY;
+    assert_eq!(choice.next_turn(later), Some(vec![1]));
+    choice.pause(AFTER_DECLINE, later);
+    assert_eq!(choice.next_turn(later + AFTER_DECLINE), None);
+}
