@@ -215,7 +215,7 @@ impl LeaderSession {
 
     /// Caches more pages while the session serves groups, in place of the workers whose statements it carries.
     pub fn cache_for_workers(&mut self) {
-        self.current.cache_for_workers();
+        self.current.cache_for_workers(&self.target);
     }
 
     /// Finds the leader and opens the database there.

@@ -4,7 +4,7 @@
 use dqlite_wire::PageSet;
 
 use super::attached_commits;
-use super::node::Attachment;
+use super::node::{Attachment, LocalNode};
 use crate::pages::history::VersionHistory;
 use crate::pages::version::Version;
 use crate::stubs::target::Target;
@@ -45,6 +45,10 @@ impl LocalPages {
     /// would otherwise have to fetch pages that only the leader has while holding the write lock.
     pub fn replaces_cache(&mut self) -> bool {
         self.node.get().is_some_and(|(node, _)| node.replica().is_in_process())
+    }
+
+    pub fn has_usable_node(&mut self, target: &Target) -> bool {
+        self.node.attach_at_once(target).is_some_and(|(node, _)| is_usable(node))
     }
 
     /// A page of the session's version, if the node has it.
@@ -88,7 +92,7 @@ impl LocalPages {
             self.node.attach_at_once(target);
             return false;
         }
-        node.replica().is_in_process() && node.replica().is_readable() && !node.lags()
+        is_usable(node)
     }
 
     /// Prepares for a commit in a turn, which is not preceded by any response from the leader to this
@@ -98,4 +102,9 @@ impl LocalPages {
             self.applied = [node.replica().applied(); 2];
         }
     }
+}
+
+/// Whether the node runs in this process and has a current copy, which a spare does not.
+fn is_usable(node: &LocalNode) -> bool {
+    node.replica().is_in_process() && node.replica().is_readable() && !node.lags()
 }

@@ -47,7 +47,7 @@ pub struct CurrentVersion {
     cache: Cache,
     read_ahead: ReadAhead,
     local: LocalPages,
-    /// The session serves groups of workers.
+    /// The session serves groups of workers, and the local node supplies pages.
     is_for_workers: bool,
 }
 
@@ -75,8 +75,8 @@ impl CurrentVersion {
         &self.cache
     }
 
-    pub fn cache_for_workers(&mut self) {
-        self.is_for_workers = true;
+    pub fn cache_for_workers(&mut self, target: &Target) {
+        self.is_for_workers = self.local.has_usable_node(target);
     }
 
     pub fn stop_caching_for_workers(&mut self) {
