@@ -11,7 +11,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dqlite::disk::DirectoryLock;
 use dqlite::runtime::net::listener::Listener;
@@ -30,6 +30,10 @@ fn within<R>(limit: Option<u64>, body: impl FnOnce() -> R) -> R {
     let result = body();
     setrlimit(Resource::Nofile, usual).unwrap();
     result
+}
+
+fn open_descriptors() -> usize {
+    std::fs::read_dir("/dev/fd").unwrap().count()
 }
 
 fn start(directory: &Path, limit: Option<u64>) -> Result<RunningNode, StartError> {
@@ -62,6 +66,7 @@ fn the_directory_is_free_when_a_start_has_failed() {
 #[test]
 fn who_asked_for_figures_meanwhile_is_told_them_afterwards() {
     let _alone = LIMIT.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = open_descriptors();
     let node = TestNode::start_with(|options| options.settings.metrics = Some("127.0.0.1:0".to_owned()));
     let place = node.metrics_address().unwrap();
     let client = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
@@ -75,4 +80,11 @@ fn who_asked_for_figures_meanwhile_is_told_them_afterwards() {
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
     assert!(answer.contains("dqlite_up{node=\"1\"}"), "{answer}");
+    // A descriptor that the node's threads close late would let the other test skip a step of its start.
+    drop((client, node));
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while open_descriptors() > before {
+        assert!(Instant::now() < deadline, "the stopped node keeps descriptors");
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
