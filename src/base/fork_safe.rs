@@ -5,7 +5,7 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
-use super::mutex::{lock, try_lock};
+use super::{lock, try_lock};
 
 /// The mutexes that were ever locked.
 static LISTED: Mutex<Vec<&'static dyn Lockable>> = Mutex::new(Vec::new());

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, Thread, ThreadId};
 
-use crate::base::mutex::{lock, try_lock};
+use crate::base::{lock, try_lock};
 
 /// A statement counts as long after this many yields while other threads wait. Yields are 1 to 50 us apart.
 const SHORT_YIELDS: u32 = 16;

@@ -65,6 +65,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("dqlite_formats::btree", &["codec", "format", "pages", "runtime", "admin"]),
     ("dqlite_formats::cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
     ("dqlite_formats::protocol", &["base", "codec"]),
+    ("dqlite_os::mutex", &["base"]),
     // Modules import it as `crate::platform`, for which `MODULES` has the rules.
     ("dqlite_os::platform", &[]),
     ("dqlite_os::resolver", &["runtime"]),
@@ -192,7 +193,7 @@ const VFS_SOURCES: &str = "crates/dqlite-vfs-core/src";
 /// The modules of other crates, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
     (FORMATS_SOURCES, &["btree", "settings", "cluster", "protocol", "lib"]),
-    (OS_SOURCES, &["platform", "resolver", "access", "lib"]),
+    (OS_SOURCES, &["mutex", "platform", "resolver", "access", "lib"]),
     (
         VFS_SOURCES,
         &[

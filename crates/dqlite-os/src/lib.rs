@@ -3,5 +3,6 @@
 //! This crate is internal to dqlite: its interface changes between releases.
 
 pub mod access;
+pub mod mutex;
 pub mod platform;
 pub mod resolver;

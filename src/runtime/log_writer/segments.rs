@@ -6,12 +6,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::LogWriter;
 use crate::base::limits::SEGMENT_BYTES;
-use crate::base::{Time, lock};
+use crate::base::{Time, lock, try_lock};
 use crate::disk::Disk;
 use crate::runtime::os::clock::Clock;
 use crate::storage::{Preparation, StorageError, ZERO_STEP_BYTES};
@@ -75,11 +75,7 @@ impl<D: Disk> SharedWriter<D> {
 
     /// The lock, if no other thread has it.
     pub fn try_lock(&self) -> Option<MutexGuard<'_, Option<LogWriter<D>>>> {
-        match self.0.try_lock() {
-            Ok(guard) => Some(guard),
-            Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        try_lock(&self.0)
     }
 
     fn take_preparation(&self) -> Option<Preparation<D::File>> {
