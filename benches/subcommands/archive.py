@@ -74,10 +74,19 @@ class Site:
     def _spawn(self, command: list[str | Path], stdout: IO[bytes], stderr: IO[bytes] | None = None) -> subprocess.Popen[bytes]:
         return subprocess.Popen(command, cwd=self.folder, env=self._cluster.program.environment, stdout=stdout, stderr=stderr)
 
+    @contextmanager
+    def _log(self) -> Iterator[IO[bytes]]:
+        """The file for the output of commands. A failure in the block quotes its end, since the folder is then deleted."""
+        try:
+            with (self.folder / "log").open("ab") as log:
+                yield log
+        except Failure as error:
+            raise Failure(f"{error}\n{(self.folder / 'log').read_text()[-3000:]}") from None
+
     def run(self, program: str, *arguments: str | Path) -> tuple[float, float]:
         """The seconds and the MiB of a command."""
         began = time.monotonic()
-        with (self.folder / "log").open("ab") as log:
+        with self._log() as log:
             memory = peak_mib(self._spawn([program, *arguments], stdout=log))
         return time.monotonic() - began, memory
 
@@ -98,16 +107,14 @@ class Site:
     def background(self, program: str, *arguments: str | Path) -> Iterator[list[float]]:
         """Runs a command during the block. The list then has its memory."""
         memory: list[float] = []
-        with (self.folder / "log").open("ab") as log:
+        with self._log() as log:
             process = self._spawn([program, *arguments], stdout=log, stderr=log)
-        try:
-            yield memory
-            process.terminate()
-            memory.append(peak_mib(process))
-        except Failure as error:
-            raise Failure(f"{error}\n{(self.folder / 'log').read_text()[-3000:]}") from None
-        finally:
-            process.kill()
+            try:
+                yield memory
+                process.terminate()
+                memory.append(peak_mib(process))
+            finally:
+                process.kill()
 
     @contextmanager
     def archiver(self) -> Iterator[list[float]]:
