@@ -130,6 +130,9 @@ impl EventLoop {
                 // Writing a page table copies much of the page trees, each time in another arena of the
                 // allocator.
                 memory::reclaim();
+            } else {
+                // The snapshot was the last user of the pages that clients replaced or deleted meanwhile.
+                threads::reclaim_aside();
             }
         });
         self.snapshots_running += 1;

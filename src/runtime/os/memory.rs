@@ -45,6 +45,11 @@ fn after_many_closes() {
     memory::reclaim();
 }
 
+/// Whether enough pages were freed since memory was last returned.
+pub fn is_worth_reclaiming() -> bool {
+    page_pool::freed() >= RECLAIM_BYTES
+}
+
 /// Called by a thread that dropped a large value. If enough pages were freed since the last time, one such
 /// thread returns them to the system. Then it pauses and checks again on behalf of all calls made meanwhile,
 /// which return immediately. A last pass returns what the end of such a burst has freed, however little.
@@ -56,7 +61,7 @@ pub fn after_a_drop() {
     }
     let mut was_much = false;
     loop {
-        let is_much = page_pool::freed() >= RECLAIM_BYTES;
+        let is_much = is_worth_reclaiming();
         if !std::mem::replace(&mut was_much, is_much) && !is_much {
             break;
         }

@@ -61,6 +61,14 @@ pub fn drop_aside(garbage: impl Send + 'static) {
     }
 }
 
+/// For a thread that may have freed many pages itself, and must not pause: another one returns them to the
+/// system.
+pub fn reclaim_aside() {
+    if memory::is_worth_reclaiming() {
+        drop_aside(());
+    }
+}
+
 /// A large value that another thread drops, unless it is taken out.
 #[derive(Debug, Default)]
 pub struct DroppedAside<T: Send + 'static>(Option<T>);
