@@ -266,7 +266,7 @@ failover: deps
 
 DEMO_RUN = PATH='$(abspath $(TARGET))/demo:$(abspath dist/dev)':"$$PATH"
 demo-build:
-	@echo 'Building dqlite-node without optimisation. The first time takes two or three minutes.'
+	@echo 'Building dqlite-node without optimisation. The first time takes about three minutes.'
 	@CARGO_TERM_PROGRESS_WHEN=never $(CARGO) build --locked --profile demo --no-default-features -p dqlite-node
 
 demo:
