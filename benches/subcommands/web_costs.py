@@ -5,6 +5,7 @@ The machines and the installation are those of `web`. It needs root.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -64,6 +65,8 @@ def measure(bench: Bench, rtt: float) -> None:
     for is_clean in False, True:
         cells = []
         for kind, build in sides.values():
+            # The file system's work for the deleted deployments would count as pauses of the first build.
+            os.sync()
             with ExitStack() as stack:
                 cells.append(longest_writes(start(stack, kind, build), is_clean) if kind == "local" else None)
         table.row(f"the longest writes when a lease holder {'stops' if is_clean else 'falls silent'}, ms", *cells)
