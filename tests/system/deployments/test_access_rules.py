@@ -8,12 +8,13 @@ import socket
 import struct
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from deployments.tunnels import FILE, expect_refusal, sql, start_host, tunnelled
 from harness import Missing, NodeProgram, Process, free_address, until
+from harness.probes import has_thread
 from harness.waiting import TIMEOUT
 
 SERVED, PASSED, WRONG_TOKEN, NOT_A_MEMBER, UNREACHABLE, BUSY = b"=", b"+", b"T", b"M", b"C", b"B"
@@ -143,9 +144,7 @@ def test_local_access_keeps_few_silent_callers_briefly(cluster) -> None:
         silent = [caller.send(b"") for _ in range(100)]
         assert caller.ask(caller.request()) == SERVED, "a caller behind them"
         assert len(silent) - len(select.select(silent, [], [], 0)[0]) <= WAITING_MAX, "few open connections"
-        for thread in Path(f"/proc/{node.pid}/task").iterdir():
-            with suppress(OSError):
-                assert "access" not in (thread / "comm").read_text(), "a thread for them"
+        assert not has_thread(node.pid, "access"), "a thread for them"
         assert silent[-1].recv(1) == b"", "the end of the newest"
         assert sql(cluster, cluster.folder / "1") == ["1"], "afterwards"
 

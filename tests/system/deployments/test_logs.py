@@ -7,6 +7,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from harness import free_address, until
+from harness.probes import has_thread
 
 
 class FullPipe(ExitStack):
@@ -63,6 +64,6 @@ def test_a_server_starts_and_stops_with_an_unread_log(cluster) -> None:
 
 def test_a_fatal_error_waits_for_the_reader(cluster) -> None:
     with FullPipe(cluster.folder) as pipe, cluster.program.serve(cluster.folder / "data", "", wrapper=pipe.wrapper, wait=False) as node:
-        until("the queued error", lambda: any("dqlite-log" in name.read_text() for name in Path(f"/proc/{node.pid}/task").glob("*/comm")))
+        until("the queued error", lambda: has_thread(node.pid, "dqlite-log"))
         until("the error", lambda: "has no node" in pipe.read())
         until("the exit", lambda: node.exit_status() == 1)

@@ -1,4 +1,4 @@
-"""What can be seen of a node from outside: its memory, its metrics, and its own copy of a database."""
+"""What can be seen of a node from outside: its memory, its threads, its metrics, and its own copy of a database."""
 
 import re
 import socket
@@ -23,6 +23,16 @@ def status_mib(pid: int, field: str) -> float:
     if not found:
         raise Failure(f"process {pid} has no {field}")
     return int(found[1]) / 1024
+
+
+def has_thread(pid: int, text: str) -> bool:
+    """Whether the name of one of the process's threads contains `text`."""
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        # It may have just ended.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if text in (thread / "comm").read_text():
+                return True
+    return False
 
 
 def peak_of(command: Sequence[str]) -> float:

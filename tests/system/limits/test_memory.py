@@ -1,21 +1,9 @@
 """The memory of deleted rows returns to the system."""
 
-from pathlib import Path
-
 from harness import until
-from harness.probes import status_mib
+from harness.probes import has_thread, status_mib
 
 MIB = 128
-
-
-def has_thread(node, name):
-    def is_named(path):
-        try:
-            return path.read_text().strip() == name
-        except (FileNotFoundError, ProcessLookupError):
-            return False
-
-    return any(is_named(thread / "comm") for thread in Path(f"/proc/{node.pid}/task").iterdir())
 
 
 def test_memory_returns_when_a_slow_snapshot_was_the_last_to_use_the_pages(cluster, c_host, disk_faults):
@@ -26,18 +14,18 @@ def test_memory_returns_when_a_slow_snapshot_was_the_last_to_use_the_pages(clust
     client.execute("CREATE TABLE t(a)")
     for _ in range(MIB // 8):
         client.execute("WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2048) INSERT INTO t SELECT randomblob(3600) FROM n")
-    until("the end of earlier snapshots", lambda: not has_thread(node, "dqlite-snapshot"))
+    until("the end of earlier snapshots", lambda: not has_thread(node.pid, "dqlite-snapshot"))
     hangs.touch()
 
     def starts_a_snapshot():
         client.execute("INSERT INTO t VALUES(randomblob(500000))")
-        return has_thread(node, "dqlite-snapshot")
+        return has_thread(node.pid, "dqlite-snapshot")
 
     until("a snapshot", starts_a_snapshot)
     client.execute("DROP TABLE t")
     client.execute("VACUUM")
     # A thread that is still freeing other memory would return these pages too.
-    until("the end of other threads that free memory", lambda: not has_thread(node, "dqlite-drop"))
+    until("the end of other threads that free memory", lambda: not has_thread(node.pid, "dqlite-drop"))
     assert status_mib(node.pid, "RssAnon") > MIB * 3 / 4, "the snapshot's pages"
     hangs.unlink()
     until("the return of the snapshot's pages", lambda: status_mib(node.pid, "RssAnon") < MIB / 2)
