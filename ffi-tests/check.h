@@ -89,7 +89,8 @@ static inline void write_file(const char *dir, const char *name, const void *byt
     }
 }
 
-/* An address of this machine that is free now. */
+/* An address of this machine that is free now. On Linux its socket stays bound until the program ends, without
+ * listening: a node can still bind the port, but the kernel does not choose it for any other socket. */
 static inline void free_address(char *address, size_t len)
 {
     struct sockaddr_in in;
@@ -100,7 +101,11 @@ static inline void free_address(char *address, size_t len)
     in.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     INT("bind", 0, bind(fd, (struct sockaddr *)&in, sizeof in));
     INT("getsockname", 0, getsockname(fd, (struct sockaddr *)&in, &size));
+#ifdef __linux__
+    INT("setsockopt", 0, setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int)));
+#else
     close(fd);
+#endif
     snprintf(address, len, "127.0.0.1:%d", ntohs(in.sin_port));
 }
 

@@ -324,10 +324,8 @@ int main(void)
     pthread_t drivers[DRIVERS], writers[WRITERS];
     const char *count = getenv("DQLITE_TEST_LIFECYCLES"), *seed = getenv("DQLITE_TEST_LIFECYCLES_SEED");
     double began = now();
-    struct sockaddr_in in;
-    socklen_t size = sizeof in;
     char name[16];
-    int i, fd, round, base = seed != NULL ? atoi(seed) : (int)getpid(), total = count != NULL ? atoi(count) : 100;
+    int i, round, base = seed != NULL ? atoi(seed) : (int)getpid(), total = count != NULL ? atoi(count) : 100;
 
     for (i = 0; i < PLACES; i++) {
         pthread_rwlock_init(&places[i].lock, NULL);
@@ -335,14 +333,7 @@ int main(void)
         places[i].id = i == MEMBERS ? 1 : (dqlite_node_id)i + 1;
         snprintf(name, sizeof name, "%d", i);
         places[i].directory = directory(name);
-        memset(&in, 0, sizeof in);
-        in.sin_family = AF_INET;
-        in.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-        fd = socket(AF_INET, SOCK_STREAM, 0);
-        INT("bind", 0, bind(fd, (struct sockaddr *)&in, sizeof in));
-        INT("getsockname", 0, getsockname(fd, (struct sockaddr *)&in, &size));
-        close(fd);
-        snprintf(places[i].address, sizeof places[i].address, "127.0.0.1:%d", ntohs(in.sin_port));
+        free_address(places[i].address, sizeof places[i].address);
     }
     form();
     for (i = 0; i < WRITERS; i++) {
