@@ -23,6 +23,12 @@
 /* The drivers seldom leave a majority running for long enough. So each round begins with a working cluster, amid writes. */
 #define LIVES_PER_ROUND 100
 #define ROWS_BEFORE_ROUND 50
+/* Network latencies in ms; the election timeout is 15 times as long. The rounds need quick elections. With those, one slow
+ * sync ends a leadership, so the cluster is formed, where every request must succeed, with a long timeout. */
+#define LATENCY_OF_ROUNDS 10
+#define LATENCY_OF_FORMING 1000
+#define NOT_LEADER 10250
+#define LEADERSHIP_LOST 10506
 
 /* A node that may be used by several threads, and goes away when none of them does. */
 struct place {
@@ -90,6 +96,25 @@ static int exec(int fd, unsigned type, const char *sql, char *answer, size_t siz
     char body[256] = {0};
     snprintf(body + 8, sizeof body - 8, "%s", sql);
     return ask(fd, type, body, 8 + strlen(sql) + 1, answer, size);
+}
+
+/* Checks the type of an answer, and shows the text of a failure (0). */
+static void expect(const char *what, int expected, int found, const char *answer)
+{
+    if (found == 0) {
+        fprintf(stderr, "%s: %s\n", what, answer + 8);
+    }
+    INT(what, expected, found);
+}
+
+static int is_change_of_leader(int type, const char *answer)
+{
+    uint64_t code;
+    if (type != 0) {
+        return 0;
+    }
+    memcpy(&code, answer, 8);
+    return le64toh(code) == NOT_LEADER || le64toh(code) == LEADERSHIP_LOST;
 }
 
 /* A connection to the leader with the database open, or -1. */
@@ -164,12 +189,12 @@ static void timed(double began)
     }
 }
 
-static dqlite_node *create(const struct place *place)
+static dqlite_node *create(const struct place *place, unsigned latency)
 {
     dqlite_node *n = NULL;
     lives += 1;
     INT("create", 0, dqlite_node_create(place->id, place->address, place->directory, &n));
-    dqlite_node_set_network_latency_ms(n, 10);
+    dqlite_node_set_network_latency_ms(n, latency);
     dqlite_node_set_snapshot_params(n, 64, 64);
     return n;
 }
@@ -185,7 +210,7 @@ static void act(struct place *place, unsigned *seed)
     if (what == 0 || place->node == NULL) {
         pthread_rwlock_wrlock(&place->lock);
         dqlite_node_destroy(place->node);
-        place->node = create(place);
+        place->node = create(place, LATENCY_OF_ROUNDS);
         pthread_rwlock_unlock(&place->lock);
         timed(began);
         return;
@@ -235,12 +260,12 @@ static void *drive(void *arg)
     return NULL;
 }
 
-static void run(struct place *place)
+static void run(struct place *place, unsigned latency)
 {
     if (place->node != NULL) {
         dqlite_node_destroy(place->node);
     }
-    place->node = create(place);
+    place->node = create(place, latency);
     INT("bind", 0, dqlite_node_set_bind_address(place->node, place->address));
     INT("start", 0, dqlite_node_start(place->node));
     TEXT("start", "", dqlite_node_errmsg(place->node));
@@ -249,11 +274,14 @@ static void run(struct place *place)
 static int wait_for_leader(int first, int count)
 {
     double until = now() + 60;
+    struct timeval patience = {60, 0};
     int fd;
     while ((fd = leader(first, count)) < 0 && now() < until) {
         usleep(10000);
     }
     INT("a leader", 1, fd >= 0);
+    /* Unlike the writers, the callers do not repeat a request that times out. */
+    setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
     return fd;
 }
 
@@ -263,7 +291,7 @@ static void form(void)
     uint64_t request[2];
     int i, fd;
     for (i = 0; i < PLACES; i++) {
-        run(&places[i]);
+        run(&places[i], i < MEMBERS ? LATENCY_OF_FORMING : LATENCY_OF_ROUNDS);
     }
     for (i = 1; i < MEMBERS; i++) {
         fd = wait_for_leader(0, 1);
@@ -272,12 +300,12 @@ static void form(void)
         memcpy(body, request, 8);
         strcpy(body + 8, places[i].address);
         /* Add (12) and assign (13) are answered by an empty message (8). */
-        INT("add", 8, ask(fd, 12, body, 8 + strlen(places[i].address) + 1, answer, sizeof answer));
-        INT("assign", 8, ask(fd, 13, request, 16, answer, sizeof answer));
+        expect("add", 8, ask(fd, 12, body, 8 + strlen(places[i].address) + 1, answer, sizeof answer), answer);
+        expect("assign", 8, ask(fd, 13, request, 16, answer, sizeof answer), answer);
         close(fd);
     }
     fd = wait_for_leader(0, 1);
-    INT("table", 6, exec(fd, 8, "CREATE TABLE t(writer, n, PRIMARY KEY(writer, n))", answer, sizeof answer));
+    expect("table", 6, exec(fd, 8, "CREATE TABLE t(writer, n, PRIMARY KEY(writer, n))", answer, sizeof answer), answer);
     close(fd);
 }
 
@@ -294,25 +322,36 @@ static void wait_for_rows(void)
     }
 }
 
+/* Runs a query (9) on the leader, and again only if the leader changes meanwhile. */
+static int query(const char *sql, char *answer, size_t size)
+{
+    double until = now() + 60;
+    int fd, type;
+    do {
+        fd = wait_for_leader(0, MEMBERS);
+        type = exec(fd, 9, sql, answer, size);
+        close(fd);
+    } while (is_change_of_leader(type, answer) && now() < until);
+    return type;
+}
+
 /* Everything acknowledged is there. */
 static void judge(void)
 {
     char sql[128], answer[512];
-    int i, fd;
+    int i;
     long long count;
     for (i = 0; i < PLACES; i++) {
-        run(&places[i]);
+        run(&places[i], LATENCY_OF_ROUNDS);
     }
     close(wait_for_leader(MEMBERS, 1));
-    fd = wait_for_leader(0, MEMBERS);
     for (i = 0; i < WRITERS; i++) {
         snprintf(sql, sizeof sql, "SELECT count(*) FROM t WHERE writer = %d AND n <= %ld", i, (long)acked[i]);
-        /* Query (9) is answered by rows (7): one column, its name, one type, one number. */
-        INT("rows", 7, exec(fd, 9, sql, answer, sizeof answer));
+        /* The answer is rows (7): one column, its name, one type, one number. */
+        expect("rows", 7, query(sql, answer, sizeof answer), answer);
         memcpy(&count, answer + 8 + (strlen(answer + 8) / 8 + 1) * 8 + 8, 8);
         INT("acknowledged rows", acked[i], le64toh(count));
     }
-    close(fd);
     for (i = 0; i < PLACES; i++) {
         INT("stop", 0, dqlite_node_stop(places[i].node));
         dqlite_node_destroy(places[i].node);
@@ -340,8 +379,8 @@ int main(void)
         pthread_create(&writers[i], NULL, write_rows, (void *)(intptr_t)i);
     }
     for (round = 0; round * LIVES_PER_ROUND < total; round++) {
-        for (i = 0; round > 0 && i < MEMBERS; i++) {
-            run(&places[i]);
+        for (i = 0; i < MEMBERS; i++) {
+            run(&places[i], LATENCY_OF_ROUNDS);
         }
         wait_for_rows();
         wanted = total < (round + 1) * LIVES_PER_ROUND ? total : (round + 1) * LIVES_PER_ROUND;
