@@ -242,7 +242,13 @@ def restore(bench: Bench, site: Site) -> Results:
                 time.sleep(max(0, began + number / 2000 - time.monotonic()))
             time.sleep(3)
     (site.folder / "app.db").unlink()
-    their_seconds, their_memory = restore_file(site, expected, litestream(), "restore", "-o", "out.db", site.replica.as_uri())
+    try:
+        their_seconds, their_memory = restore_file(site, expected, litestream(), "restore", "-o", "out.db", site.replica.as_uri())
+    except Failure as error:
+        # Litestream can lose pages under load. The run still fails, but keeps its figures and goes on to the other parts.
+        print(error, file=sys.stderr)
+        site.target("a restore by Litestream to compare with", False)
+        return
     yield f"{what}, Litestream", {"archiver, MiB": replicator[0], "to a file, seconds": their_seconds, "to a file, MiB": their_memory}
     site.target("a restore no slower than Litestream's", ours["to a file, seconds"] <= their_seconds)
 
