@@ -23,15 +23,11 @@ static dqlite_node *new_node(dqlite_node_id id, const char *dir, const char *bin
 /* A free port of this machine. */
 static void choose_address(char *address, size_t len, struct sockaddr_in *in)
 {
-    int fd = socket(AF_INET, SOCK_STREAM, 0);
-    socklen_t size = sizeof *in;
+    free_address(address, len);
     memset(in, 0, sizeof *in);
     in->sin_family = AF_INET;
     in->sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    INT("bind", 0, bind(fd, (struct sockaddr *)in, sizeof *in));
-    INT("getsockname", 0, getsockname(fd, (struct sockaddr *)in, &size));
-    close(fd);
-    snprintf(address, len, "127.0.0.1:%d", ntohs(in->sin_port));
+    in->sin_port = htons((uint16_t)atoi(strchr(address, ':') + 1));
 }
 
 static int connect_tcp(const struct sockaddr_in *in)
