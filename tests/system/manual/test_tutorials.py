@@ -24,6 +24,19 @@ def commands(*lines, on=MACHINES[0]):
     return "\n".join([f"On {on}", "```sh", *lines, "```", f"On {MACHINES[0]}"])
 
 
+def failed_table_restore():
+    """A second attempt, beside the files of the first, keeps the table and the first backup if its export fails."""
+    # The archive does not reach back to yesterday.
+    attempt = [f"{command} || true" for _, command, _ in steps(section(RESTORE, "Bring back one table"))]
+    return commands(
+        "sha256sum today-*/app.db > backups.sum",
+        """dqlite-node sql app "INSERT INTO users VALUES(99, 'Newest')" """,
+        *attempt,
+        'dqlite-node sql app "DELETE FROM users WHERE id = 99 RETURNING name" | grep Newest',
+        "sha256sum --check backups.sum",
+    )
+
+
 def history_examples():
     """The pages on backups and changes."""
     restore = sections(RESTORE)
@@ -36,6 +49,7 @@ def history_examples():
         # This archive is only seconds old.
         restore["Undo a mistake"].replace('"yesterday 18:00"', "now"),
         restore["Lose the whole site"].replace("/var/lib/dqlite", "new-site"),
+        failed_table_restore(),
         commands("kill $archiver; wait $archiver", "dqlite-node archive --forget"),
         re.sub(r"^\$ (.*)", lambda command: f"$ {update} < <(exec {command[1]}); kill $!", feed, flags=re.M),
     ]
