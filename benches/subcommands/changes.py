@@ -1,4 +1,4 @@
-"""The change feed beside one node: its lag under 16 writers, its latency, its memory, and its work per commit.
+"""The change feed beside one node: its lag under 16 writers, its latency, its memory, its work per commit, and the rows it omits.
 
 Also PRAGMA dqlite_wait: how soon it returns, and what waiting connections cost. Takes about a minute on a release build.
 """
@@ -9,6 +9,7 @@ import statistics
 import subprocess
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 
 from driver import Bench, Build, Figures, Parser, Results
@@ -18,6 +19,7 @@ from harness import Client, Cluster, Failure, retry
 TABLE = "CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a)"
 FILL = "WITH n(i) AS (VALUES(1) UNION ALL SELECT i + 1 FROM n WHERE i < ?) INSERT INTO t(a) SELECT hex(randomblob(50)) FROM n"
 FILL_ROWS = 100_000
+PRODUCERS = 8
 # Drops the feed's lines up to that of a table's creation, faster than Python could read them.
 CONSUMER = ["grep", "--max-count=1", "--fixed-strings", "--quiet", '"table":"last"']
 
@@ -43,6 +45,15 @@ class Feed:
         for line in self._output:
             if line.startswith(b'{"op":"commit"'):
                 return
+        raise Failure("the feed has ended")
+
+    def count_insertions(self) -> int:
+        """Reads up to the creation of the table `last`."""
+        count = 0
+        for line in self._output:
+            if b'"table":"last"' in line:
+                return count
+            count += line.startswith(b'{"op":"insert"')
         raise Failure("the feed has ended")
 
     @contextmanager
@@ -111,6 +122,24 @@ class Loads:
                 db.execute("DELETE FROM t WHERE id > 0")
             yield f"{rows:,} rows deleted", {"seconds": lag[0], "peak MiB": proc_number(feed.pid, "status", "VmHWM") / 1024}
 
+    def queue(self, jobs: int) -> Results:
+        """Producers insert rows, and workers delete them. A commit that merges a row's insertion and deletion shows neither."""
+
+        def repeat(sql: str) -> None:
+            client = self._node.open("queue")
+            for _ in range(jobs):
+                client.execute(sql)
+
+        # With a reused key, a deletion and an insertion would merge into an update.
+        statements = ["INSERT INTO t VALUES(random(), 0)", "DELETE FROM t WHERE id = (SELECT min(id) FROM t)"] * PRODUCERS
+        db = self.database("queue")
+        with ThreadPoolExecutor(len(statements) + 1) as pool, self.feed("queue") as feed:
+            seen = pool.submit(feed.count_insertions)
+            list(pool.map(repeat, statements))
+            db.execute("CREATE TABLE last(a)")
+            omitted = 1 - seen.result() / (PRODUCERS * jobs)
+        yield f"a queue with {PRODUCERS} producers and as many workers", {"% of insertions omitted": 100 * omitted}
+
     def waits(self, count: int, commits: int) -> Results:
         """The latency runs from the writer's response to that of one waiter, while the others wait for another database."""
         pid, db, latencies = self._node.pid, self.database("busy"), []
@@ -150,6 +179,7 @@ def run(bench: Bench) -> None:
             yield from loads.single_rows("small", 1000, options.commits)
             yield from loads.single_rows("large", 3 * options.rows, options.commits)
             yield from loads.deletion(options.rows)
+            yield from loads.queue(options.commits)
 
     allow_open_files()
     bench.compare(measure)
