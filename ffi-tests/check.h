@@ -89,16 +89,24 @@ static inline void write_file(const char *dir, const char *name, const void *byt
     }
 }
 
+/* The socket address of "127.0.0.1:PORT". */
+static inline struct sockaddr_in loopback(const char *address)
+{
+    struct sockaddr_in in;
+    memset(&in, 0, sizeof in);
+    in.sin_family = AF_INET;
+    in.sin_port = htons((uint16_t)atoi(strchr(address, ':') + 1));
+    in.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    return in;
+}
+
 /* An address of this machine that is free now. On Linux its socket stays bound until the program ends, without
  * listening: a node can still bind the port, but the kernel does not choose it for any other socket. */
 static inline void free_address(char *address, size_t len)
 {
-    struct sockaddr_in in;
+    struct sockaddr_in in = loopback("127.0.0.1:0");
     int fd = socket(AF_INET, SOCK_STREAM, 0);
     socklen_t size = sizeof in;
-    memset(&in, 0, sizeof in);
-    in.sin_family = AF_INET;
-    in.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     INT("bind", 0, bind(fd, (struct sockaddr *)&in, sizeof in));
     INT("getsockname", 0, getsockname(fd, (struct sockaddr *)&in, &size));
 #ifdef __linux__

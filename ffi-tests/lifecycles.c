@@ -54,14 +54,10 @@ static double now(void)
 
 static int dial(const char *address)
 {
-    struct sockaddr_in in;
+    struct sockaddr_in in = loopback(address);
     struct timeval patience = {5, 0};
     const uint64_t version = htole64(1);
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    memset(&in, 0, sizeof in);
-    in.sin_family = AF_INET;
-    in.sin_port = htons((uint16_t)atoi(strchr(address, ':') + 1));
-    in.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
     if (connect(fd, (struct sockaddr *)&in, sizeof in) != 0 || send(fd, &version, 8, MSG_NOSIGNAL) != 8) {
         close(fd);

@@ -24,10 +24,7 @@ static dqlite_node *new_node(dqlite_node_id id, const char *dir, const char *bin
 static void choose_address(char *address, size_t len, struct sockaddr_in *in)
 {
     free_address(address, len);
-    memset(in, 0, sizeof *in);
-    in->sin_family = AF_INET;
-    in->sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    in->sin_port = htons((uint16_t)atoi(strchr(address, ':') + 1));
+    *in = loopback(address);
 }
 
 static int connect_tcp(const struct sockaddr_in *in)
