@@ -144,7 +144,7 @@ impl Follower {
             replica.follow(from, append.term);
         } else if !may_search(replica, &append) {
             replica.follow(from, append.term);
-            replica.refuse_append(from, append.prev_index.0);
+            replica.refuse_mismatch(from, append.prev_index);
         } else {
             step_append(replica, from, append);
         }
@@ -329,14 +329,17 @@ fn skip_committed(append: &mut AppendEntries, committed: Index) {
 }
 
 /// Whether raft-rs may search for the point where this log and the leader's differ. The search must end
-/// above the commit index, since entries before it may be compacted away.
+/// above the commit index, since entries before it may be compacted away. It must also end below the rejected
+/// entry, which it does not if this log has an older term there.
 fn may_search(replica: &RaftReplica, append: &AppendEntries) -> bool {
     let Some(raw) = replica.raw() else { return false };
     let log = &raw.raft.raft_log;
     let term = |index| Term(log.term(index).unwrap_or_default());
+    let own = term(append.prev_index.0);
+    let has_older_term = append.prev_index.0 <= log.last_index() && own < append.prev_term;
     append.prev_index.0 <= log.committed
-        || term(append.prev_index.0) == append.prev_term
-        || append.prev_term >= term(log.committed)
+        || own == append.prev_term
+        || (append.prev_term >= term(log.committed) && !has_older_term)
 }
 
 fn same_content(one: &Entry, other: &Entry) -> bool {

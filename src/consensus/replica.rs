@@ -153,12 +153,22 @@ impl RaftReplica {
 
     /// Refuses the append that follows entry `rejected`.
     pub(super) fn refuse_append(&mut self, to: NodeId, rejected: u64) {
+        // To the current leader, a rejection of index 0 looks like a success, so it must acknowledge nothing.
+        self.refuse_with_hint(to, rejected, if rejected == 0 { Index(0) } else { self.last_index() });
+    }
+
+    /// Refuses an append because this log lacks the leader's entry `prev`. The hint is below `prev` even if the log is
+    /// longer: only then does a leader resend entries that this node acknowledged before its directory was replaced.
+    pub(super) fn refuse_mismatch(&mut self, to: NodeId, prev: Index) {
+        self.refuse_with_hint(to, prev.0, self.last_index().min(prev.prev()));
+    }
+
+    fn refuse_with_hint(&mut self, to: NodeId, rejected: u64, hint: Index) {
         let term = self.term();
         let mut message = raft_message(MessageType::MsgAppendResponse, self.config.id, to, term);
         message.index = rejected;
         message.reject = true;
-        // To the current leader, a rejection of index 0 looks like a success, so it must acknowledge nothing.
-        message.reject_hint = if rejected == 0 { 0 } else { self.last_index().0 };
+        message.reject_hint = hint.0;
         self.answer(message);
     }
 

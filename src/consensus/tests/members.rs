@@ -247,3 +247,21 @@ fn a_member_whose_directory_was_emptied_is_sent_everything_again() {
     let confirmed = cluster.node(leader).progress(emptied).matched;
     assert_eq!(confirmed, cluster.node(leader).stored.entries.last().unwrap().index.0);
 }
+
+#[test]
+fn a_member_that_is_rolled_back_to_a_longer_log_catches_up_under_the_same_leader() {
+    let members = voters(&[1, 2]);
+    let mut cluster = Cluster::new(&members, 2);
+    let leader = cluster.elect();
+    cluster.node(leader).propose(10);
+    cluster.wait(HEARTBEAT);
+    let term = cluster.node(leader).stored.term;
+    let mut image = Stored::fresh(&members);
+    image.entries.extend((2..9).map(|index| entry(index, 1, EntryKind::Command, bytes(index))));
+    let member = 3 - leader;
+    *cluster.node(member) = Node::start(config(member), image);
+    cluster.node(leader).propose(11);
+    cluster.wait(5 * HEARTBEAT);
+    assert_eq!(cluster.node(member).applied_numbers(), [10, 11]);
+    assert_eq!(cluster.node(leader).stored.term, term);
+}

@@ -70,15 +70,16 @@ def follow_remedy(cluster, text):
     return words
 
 
-def cut_off_and_recover(cluster, one, two, writes):
-    """Node 1 misses a write of the others, who then stop. It is recovered alone, and takes so many writes."""
+def cut_off_and_recover(cluster, one, two, writes, missed=1):
+    """Node 1 misses writes of the others, who then stop. It is recovered alone, and takes so many writes."""
     cluster.transfer(two)
     for number in range(12):
         cluster.execute(f"CREATE TABLE IF NOT EXISTS pages{number} AS SELECT randomblob(9000)")
     write(cluster, "old")
     wait_for("old", one)
     one.kill()
-    write(cluster, "majority")
+    for _ in range(missed):
+        write(cluster, "majority")
     wait_for("majority", *cluster.running())
     cluster.kill(*cluster.running())
     recover(cluster, one, {one: VOTER})
@@ -126,6 +127,20 @@ def test_other_libraries_start_beside_a_copy_and_leave_it_alone(cluster, c_host,
     two.kill()
     cluster.start(two, host=c_host)
     assert follow_remedy(cluster, until("a report of the copy", lambda: reports(cluster, two))[0]) == {"old", "majority"}
+
+
+@pytest.mark.parametrize("other", ["c_host", pytest.param("release_7", marks=SOAK)], indirect=True)
+def test_a_member_that_is_rolled_back_to_a_longer_log_from_before_the_recovery_catches_up(cluster, c_host, other):
+    one, two, _ = grow(cluster, other, c_host, c_host)
+    cut_off_and_recover(cluster, one, two, 1, missed=30)
+    image = cluster.image(two)
+    cluster.assign(cluster.start(two), "stand-by", [one])
+    wait_for("alone0", two)
+    cluster.roll_back(two, image)
+    cluster.start(two)
+    wait_for("alone0", two)
+    (problem,) = until("a report of the copy", lambda: reports(cluster, two))
+    assert follow_remedy(cluster, problem) == {"old", "majority"}
 
 
 def test_without_disk_space_for_the_copy_nothing_is_dropped(cluster, c_host):
