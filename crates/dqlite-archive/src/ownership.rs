@@ -83,7 +83,7 @@ pub fn to_continue(
     identity: Option<&str>,
     scratch: &Path,
 ) -> anyhow::Result<Option<Archive>> {
-    let ownership = survey_of(store, Scope::Recent(None))?;
+    let ownership = survey_of(store, Scope::Start)?;
     let is_empty = ownership.written().next().is_none();
     let owner = match ownership.owner() {
         Ok(Some(owner)) => owner,

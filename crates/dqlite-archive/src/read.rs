@@ -13,6 +13,7 @@ mod select;
 mod timeline;
 
 pub use inventory::Inventory;
+pub(crate) use prefetch::Prefetch;
 pub use replay::{DamagedReplay, Replay};
 pub use select::{Archive, NotKept, Place, Target};
 pub use timeline::{Span, Timeline};

@@ -18,6 +18,7 @@ pub enum ArchiveBug {
     RestoredClusterClaimsAtOnce,
     StartReadsAllTimelines,
     LateWriterLeavesNoMark,
+    StartTrustsMarkers,
     StopSkipsUpkeep,
     JournalIsNotKept,
     StopDoesNotRetry,

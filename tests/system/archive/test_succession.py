@@ -140,6 +140,18 @@ def test_a_start_reads_an_old_timeline_only_if_its_machine_has_returned(fleet, c
     assert cluster.query("SELECT a FROM t", among=[waiting]) == [[1], [2], [3], [4]]
 
 
+def test_a_start_notices_a_replaced_cluster_that_wrote_without_a_marker(fleet, cluster, archive):
+    _, old, *_ = (fleet.life(row) for row in range(1, 8))
+    fleet.write(cluster.start(old), 8)
+    old.stop()
+    # It would have left none if it had run all along, and died before its next check.
+    [marker] = fleet.objects("late-*")
+    marker.unlink()
+    waiting = fleet.start(wait=False)
+    remedy = until("the remedy", lambda: re.search(r"at the same time.*dqlite-node (export .*?) DATABASE FILE", waiting.output()))
+    assert archive.exported(archive.run(*shlex.split(remedy[1]), "app", "out.db"))[1] == [[1], [2], [8]]
+
+
 def test_a_short_run_repairs_a_lost_object(fleet, cluster, archive):
     node = fleet.life(1)
     for row in 2, 3:

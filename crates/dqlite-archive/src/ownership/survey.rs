@@ -2,7 +2,8 @@
 //!
 //! A location gains a timeline with each restore, so a *bounded* survey, as at startup, takes the ends of old ones
 //! from the claim. A *late writer* is an old cluster that runs again. It gets a marker in the top folder, which
-//! makes later surveys read its timeline too.
+//! makes later surveys read its timeline too. A cluster that dies before it notices its replacement has no marker, so
+//! a start also probes the timelines that were replaced last.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +16,12 @@ use crate::format::Flaw;
 use crate::format::body::OBJECT_BYTES_MAX;
 use crate::format::claim::Claim;
 use crate::log::{self, Log, MISSING};
+use crate::read::Prefetch;
 use crate::seeded::{self, ArchiveBug};
 use crate::{Damage, Store};
+
+/// A start probes the timelines that this many of the newest claims have made final. Each probe takes one request.
+const PROBED_CLAIMS: u64 = 4;
 
 /// Which timelines a survey reads. A survey makes three requests, plus three for each timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +29,8 @@ pub enum Scope {
     All,
     /// Those without a final end in the newest claim, late writers, and this one.
     Recent(Option<u64>),
+    /// The recent ones, and those in which a probe finds a new record.
+    Start,
 }
 
 /// Reads who owns the location, and all its timelines.
@@ -39,12 +46,19 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
     let claim = number.map(|number| read_claim(store.as_ref(), number)).transpose()?;
     let intact = claim.as_ref().and_then(|it| it.as_ref().ok());
     let newest = number.unwrap_or(0);
+    let grown = match intact {
+        Some(claim) if scope == Scope::Start && !seeded::has(ArchiveBug::StartTrustsMarkers) => {
+            probe_replaced(store, newest, claim)?
+        }
+        _ => Vec::new(),
+    };
     let mut timelines = BTreeMap::new();
     for timeline in names.iter().filter_map(|name| log::parse_timeline(name)) {
         let is_marked = |claim| names.binary_search(&late_name(timeline, claim)).is_ok();
         // A marker for the previous claim counts too: a late writer needs a moment to notice a new claim.
         let is_wanted = is_marked(newest)
             || is_marked(newest.saturating_sub(1))
+            || grown.contains(&timeline)
             || [Scope::All, Scope::Recent(Some(timeline))].contains(&scope)
             || seeded::has(ArchiveBug::StartReadsAllTimelines);
         let end = match intact.and_then(|claim| claim.final_end_of(timeline)) {
@@ -54,6 +68,29 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
         timelines.insert(timeline, TimelineEnd { is_marked_late: is_marked(newest), ..end });
     }
     Ok(Ownership::new(number.zip(claim), timelines))
+}
+
+/// The recently replaced timelines that have a record after their final end in `claim`, which has this `number`.
+///
+/// Old objects that cannot be read, as in cold storage, do not stop a start. The periodic survey reads all timelines.
+fn probe_replaced(store: &Arc<dyn Store>, number: u64, claim: &Claim) -> anyhow::Result<Vec<u64>> {
+    let mut ends = Vec::from_iter(claim.ends.keys().filter_map(|id| Some((*id, claim.final_end_of(*id)?))));
+    if ends.len() as u64 > PROBED_CLAIMS {
+        let Ok(Ok(earlier)) = read_claim(store.as_ref(), number.saturating_sub(PROBED_CLAIMS).max(1)) else {
+            return Ok(Vec::new());
+        };
+        ends.retain(|(id, _)| earlier.final_end_of(*id).is_none());
+    }
+    let store = Arc::clone(store);
+    let mut probes = Prefetch::start(0..ends.len() as u64, move |at| {
+        let (timeline, end) = *ends.get(usize::try_from(at).ok()?)?;
+        Log { store: Arc::clone(&store), timeline }.has_record(end).ok()?.then_some(timeline)
+    })?;
+    let mut grown = Vec::new();
+    while let Some((_, found)) = probes.next()? {
+        grown.extend(found);
+    }
+    Ok(grown)
 }
 
 pub(super) fn mark_late_writers(store: &dyn Store, known: &Ownership, running: u64) -> anyhow::Result<()> {

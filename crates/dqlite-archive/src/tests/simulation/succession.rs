@@ -23,7 +23,7 @@ use crate::seeded::ArchiveBug;
 
 type Episode = fn(&mut Fleet) -> anyhow::Result<()>;
 
-const EPISODES: [Episode; 13] = [
+const EPISODES: [Episode; 14] = [
     restores_in_a_row,
     overlapping_deploy,
     twins,
@@ -37,16 +37,18 @@ const EPISODES: [Episode; 13] = [
     deploys::overlapping_lives,
     deploys::long_history,
     deploys::no_databases,
+    deploys::replaced_unawares,
 ];
 
 /// Each bug with an episode that shows it, and words of the check that then fails.
-const BUGS: [(ArchiveBug, Episode, &str); 15] = [
+const BUGS: [(ArchiveBug, Episode, &str); 16] = [
     (ArchiveBug::ClaimRecordsTheEnd, overlapping_deploy, "nobody was told"),
     (ArchiveBug::ClaimRecordsTheEnd, twins, "nobody was told"),
     (ArchiveBug::ClaimRecordsTheEnd, recovery, "nobody was told"),
     (ArchiveBug::RestoredClusterClaimsAtOnce, restores_in_a_row, "has written"),
     (ArchiveBug::StartReadsAllTimelines, restores_in_a_row, "requests"),
     (ArchiveBug::LateWriterLeavesNoMark, old_machine_returns, "nobody was told"),
+    (ArchiveBug::StartTrustsMarkers, deploys::replaced_unawares, "nobody was told"),
     (ArchiveBug::StopSkipsUpkeep, damage_under_short_lives, "nobody was told"),
     (ArchiveBug::StopSkipsUpkeep, days_of_short_lives, "nothing has expired"),
     (ArchiveBug::JournalIsNotKept, damage_under_short_lives, "nobody was told"),
@@ -176,16 +178,17 @@ impl Fleet {
         Ok(())
     }
 
-    /// A cluster that only reads is not seen in the archive, so it keeps running.
+    /// A cluster that only reads is not seen in the archive, so it keeps running. It may begin to write while others stop.
     fn stop_writers_except(&mut self, chosen: u64) -> anyhow::Result<()> {
-        let found = ownership::survey(&self.site.store(0))?;
-        for cluster in 0..self.site.clusters.len() {
-            let history = self.position(cluster).history;
-            if history != chosen && found.knows(history) && self.is_running(cluster) {
-                self.stop(cluster);
-            }
+        loop {
+            let found = ownership::survey(&self.site.store(0))?;
+            let writer = (0..self.site.clusters.len()).find(|cluster| {
+                let history = self.position(*cluster).history;
+                history != chosen && found.knows(history) && self.is_running(*cluster)
+            });
+            let Some(writer) = writer else { return Ok(()) };
+            self.stop(writer);
         }
-        Ok(())
     }
 
     fn is_running(&self, cluster: usize) -> bool {
@@ -346,7 +349,8 @@ fn killed_during_a_request(fleet: &mut Fleet) -> anyhow::Result<()> {
 fn old_machine_returns(fleet: &mut Fleet) -> anyhow::Result<()> {
     let old = fleet.established()?;
     fleet.kill(old);
-    replace(fleet, 1..5)?;
+    // A start does not probe a timeline that was replaced six times or more.
+    replace(fleet, 1..10)?;
     if fleet.site.random.bool() {
         ensure!(!fleet.short_life(old, DAY / 24), "a stop succeeds although no restore takes its commit");
     } else {

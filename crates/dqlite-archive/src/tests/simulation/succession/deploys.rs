@@ -4,7 +4,7 @@ use anyhow::ensure;
 
 use super::super::operator;
 use super::super::site::{DAY, KEEP_FOR, NOTICE_TICKS};
-use super::Fleet;
+use super::{Fleet, replace};
 
 /// Limit for the requests of a life that its commit may wait for. A life makes about half as many.
 const BLOCKING_REQUESTS_MAX: usize = 60;
@@ -47,6 +47,18 @@ fn look_after(fleet: &mut Fleet, cluster: usize) -> anyhow::Result<()> {
         Some(problem) => operator::export(&fleet.site, &problem).map(|saved| fleet.exported.extend(saved)),
         None => Ok(()),
     }
+}
+
+/// A frozen container is replaced several times. It then archives a commit, and may die before it sees their claims.
+pub fn replaced_unawares(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let old = fleet.established()?;
+    fleet.site.run(4 * NOTICE_TICKS);
+    let frozen = fleet.site.clusters[old].archivers[0].take();
+    replace(fleet, 2..6)?;
+    fleet.site.clusters[old].archivers[0] = frozen;
+    fleet.commit(old);
+    fleet.linger();
+    Ok(())
 }
 
 /// The restored timeline has many bases, and the new container commits during their audit.
