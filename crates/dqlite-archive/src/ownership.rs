@@ -75,8 +75,8 @@ pub fn confirm(
 }
 
 /// Chooses the timeline for an unattended restore. Returns `None` only if the store has answered that there is
-/// nothing to restore; any doubt is an error. `scratch` is a directory for temporary files, and `identity` the key
-/// file.
+/// nothing to restore; any doubt about that is an error. `scratch` is a directory for temporary files, and `identity`
+/// the key file.
 pub fn to_continue(
     store: &Arc<dyn Store>,
     keys: Option<&Arc<dyn Decrypt>>,

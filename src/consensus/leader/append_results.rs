@@ -164,8 +164,8 @@ impl Leadership {
         }
         peer.denials = 0;
         log::error!(
-            "member with conflicting history: node {from} had confirmed the entries up to {confirmed} and lacks those after \
-             {last}: its directory was emptied, or is an old copy. It gets them again, but it does not know how it has voted: a \
+            "member with conflicting history: node {from} had confirmed the entries up to {confirmed} and no longer has them \
+             all: its directory was emptied, or is an old copy. It gets them again, but it does not know how it has voted: a \
              node without its directory has to be removed and added under a new id"
         );
         replica.call("denial", |raw| {

@@ -20,7 +20,7 @@ use crate::read::Prefetch;
 use crate::seeded::{self, ArchiveBug};
 use crate::{Damage, Store};
 
-/// A start probes the timelines that this many of the newest claims have made final. Each probe takes one request.
+/// A start probes the timelines that a bounded survey would have read up to this many claims ago. Each probe takes one request.
 const PROBED_CLAIMS: u64 = 4;
 
 /// Which timelines a survey reads. A survey makes three requests, plus three for each timeline.
@@ -48,13 +48,13 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
     let newest = number.unwrap_or(0);
     let grown = match intact {
         Some(claim) if scope == Scope::Start && !seeded::has(ArchiveBug::StartTrustsMarkers) => {
-            probe_replaced(store, newest, claim)?
+            probe(store, recently_replaced(store.as_ref(), &names, newest, claim))?
         }
         _ => Vec::new(),
     };
     let mut timelines = BTreeMap::new();
     for timeline in names.iter().filter_map(|name| log::parse_timeline(name)) {
-        let is_marked = |claim| names.binary_search(&late_name(timeline, claim)).is_ok();
+        let is_marked = |claim| has_marker(&names, timeline, claim);
         // A marker for the previous claim counts too: a late writer needs a moment to notice a new claim.
         let is_wanted = is_marked(newest)
             || is_marked(newest.saturating_sub(1))
@@ -70,17 +70,27 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
     Ok(Ownership::new(number.zip(claim), timelines))
 }
 
-/// The recently replaced timelines that have a record after their final end in `claim`, which has this `number`.
+/// The timelines that `claim`, which has this `number`, treats as finished although they ran under one of the claims
+/// just before it. Returns them with their ends. `names` is the sorted top folder.
 ///
-/// Old objects that cannot be read, as in cold storage, do not stop a start. The periodic survey reads all timelines.
-fn probe_replaced(store: &Arc<dyn Store>, number: u64, claim: &Claim) -> anyhow::Result<Vec<u64>> {
+/// An old claim that cannot be read does not stop a start, which does not need it. The periodic survey reads all timelines.
+fn recently_replaced(store: &dyn Store, names: &[String], number: u64, claim: &Claim) -> Vec<(u64, u64)> {
     let mut ends = Vec::from_iter(claim.ends.keys().filter_map(|id| Some((*id, claim.final_end_of(*id)?))));
-    if ends.len() as u64 > PROBED_CLAIMS {
-        let Ok(Ok(earlier)) = read_claim(store.as_ref(), number.saturating_sub(PROBED_CLAIMS).max(1)) else {
-            return Ok(Vec::new());
-        };
-        ends.retain(|(id, _)| earlier.final_end_of(*id).is_none());
+    if ends.len() as u64 <= PROBED_CLAIMS {
+        return ends;
     }
+    let recent = number.saturating_sub(PROBED_CLAIMS).max(1)..number;
+    // Every second claim is enough, since each also names the previous owner, unless that was disputed.
+    let earlier = Vec::from_iter(recent.clone().step_by(2).filter_map(|it| read_claim(store, it).ok()?.ok()));
+    ends.retain(|(id, _)| {
+        earlier.iter().any(|it| it.final_end_of(*id).is_none())
+            || (recent.start - 1..number).any(|it| has_marker(names, *id, it))
+    });
+    ends
+}
+
+/// The timelines that are found to have a record after these ends. One that cannot be read is left out.
+fn probe(store: &Arc<dyn Store>, ends: Vec<(u64, u64)>) -> anyhow::Result<Vec<u64>> {
     let store = Arc::clone(store);
     let mut probes = Prefetch::start(0..ends.len() as u64, move |at| {
         let (timeline, end) = *ends.get(usize::try_from(at).ok()?)?;
@@ -139,6 +149,10 @@ fn repeats_state(log: &Log, records: std::ops::Range<u64>) -> anyhow::Result<boo
         }
     }
     Ok(true)
+}
+
+fn has_marker(sorted_names: &[String], timeline: u64, claim: u64) -> bool {
+    sorted_names.binary_search(&late_name(timeline, claim)).is_ok()
 }
 
 fn late_name(timeline: u64, claim: u64) -> String {

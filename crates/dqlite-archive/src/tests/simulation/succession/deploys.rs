@@ -49,16 +49,28 @@ fn look_after(fleet: &mut Fleet, cluster: usize) -> anyhow::Result<()> {
     }
 }
 
-/// A frozen container is replaced several times. It then archives a commit, and may die before it sees their claims.
+/// A frozen container is replaced several times. It then archives a commit, and dies before it has marked itself.
 pub fn replaced_unawares(fleet: &mut Fleet) -> anyhow::Result<()> {
     let old = fleet.established()?;
-    fleet.site.run(4 * NOTICE_TICKS);
+    // It may be an old machine that has returned, and that the operator may have chosen.
+    if fleet.site.random.bool() {
+        fleet.kill(old);
+        replace(fleet, 2..8)?;
+        fleet.boot(old);
+        if fleet.site.random.bool() {
+            look_after(fleet, old)?;
+        }
+    }
+    fleet.site.run(NOTICE_TICKS);
     let frozen = fleet.site.clusters[old].archivers[0].take();
     replace(fleet, 2..6)?;
     fleet.site.clusters[old].archivers[0] = frozen;
-    fleet.commit(old);
-    fleet.linger();
-    Ok(())
+    let store = fleet.site.store(0);
+    let before = store.list("")?;
+    fleet.archive_a_commit(old);
+    let mut markers = store.list("")?;
+    markers.retain(|name| name.starts_with("late-") && !before.contains(name));
+    store.delete(&markers)
 }
 
 /// The restored timeline has many bases, and the new container commits during their audit.
