@@ -19,6 +19,7 @@ pub enum ArchiveBug {
     StartReadsAllTimelines,
     LateWriterLeavesNoMark,
     StartTrustsMarkers,
+    EmptyClaimantHidesSource,
     StopSkipsUpkeep,
     JournalIsNotKept,
     StopDoesNotRetry,

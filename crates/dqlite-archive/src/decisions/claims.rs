@@ -227,8 +227,8 @@ impl Ownership {
     }
 
     /// The next claim, for a cluster that continues `source` and has its records below `end`. Unlike an operator's choice, it
-    /// accepts no commit that the cluster lacks.
-    pub(crate) fn claim_after(&self, timeline: u64, source: u64, end: u64) -> Claim {
+    /// accepts no commit that the cluster lacks. `hidden` is the source of [`Self::empty_claimant_after_dispute`].
+    pub(crate) fn claim_after(&self, timeline: u64, source: u64, end: u64, hidden: Option<u64>) -> Claim {
         let mut claim = self.claim_for(timeline, false);
         if seeded::has(ArchiveBug::ClaimRecordsTheEnd) {
             return claim;
@@ -240,7 +240,7 @@ impl Ownership {
         for id in self.written().filter(|id| *id != timeline) {
             if id == source {
                 claim.ends.insert(id, Some(end));
-            } else if Some(id) == successor {
+            } else if Some(id) == successor || Some(id) == hidden {
                 claim.ends.insert(id, Some(0));
             } else if self.has_grown(id) {
                 claim.ends.insert(id, before.end_of(id).or(Some(0)));
@@ -267,6 +267,15 @@ impl Ownership {
     /// The newest claimant, if it has no record yet. It may still be uploading its first.
     pub(crate) fn claimant_without_records(&self) -> Option<u64> {
         self.intact_claim().map(|claim| claim.timeline).filter(|id| self.end(*id).next_record == 0)
+    }
+
+    /// The newest claimant, if it has no record and names no previous owner. Its claim accounts for the timeline that
+    /// it was restored from, although no other timeline has those commits.
+    pub(crate) fn empty_claimant_after_dispute(&self) -> Option<u64> {
+        let claim = self.intact_claim()?;
+        let is_hiding = claim.previous.is_none() && claim.end_of(claim.timeline) == Some(0);
+        self.claimant_without_records()
+            .filter(|_| is_hiding && !seeded::has(ArchiveBug::EmptyClaimantHidesSource))
     }
 
     /// The other cluster that has claimed the location, if its claim does not cover this record of `timeline`.

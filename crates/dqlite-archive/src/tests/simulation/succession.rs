@@ -41,7 +41,7 @@ const EPISODES: [Episode; 14] = [
 ];
 
 /// Each bug with an episode that shows it, and words of the check that then fails.
-const BUGS: [(ArchiveBug, Episode, &str); 16] = [
+const BUGS: [(ArchiveBug, Episode, &str); 17] = [
     (ArchiveBug::ClaimRecordsTheEnd, overlapping_deploy, "nobody was told"),
     (ArchiveBug::ClaimRecordsTheEnd, twins, "nobody was told"),
     (ArchiveBug::ClaimRecordsTheEnd, recovery, "nobody was told"),
@@ -49,6 +49,7 @@ const BUGS: [(ArchiveBug, Episode, &str); 16] = [
     (ArchiveBug::StartReadsAllTimelines, restores_in_a_row, "requests"),
     (ArchiveBug::LateWriterLeavesNoMark, old_machine_returns, "nobody was told"),
     (ArchiveBug::StartTrustsMarkers, deploys::replaced_unawares, "nobody was told"),
+    (ArchiveBug::EmptyClaimantHidesSource, deploys::claimant_dies_in_a_dispute, "nobody was told"),
     (ArchiveBug::StopSkipsUpkeep, damage_under_short_lives, "nobody was told"),
     (ArchiveBug::StopSkipsUpkeep, days_of_short_lives, "nothing has expired"),
     (ArchiveBug::JournalIsNotKept, damage_under_short_lives, "nobody was told"),
@@ -130,6 +131,13 @@ impl Fleet {
 
     fn kill(&mut self, cluster: usize) {
         self.site.clusters[cluster].archivers = Default::default();
+    }
+
+    /// As if the cluster had died between its claim and its first record.
+    fn kill_without_records(&mut self, cluster: usize) {
+        self.kill(cluster);
+        let folder = format!("{:016x}/", self.position(cluster).history);
+        self.site.volumes[0].get().store.objects.lock().unwrap().retain(|name, _| !name.starts_with(&folder));
     }
 
     fn signal(&mut self, cluster: usize) {
@@ -450,6 +458,15 @@ fn an_archived_commit_is_restored_or_someone_is_told() {
     }
 }
 
+/// Overlapping lives have the most orders of events, and each takes little time.
+#[test]
+fn overlapping_lives_leave_no_commit_behind_unnoticed() {
+    for seed in super::seeds(4) {
+        simulate(seed, &[deploys::overlapping_lives])
+            .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
+    }
+}
+
 #[test]
 fn short_lives_under_a_clock_that_is_ahead_delete_nothing_early() {
     let mut fleet = Fleet::new(0);
@@ -467,9 +484,7 @@ fn a_reader_repairs_damage_after_a_claimant_has_died_without_records() {
     let store = Arc::clone(&fleet.site.volumes[0].get().store);
     fleet.kill(source);
     let dead = fleet.established().unwrap();
-    fleet.kill(dead);
-    let folder = format!("{:016x}/", fleet.position(dead).history);
-    store.objects.lock().unwrap().retain(|name, _| !name.starts_with(&folder));
+    fleet.kill_without_records(dead);
     let reader = fleet.restore().unwrap();
     let name = fleet.log(source).record_name(0);
     fleet.site.run(NOTICE_TICKS);

@@ -73,6 +73,19 @@ pub fn replaced_unawares(fleet: &mut Fleet) -> anyhow::Result<()> {
     store.delete(&markers)
 }
 
+/// Two containers have both written. The later one's successor claims and dies, and then the earlier one's successor claims.
+pub fn claimant_dies_in_a_dispute(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let first = fleet.established()?;
+    let after_first = fleet.restore()?;
+    fleet.established()?;
+    let after_second = fleet.restore()?;
+    fleet.archive_a_commit(first);
+    fleet.archive_a_commit(after_second);
+    fleet.kill_without_records(after_second);
+    fleet.archive_a_commit(after_first);
+    Ok(())
+}
+
 /// The restored timeline has many bases, and the new container commits during their audit.
 pub fn long_history(fleet: &mut Fleet) -> anyhow::Result<()> {
     let old = fleet.established()?;
