@@ -55,6 +55,8 @@ pub enum ClaimStep {
 pub struct Ownership {
     claim: Option<(u64, Result<Claim, Damage>)>,
     timelines: BTreeMap<u64, TimelineEnd>,
+    /// If the newest claims are void, the one before them.
+    earlier: Option<Claim>,
 }
 
 impl Ownership {
@@ -62,7 +64,7 @@ impl Ownership {
         claim: Option<(u64, Result<Claim, Damage>)>,
         timelines: BTreeMap<u64, TimelineEnd>,
     ) -> Self {
-        Self { claim, timelines }
+        Self { claim, timelines, earlier: None }
     }
 
     /// The timeline that a plain restore takes. `None` if there is no claim, or nothing to restore.
@@ -227,26 +229,54 @@ impl Ownership {
     }
 
     /// The next claim, for a cluster that continues `source` and has its records below `end`. Unlike an operator's choice, it
-    /// accepts no commit that the cluster lacks. `hidden` is the source of [`Self::empty_claimant_after_dispute`].
-    pub(crate) fn claim_after(&self, timeline: u64, source: u64, end: u64, hidden: Option<u64>) -> Claim {
+    /// accepts no commit that the cluster lacks.
+    pub(crate) fn claim_after(&self, timeline: u64, source: u64, end: u64) -> Claim {
         let mut claim = self.claim_for(timeline, false);
         if seeded::has(ArchiveBug::ClaimRecordsTheEnd) {
             return claim;
         }
-        let Some(before) = self.intact_claim() else {
+        let earlier = self.before_void_claims().filter(|_| self.claimant_without_records() != Some(source));
+        let known = earlier.as_ref().unwrap_or(self);
+        let Some(before) = known.intact_claim() else {
             return claim;
         };
-        let successor = self.successor_of(source);
+        let successor = known.successor_of(source);
         for id in self.written().filter(|id| *id != timeline) {
             if id == source {
                 claim.ends.insert(id, Some(end));
-            } else if Some(id) == successor || Some(id) == hidden {
+            } else if Some(id) == successor {
                 claim.ends.insert(id, Some(0));
-            } else if self.has_grown(id) {
+            } else if known.has_grown(id) {
                 claim.ends.insert(id, before.end_of(id).or(Some(0)));
             }
         }
         claim
+    }
+
+    /// Whether the oldest claim that was read is *void*: it names no previous owner, as in a dispute, and its claimant
+    /// has no record. The commits that it accounts for are then in no owner's timeline.
+    pub(crate) fn needs_earlier_claim(&self) -> bool {
+        let Some(claim) = self.earlier.as_ref().or(self.intact_claim()) else { return false };
+        claim.previous.is_none()
+            && claim.end_of(claim.timeline) == Some(0)
+            && self.end(claim.timeline).next_record == 0
+            && !seeded::has(ArchiveBug::EmptyClaimantHidesSource)
+    }
+
+    /// Adds the claim before a void one, and the ends of the timelines that were recent under it.
+    pub(crate) fn handle_earlier_claim(&mut self, claim: Claim, ends: BTreeMap<u64, TimelineEnd>) {
+        self.earlier = Some(claim);
+        self.timelines.extend(ends);
+    }
+
+    /// The ownership as if the void claims had not been made. `None` if there are none.
+    fn before_void_claims(&self) -> Option<Self> {
+        let (newest, earlier) = self.intact_claim().zip(self.earlier.clone())?;
+        let mut timelines = self.timelines.clone();
+        for (id, end) in &mut timelines {
+            end.has_only_new_bases &= earlier.end_of(*id) == newest.end_of(*id);
+        }
+        Some(Self::new(Some((self.claim_number(), Ok(earlier))), timelines))
     }
 
     /// The timeline with records that has taken the location from this one.
@@ -269,15 +299,6 @@ impl Ownership {
         self.intact_claim().map(|claim| claim.timeline).filter(|id| self.end(*id).next_record == 0)
     }
 
-    /// The newest claimant, if it has no record and names no previous owner. Its claim accounts for the timeline that
-    /// it was restored from, although no other timeline has those commits.
-    pub(crate) fn empty_claimant_after_dispute(&self) -> Option<u64> {
-        let claim = self.intact_claim()?;
-        let is_hiding = claim.previous.is_none() && claim.end_of(claim.timeline) == Some(0);
-        self.claimant_without_records()
-            .filter(|_| is_hiding && !seeded::has(ArchiveBug::EmptyClaimantHidesSource))
-    }
-
     /// The other cluster that has claimed the location, if its claim does not cover this record of `timeline`.
     pub(crate) fn claimant_without(&self, timeline: u64, record: u64) -> Option<u64> {
         let claim = self.intact_claim().filter(|claim| claim.timeline != timeline)?;
@@ -293,6 +314,7 @@ impl Ownership {
     /// Records that `claim` was stored as the next claim.
     pub(crate) fn handle_claim(&mut self, claim: Claim) {
         self.claim = Some((self.claim_number() + 1, Ok(claim)));
+        self.earlier = None;
         for end in self.timelines.values_mut() {
             end.has_only_new_bases = false;
             end.is_marked_late = false;

@@ -13,7 +13,7 @@ use super::{Ownership, Scope, mark_unconfirmed, may_have_tables, store_claim, su
 use crate::decisions::claims::ClaimStep;
 use crate::format::claim::Claim;
 use crate::seeded::{self, ArchiveBug};
-use crate::{Decrypt, Lineage, Store};
+use crate::{Decrypt, Store};
 
 /// Limit for the rounds of [`settle`]. A round is repeated after it has written to the store, or lost the race for
 /// a claim.
@@ -112,15 +112,7 @@ fn change(
             Ancestry::Empty => Some(found.claim_for(timeline, false)),
             // Survey all timelines, since the operator's choice also overrides records that old ones have gained.
             Ancestry::Unrelated => Some(survey(store)?.claim_for(timeline, false)),
-            Ancestry::Continues { source, end } => {
-                let hidden = match found.empty_claimant_after_dispute() {
-                    Some(empty) if empty != source => {
-                        Lineage::fetch(store.as_ref(), empty)?.map(|it| it.source)
-                    }
-                    _ => None,
-                };
-                Some(found.claim_after(timeline, source, end, hidden))
-            }
+            Ancestry::Continues { source, end } => Some(found.claim_after(timeline, source, end)),
         },
     };
     Ok(claim.map(Change::Claim))

@@ -52,22 +52,36 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
         }
         _ => Vec::new(),
     };
+    let read = |timeline| {
+        let end = read_end(&Log { store: Arc::clone(store), timeline }, intact)?;
+        anyhow::Ok(TimelineEnd { is_marked_late: has_marker(&names, timeline, newest), ..end })
+    };
     let mut timelines = BTreeMap::new();
     for timeline in names.iter().filter_map(|name| log::parse_timeline(name)) {
-        let is_marked = |claim| has_marker(&names, timeline, claim);
-        // A marker for the previous claim counts too: a late writer needs a moment to notice a new claim.
-        let is_wanted = is_marked(newest)
-            || is_marked(newest.saturating_sub(1))
+        let is_wanted = is_late(&names, timeline, newest)
             || grown.contains(&timeline)
             || [Scope::All, Scope::Recent(Some(timeline))].contains(&scope)
             || seeded::has(ArchiveBug::StartReadsAllTimelines);
         let end = match intact.and_then(|claim| claim.final_end_of(timeline)) {
             Some(next_record) if !is_wanted => TimelineEnd { next_record, ..TimelineEnd::default() },
-            _ => read_end(&Log { store: Arc::clone(store), timeline }, intact)?,
+            _ => read(timeline)?,
         };
-        timelines.insert(timeline, TimelineEnd { is_marked_late: is_marked(newest), ..end });
+        timelines.insert(timeline, end);
     }
-    Ok(Ownership::new(number.zip(claim), timelines))
+    let mut found = Ownership::new(number.zip(claim.clone()), timelines);
+    for number in (1..newest).rev() {
+        // Archiving must go on even if old objects cannot be read.
+        let Some(Ok(Ok(earlier))) = found.needs_earlier_claim().then(|| read_claim(store.as_ref(), number))
+        else {
+            break;
+        };
+        let recent = found
+            .timelines()
+            .filter(|id| earlier.final_end_of(*id).is_none() || is_late(&names, *id, number));
+        let ends = recent.filter_map(|id| Some((id, read(id).ok()?))).collect();
+        found.handle_earlier_claim(earlier, ends);
+    }
+    Ok(found)
 }
 
 /// The timelines that `claim`, which has this `number`, treats as finished although they ran under one of the claims
@@ -84,7 +98,7 @@ fn recently_replaced(store: &dyn Store, names: &[String], number: u64, claim: &C
     let earlier = Vec::from_iter(recent.clone().step_by(2).filter_map(|it| read_claim(store, it).ok()?.ok()));
     ends.retain(|(id, _)| {
         earlier.iter().any(|it| it.final_end_of(*id).is_none())
-            || (recent.start - 1..number).any(|it| has_marker(names, *id, it))
+            || recent.clone().any(|it| is_late(names, *id, it))
     });
     ends
 }
@@ -149,6 +163,11 @@ fn repeats_state(log: &Log, records: std::ops::Range<u64>) -> anyhow::Result<boo
         }
     }
     Ok(true)
+}
+
+/// A marker for the previous claim counts too: a late writer needs a moment to notice a new claim.
+fn is_late(sorted_names: &[String], timeline: u64, claim: u64) -> bool {
+    [claim, claim.saturating_sub(1)].into_iter().any(|it| has_marker(sorted_names, timeline, it))
 }
 
 fn has_marker(sorted_names: &[String], timeline: u64, claim: u64) -> bool {

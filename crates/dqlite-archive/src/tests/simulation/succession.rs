@@ -23,7 +23,7 @@ use crate::seeded::ArchiveBug;
 
 type Episode = fn(&mut Fleet) -> anyhow::Result<()>;
 
-const EPISODES: [Episode; 14] = [
+const EPISODES: [Episode; 15] = [
     restores_in_a_row,
     overlapping_deploy,
     twins,
@@ -38,6 +38,7 @@ const EPISODES: [Episode; 14] = [
     deploys::long_history,
     deploys::no_databases,
     deploys::replaced_unawares,
+    deploys::claimant_dies_in_a_dispute,
 ];
 
 /// Each bug with an episode that shows it, and words of the check that then fails.

@@ -77,11 +77,14 @@ pub fn replaced_unawares(fleet: &mut Fleet) -> anyhow::Result<()> {
 pub fn claimant_dies_in_a_dispute(fleet: &mut Fleet) -> anyhow::Result<()> {
     let first = fleet.established()?;
     let after_first = fleet.restore()?;
+    // It must not see the records that are removed below.
+    fleet.kill(after_first);
     fleet.established()?;
     let after_second = fleet.restore()?;
     fleet.archive_a_commit(first);
     fleet.archive_a_commit(after_second);
     fleet.kill_without_records(after_second);
+    fleet.boot(after_first);
     fleet.archive_a_commit(after_first);
     Ok(())
 }
