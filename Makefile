@@ -47,7 +47,7 @@ BUILT            := $(BUILT)/$(if $(UNOPTIMISED),debug,$(PROFILE))
 # Cargo unifies features among the selected packages, so each other selection compiles the library and many dependencies again.
 # Tests select the whole workspace; a cross build tests only the library.
 TEST_PACKAGES := $(if $(CROSS),-p dqlite-lib,--workspace)
-# The profile `test` optimises the library a little. That does not pay for the few tests of other platforms.
+# In CI the profile `test` optimises the library a little. That does not pay for the few tests of other platforms.
 TEST_PROFILE := --profile $(if $(CROSS)$(PLATFORM_FEATURES),dev,test)
 BUILD = --locked $(FEATURES) $(PLATFORM_FEATURES)
 ifeq ($(PROFILE),test)
@@ -109,6 +109,7 @@ Try and test.
   make check              the Rust tests, and one end-to-end test of each product
   make check-all          those, the system tests, go-dqlite's suite, valgrind and the linters
   make scenarios          system tests on real nodes; ONLY=EXPRESSION for some
+  make simulate           the simulations on new seeds, for MINUTES=30
   make clippy             the lints of all crates
   make header             write the C headers anew from src/ffi
   make reference          write docs/reference anew from the code

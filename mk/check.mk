@@ -3,6 +3,7 @@
 #   make check              the formatter, the Rust tests, and one end-to-end test of each product; ends with each part's result and time
 #   make check-all          those, then the scenarios, go-dqlite's suite, the C API under valgrind, installation and linters
 #   make test               the Rust tests; ffi-test, install-test, program-test and go-test are other parts
+#   make simulate           all simulations on new seeds, optimised, on all processors; MINUTES=30, ONLY=TEXT for those with it in their names
 #   make scenarios          the system tests that pytest runs; ONLY=EXPRESSION for those that match, SEED=N, SEEDS=COUNT, WORKERS=COUNT
 #   make fmt clippy doc     the format, lints and documentation of all crates; make deny: their dependencies; make lint: scripts and Go
 #   make large-test         databases that are larger than memory: ten minutes
@@ -82,11 +83,15 @@ lint:
 	@tools/check-links
 	@tools/book --check
 
-# The variables with the first seeds of the simulations, fuzzers and property tests. The environment overrides them.
-FIRST_SEEDS := $(addprefix DQLITE_TEST_,NODE_FROM CLUSTERS_FROM PEERS_FROM ARCHIVE_FROM CHANGES_FROM ROLES_FROM GROUP_FROM FUZZ_SEED SEED)
 test: shared
-	$(foreach name,$(FIRST_SEEDS),$(name)=$(or $($(name)),$(SEED))) \
-		DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
+	DQLITE_TEST_SEED=$(SEED) DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
+
+# On random seeds, unless SEED is given. Only the command line sets MINUTES.
+.PHONY: simulate
+MINUTES := 30
+simulate:
+	@tools/deps demo
+	@CARGO='$(CARGO)' tools/simulate --minutes='$(MINUTES)' --only='$(ONLY)' $(if $(filter command,$(origin SEED)),--seed='$(SEED)')
 
 # The checker of histories must find a seeded bug. Needs PROFILE=test.
 .PHONY: seeded-history-test
@@ -101,11 +106,17 @@ locked-test:
 newest-sqlite-test:
 	tests/system/newest-sqlite
 
-# Releases that distributions ship. CI runs the first target, `make check-all` does not.
-.PHONY: sqlite-releases-test
+# Releases that distributions ship. The first target checks only that they have all symbols.
+SHIPPED_SQLITES := 3.46.1 3.53.4
+.PHONY: sqlite-symbols-test sqlite-releases-test $(SHIPPED_SQLITES:%=sqlite-%-test)
 SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load '$(DIST)/dqlite-node'
-sqlite-releases-test: shared server
-	$(SQLITE_RELEASES) --only-load 3.34.0 3.46.1 3.53.4
+sqlite-symbols-test: shared server
+	$(SQLITE_RELEASES) $(addprefix --only-load=,3.34.0 $(SHIPPED_SQLITES))
+
+$(SHIPPED_SQLITES:%=sqlite-%-test): sqlite-%-test: shared server
+	$(SQLITE_RELEASES) $*
+
+sqlite-releases-test: sqlite-symbols-test $(SHIPPED_SQLITES:%=sqlite-%-test)
 
 # Earlier names.
 .PHONY: library-clippy program-clippy library-doc program-doc crate-test
@@ -170,11 +181,11 @@ demo-test: all
 	$(BUILD_NODE)
 	examples/demo 1
 
-# The scenarios marked `shipped`, on the programs in dist/, which CI builds with optimisation, and on the static server.
+# The scenarios marked `shipped`, on the programs in dist/, which CI builds with optimisation. `musl-short` has those of the static server.
 .PHONY: built-programs-test
 built-programs-test: all programs package-parts
-	@tools/deps deb musl $(MUSL_TARGET) && $(SUBMAKE) PROFILE=dev static-musl
-	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m 'shipped and not serial'
+	@tools/deps deb
+	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m 'shipped and not serial' --ignore=tests/system/static
 
 # Some of the soak's short scenarios, which the seed chooses: about SLICE seconds for each worker.
 .PHONY: slice-test
@@ -187,7 +198,7 @@ release-test: all programs package-parts
 	$(CARGO) $(TEST) --test rust_release_4 --test embed --no-run
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/releases
 
-LAST_RELEASE := 900945b4
+LAST_RELEASE := f7f7ab5a
 
 # Makes HEAD a release: records its samples and interfaces, and raises the number for the work that follows.
 .PHONY: release

@@ -13,7 +13,7 @@ impl Prng {
     /// For property tests: `DQLITE_TEST_SEED` shifts the seed, so each commit tries other inputs.
     #[cfg(test)]
     pub fn for_commit(seed: u64) -> Self {
-        Self(seed + std::env::var("DQLITE_TEST_SEED").map_or(0, |text| text.parse::<u64>().unwrap()))
+        Self(seed + dqlite_seeds::first_seed())
     }
 
     /// The next 64 random bits.

@@ -579,7 +579,7 @@ fn no_flip_or_cut_anywhere_makes_a_start_panic_or_refuse_without_a_text() {
         let sound = start(&mut disk_of(&files), NodeId(1), false).unwrap();
         let mut prng = Prng::new(golden.name.len() as u64);
         let targets: Vec<String> = files.keys().filter(|name| !files[*name].is_empty()).cloned().collect();
-        for round in 0..400 {
+        for round in 0..dqlite_seeds::scaled(400) {
             let mut damaged = files.clone();
             let name = &targets[usize::try_from(prng.below(targets.len() as u64)).unwrap()];
             let bytes = damaged.get_mut(name).unwrap();

@@ -177,7 +177,9 @@ fn both_c_releases_start_on_what_a_power_cut_leaves_anywhere_with_all_that_was_a
     let places = TempDir::new().unwrap();
     let mut expected: Vec<(u64, String)> = Vec::new();
     let mut seen = BTreeSet::new();
-    for at in 0.. {
+    // A short run cuts the power only at some operations.
+    let step = usize::try_from(100_u64.div_ceil(dqlite_seeds::scaled(100))).unwrap().min(10);
+    for at in (0..).step_by(step) {
         let disk = SimulatedDisk::new(at);
         disk.fail_at(at, Fault::PowerOff);
         let acknowledged = work(&disk, &images, true);
@@ -202,7 +204,7 @@ fn both_c_releases_start_on_what_a_power_cut_leaves_anywhere_with_all_that_was_a
     }
     let found = read(places.path());
     assert_eq!(found.len(), expected.len());
-    assert!(found.len() > 100, "{} directories", found.len());
+    assert!(found.len() > 100 / step, "{} directories", found.len());
     for (found, (acknowledged, place)) in found.iter().zip(&expected) {
         for start in found["starts"].as_array().unwrap() {
             let said = || format!("{place}: {start}");

@@ -20,17 +20,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
 use dqlite::base::Prng;
+use dqlite_seeds::{first_seed, scaled, variable};
 use targets::{TARGETS, Target};
 
-/// Mutations of each file in a usual run.
+/// Mutations of each file in CI.
 const ROUNDS: u64 = 400;
 
 /// The memory by which the process may grow over all of this, in MiB: no input of a few KiB may need more.
 const GROWTH_MIB_MAX: u64 = 400;
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap())
-}
 
 fn corpus(target: &str) -> PathBuf {
     PathBuf::from("fuzz/corpus").join(target)
@@ -69,8 +66,8 @@ fn no_bytes_make_a_decoder_panic_or_take_memory() {
     if std::env::var_os("DQLITE_TEST_REWRITE").is_some() {
         seeds::write(&corpus(""));
     }
-    let rounds = number("DQLITE_TEST_FUZZ_ROUNDS").unwrap_or(ROUNDS);
-    let first_seed = number("DQLITE_TEST_FUZZ_SEED").unwrap_or(0);
+    let rounds = variable("FUZZ_ROUNDS").unwrap_or(scaled(ROUNDS));
+    let first_seed = variable("FUZZ_SEED").unwrap_or(first_seed());
     let before = peak_mib();
     for (name, target) in TARGETS.into_iter().chain(text_targets::TARGETS) {
         let files = files(name);

@@ -1,7 +1,6 @@
 //! Simulation of one node: it runs, crashes at any operation of its disk, and restarts, while clients record
 //! the answers that they get. `cluster` has several nodes. A seed decides everything, and a failure prints
-//! it; `DQLITE_TEST_NODE_SEED` runs one seed, `DQLITE_TEST_NODE_SEEDS` that many from `DQLITE_TEST_NODE_FROM`
-//! on.
+//! the command that repeats it.
 //!
 //! Checked: every acknowledged write is there, in every later read and after every restart; a refused write
 //! never is; a transaction is there whole or not at all; the history is serialisable; every request has one answer; the pages after a
@@ -18,6 +17,7 @@ use dqlite::base::Prng;
 use dqlite::consensus::SeededBug;
 use dqlite::disk::simulated::{Fault, Survival};
 use dqlite::disk::{Disk, SimulatedDisk};
+use dqlite_seeds::{Seeds, search};
 use history::History;
 use node::Node;
 use page_client::{Commits, Mistake, PageClient};
@@ -297,42 +297,19 @@ impl Sim {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap())
-}
-
-/// The seeds to run. The argument is their number, unless the environment overrides it.
-fn seeds(usual: u64) -> std::ops::Range<u64> {
-    match number("DQLITE_TEST_NODE_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => {
-            let first = number("DQLITE_TEST_NODE_FROM").unwrap_or(0);
-            first..first + number("DQLITE_TEST_NODE_SEEDS").unwrap_or(usual)
-        }
-    }
-}
-
-/// Runs these seeds, and then others until `run` says that all rare events have occurred.
-fn run_until_covered(usual: u64, mut run: impl FnMut(u64) -> Result<bool, String>) {
-    let mut run = |seed| run(seed).unwrap_or_else(|text| panic!("DQLITE_TEST_NODE_SEED={seed}: {text}"));
-    let results: Vec<bool> = seeds(usual).map(&mut run).collect();
-    let is_one_seed = number("DQLITE_TEST_NODE_SEED").is_some();
-    assert!(
-        is_one_seed || results.contains(&true) || (seeds(usual).end..).take(100).any(run),
-        "the runs do nothing"
-    );
+/// Runs these seeds. A full run goes on with others until `run` says that all rare events have occurred.
+fn run_until_covered(seeds: &Seeds, mut run: impl FnMut(u64) -> Result<bool, String>) {
+    let is_covered = seeds.try_run(&mut run).contains(&true);
+    assert!(is_covered || !seeds.is_full() || seeds.following(100).any(run), "the runs do nothing");
 }
 
 #[test]
 fn whatever_happens_clients_are_told_the_truth_and_the_node_starts_again() {
     let mut refreshed = 0;
-    for seed in seeds(SEEDS) {
+    Seeds::named("NODE", SEEDS).try_run(|seed| {
         let mut sim = Sim::new(seed);
-        if let Err(text) = sim.run() {
-            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
-        }
-        refreshed += sim.refreshed;
-    }
+        sim.run().map(|()| refreshed += sim.refreshed)
+    });
     println!("{refreshed} transactions refreshed");
 }
 
@@ -347,18 +324,14 @@ fn a_refresh_without_a_check_of_the_reads_is_found_out() {
 #[test]
 fn a_node_on_a_small_disk_frees_all_space_that_can_be_freed() {
     let mut counts = space::Counts::default();
-    for seed in seeds(SPACE_SEEDS) {
-        if let Err(text) = space::SmallDisk::new(seed, &mut counts).run() {
-            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
-        }
-    }
+    Seeds::named("NODE", SPACE_SEEDS).try_run(|seed| space::SmallDisk::new(seed, &mut counts).run());
     println!("{counts:?}");
 }
 
 #[test]
 fn clients_of_a_cluster_whose_disks_fill_are_answered() {
     let mut counts = cluster::space::Counts::default();
-    run_until_covered(CLUSTER_SPACE_SEEDS, |seed| {
+    run_until_covered(&Seeds::named("NODE", CLUSTER_SPACE_SEEDS), |seed| {
         Cluster::new(seed, None).run_on_small_disks(&mut counts)?;
         Ok(counts.undecided > 0 && counts.refused_reads > 0)
     });
@@ -379,21 +352,20 @@ fn a_disk_that_lies_about_its_syncs_is_found_out() {
 fn clients_of_a_cluster_are_told_the_truth_while_leaders_die() {
     let mut leaders_lost = 0;
     let mut commits = 0;
-    for seed in seeds(CLUSTER_SEEDS) {
+    Seeds::named("NODE", CLUSTER_SEEDS).try_run(|seed| {
         let mut cluster = Cluster::new(seed, None);
-        if let Err(text) = cluster.run() {
-            panic!("DQLITE_TEST_NODE_SEED={seed}: {text}");
-        }
-        leaders_lost += cluster.leaders_lost;
-        commits += cluster.commits.history.mark();
-    }
+        cluster.run().map(|()| {
+            leaders_lost += cluster.leaders_lost;
+            commits += cluster.commits.history.mark();
+        })
+    });
     println!("{leaders_lost} leaders lost, {commits} commits of pages");
 }
 
 #[test]
 fn a_leader_that_is_ahead_of_its_disk_loses_no_write_when_it_dies_or_the_disk_fails_or_fills() {
     let mut counts = cluster::ahead::Counts::default();
-    run_until_covered(AHEAD_SEEDS, |seed| {
+    run_until_covered(&Seeds::named("NODE", AHEAD_SEEDS), |seed| {
         Cluster::new(seed, None).run_with_stalling_leaders(&mut counts)?;
         Ok(counts.killed.min(counts.failed).min(counts.full) > 0)
     });
@@ -409,33 +381,30 @@ fn a_leader_with_little_disk_space_waits_for_its_own_log() {
 #[test]
 fn a_leader_that_runs_ahead_without_a_majority_loses_writes() {
     let run = |mut cluster: Cluster| cluster.run_with_stalling_leaders(&mut Default::default());
-    let fails =
-        |seed| Some((seed, run(Cluster::new(seed, None).with_bug(SeededBug::UnsyncedLeaderCounts)).err()?));
-    let (seed, text) = (0..100).find_map(fails).expect("the bug is found");
-    println!("seed {seed}: {text}");
+    let bug = SeededBug::UnsyncedLeaderCounts;
+    let seed = search(bug, 0, 0..100, |seed| run(Cluster::new(seed, None).with_bug(bug)).is_err());
     assert_eq!(run(Cluster::new(seed, None)), Ok(()), "seed {seed} without the bug");
 }
 
 #[test]
 fn mistakes_of_clients_that_change_pages_are_found() {
-    for mistake in [Mistake::KeepsPages, Mistake::AssumesLoss] {
-        assert!((0..200).any(|seed| Cluster::new(seed, Some(mistake)).run().is_err()), "{mistake:?}");
+    for (mistake, recorded) in [(Mistake::KeepsPages, 1), (Mistake::AssumesLoss, 10)] {
+        search(mistake, recorded, 0..200, |seed| Cluster::new(seed, Some(mistake)).run().is_err());
     }
 }
 
 #[test]
 fn seeded_bugs_of_leases_and_transactions_give_clients_wrong_answers() {
-    for (bug, attack) in [
-        (SeededBug::NoWaitAfterStart, Attack::Restart),
-        (SeededBug::LeaseDuringTransfer, Attack::Transfer),
-        (SeededBug::LeaseByTicks, Attack::Pause),
-        (SeededBug::EarlyLeaseCheck, Attack::Pause),
-        (SeededBug::ProvisionalEnd, Attack::Refusal),
-        (SeededBug::LastingConfirmation, Attack::Pause),
+    for (bug, recorded, attack) in [
+        (SeededBug::NoWaitAfterStart, 7, Attack::Restart),
+        (SeededBug::LeaseDuringTransfer, 2, Attack::Transfer),
+        (SeededBug::LeaseByTicks, 2, Attack::Pause),
+        (SeededBug::EarlyLeaseCheck, 4, Attack::Pause),
+        (SeededBug::ProvisionalEnd, 4, Attack::Refusal),
+        (SeededBug::LastingConfirmation, 1, Attack::Pause),
     ] {
-        let fails = |seed| Some((seed, Cluster::new(seed, None).with_bug(bug).run_under(attack).err()?));
-        let (seed, text) = (0..300).find_map(fails).unwrap_or_else(|| panic!("{bug:?} is not found"));
-        println!("{bug:?}, seed {seed}: {text}");
+        let fails = |seed| Cluster::new(seed, None).with_bug(bug).run_under(attack).is_err();
+        let seed = search(bug, recorded, 0..300, fails);
         assert_eq!(Cluster::new(seed, None).run_under(attack), Ok(()), "seed {seed} without {bug:?}");
     }
 }

@@ -10,6 +10,7 @@ use dqlite::consensus::{Reads, SeededBug};
 use dqlite::disk::SimulatedDisk;
 use dqlite::engine::ConnectionId;
 use dqlite::node::CoreConfig;
+use dqlite_seeds::Seeds;
 
 use super::node::Node;
 
@@ -324,7 +325,7 @@ fn interleave(seed: u64) -> Result<(u64, u64), String> {
 
 #[test]
 fn interleaved_transactions_are_refused_exactly_if_their_read_has_changed() {
-    let counts: Vec<_> = super::seeds(40).map(|seed| interleave(seed).unwrap()).collect();
+    let counts = Seeds::named("NODE", 40).try_run(interleave);
     let (refreshed, reserved) = counts.iter().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
     assert!(counts.len() < 40 || refreshed.min(reserved) > 100, "{refreshed} refreshed, {reserved} reserved");
     SeededBug::seed(Some(SeededBug::UncheckedReads));

@@ -6,8 +6,7 @@
 //! unavailable unless its disk failed. Its committed entries stay, it acknowledges only durable entries, and
 //! at the end it follows a leader that has all of its committed entries.
 //!
-//! `DQLITE_TEST_PEERS_STEPS` is the number of steps, `DQLITE_TEST_PEERS_FROM` the first seed; a failure names
-//! its seed. `DQLITE_TEST_PEERS_TRACE` has every message printed.
+//! `DQLITE_TEST_PEERS_STEPS` is the number of steps. `DQLITE_TEST_PEERS_TRACE` has every message printed.
 
 mod check;
 mod make;
@@ -16,6 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
+
+use dqlite_seeds::{Seeds, scaled, search, variable};
 
 use super::harness::{Stored, append, bytes};
 use super::leases::with_leases;
@@ -486,30 +487,23 @@ fn run(seed: u64, steps: u64, seeded_bugs: Option<SeededBug>) -> Result<Done, St
 
 #[test]
 fn whatever_peers_say_a_server_keeps_what_is_committed_and_goes_on() {
-    let number =
-        |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
-    let from: u64 = number("DQLITE_TEST_PEERS_FROM", 0);
-    let steps: u64 = number("DQLITE_TEST_PEERS_STEPS", 1_000_000);
+    let is_traced = std::env::var_os("DQLITE_TEST_PEERS_TRACE").is_some();
+    let steps = if is_traced { 1 } else { variable("PEERS_STEPS").unwrap_or(scaled(1_000_000)) };
     let mut all = Done::default();
-    let mut wrong = Vec::new();
-    let mut seed = from;
-    let one = std::env::var_os("DQLITE_TEST_PEERS_TRACE").is_some();
-    while all.steps < steps && wrong.len() < 20 && !(one && seed > from) {
-        match run(seed, STEPS, None) {
-            Ok(done) => {
-                all.steps += done.steps;
-                all.leaderships += done.leaderships;
-                all.committed += done.committed;
-                all.installs += done.installs;
-                all.contradictions += done.contradictions;
-                all.failures += done.failures;
-                all.starts += done.starts;
-                all.reads += done.reads;
-            }
-            Err(text) => wrong.push(format!("seed {seed}: {text}")),
-        }
-        seed += 1;
-    }
+    // A run can end after one step.
+    Seeds::named("PEERS", 1).with_count(steps).any(|seed| {
+        run(seed, STEPS, None).map(|done| {
+            all.steps += done.steps;
+            all.leaderships += done.leaderships;
+            all.committed += done.committed;
+            all.installs += done.installs;
+            all.contradictions += done.contradictions;
+            all.failures += done.failures;
+            all.starts += done.starts;
+            all.reads += done.reads;
+            all.steps >= steps
+        })
+    });
     let counts = [
         ("leaderships", all.leaderships),
         ("committed", all.committed),
@@ -520,17 +514,17 @@ fn whatever_peers_say_a_server_keeps_what_is_committed_and_goes_on() {
         ("reads", all.reads),
     ];
     let listed = counts.map(|(name, count)| format!("{count} {name}")).join(", ");
-    let text = format!("{} seeds, {} steps: {listed}", seed - from, all.steps);
+    let text = format!("{} steps: {listed}", all.steps);
     writeln!(std::io::stdout(), "{text}").unwrap();
-    assert!(wrong.is_empty(), "{} of {} seeds:\n{}", wrong.len(), seed - from, wrong.join("\n"));
     // Each kind of event occurs often enough, unless the run is short.
     assert!(counts.iter().all(|(_, count)| *count >= steps / 50_000), "too little happens: {text}");
 }
 
 #[test]
 fn each_mistake_that_shows_in_one_server_is_found() {
-    for mistake in [SeededBug::EarlyVotes, SeededBug::ShortAppends, SeededBug::UncappedMatch] {
-        let found = (0..300).any(|seed| run(seed, STEPS, Some(mistake)).is_err());
-        assert!(found, "{mistake:?} is not found");
+    for (mistake, recorded) in
+        [(SeededBug::EarlyVotes, 0), (SeededBug::ShortAppends, 10), (SeededBug::UncappedMatch, 17)]
+    {
+        search(mistake, recorded, 0..300, |seed| run(seed, STEPS, Some(mistake)).is_err());
     }
 }

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dqlite_seeds::Seeds;
+
 use super::cluster::{Cluster, below};
 use super::harness::*;
 use crate::base::{Entry, EntryKind, Index, NodeId, Prng, Role, Term, limits};
@@ -48,7 +50,7 @@ impl StateChecker {
 
 #[test]
 fn an_only_voter_loses_nothing_it_acknowledged() {
-    for seed in 0..200 {
+    Seeds::new(200).run(|seed| {
         let mut prng = Prng::new(seed);
         let mut checker = StateChecker::default();
         let mut node = Node::bootstrap();
@@ -85,12 +87,12 @@ fn an_only_voter_loses_nothing_it_acknowledged() {
         let last = *checker.committed.keys().last().unwrap();
         assert_eq!(node.applied.last().unwrap().index, last, "seed {seed}");
         assert_eq!(node.stored.entries.last().unwrap().payload, bytes(u64::MAX), "seed {seed}");
-    }
+    });
 }
 
 #[test]
 fn three_servers_agree_on_everything_committed() {
-    for seed in 0..40 {
+    Seeds::new(40).run(|seed| {
         let mut prng = Prng::new(seed);
         let mut checker = StateChecker::default();
         let mut cluster = Cluster::new(&voters(&[1, 2, 3]), 3);
@@ -148,5 +150,5 @@ fn three_servers_agree_on_everything_committed() {
         }
         let (last, _) = checker.committed.last_key_value().unwrap();
         assert_eq!(cluster.node(leader).applied.last().unwrap().index, *last, "seed {seed}");
-    }
+    });
 }

@@ -1,9 +1,8 @@
 //! Simulation of clusters of our nodes and C nodes. The network is hostile; disks lag, run full and lose
 //! data; each node has a clock of its own. Everything comes from a seed.
 //!
-//! `DQLITE_TEST_CLUSTERS_SEEDS` sets the number of seeds and `DQLITE_TEST_CLUSTERS_FROM` the first; a failure
-//! names its seed. `DQLITE_TEST_CLUSTERS_DISK_MS` is the longest time that a slow disk takes for one piece of
-//! work. `DQLITE_TEST_CLUSTERS_TRACE` is the number of a node: all its messages are printed.
+//! `DQLITE_TEST_CLUSTERS_DISK_MS` is the longest time that a slow disk takes for one piece of work.
+//! `DQLITE_TEST_CLUSTERS_TRACE` is the number of a node: all its messages are printed.
 
 pub(super) mod checker;
 pub(super) mod disk;

@@ -313,14 +313,14 @@ fn every_version_reads_its_own_pages_though_slots_are_written_again() {
 
 #[test]
 fn each_seeded_bug_is_found() {
-    for bug in [
-        SeededBug::NoAccess,
-        SeededBug::EarlyAccess,
-        SeededBug::LateCache,
-        SeededBug::NotRetained,
-        SeededBug::EarlyDatabases,
+    for (bug, recorded) in [
+        (SeededBug::NoAccess, 0),
+        (SeededBug::EarlyAccess, 0),
+        (SeededBug::LateCache, 0),
+        (SeededBug::NotRetained, 0),
+        (SeededBug::EarlyDatabases, 0),
     ] {
-        assert!((0..40).any(|seed| run(seed, Some(bug)).is_err()), "{bug:?}");
+        dqlite_seeds::search(bug, recorded, 0..40, |seed| run(seed, Some(bug)).is_err());
     }
 }
 

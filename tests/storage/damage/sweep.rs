@@ -59,7 +59,10 @@ fn headers(name: &str, bytes: &[u8]) -> Vec<Range<usize>> {
 }
 
 fn damages(name: &str, bytes: &[u8]) -> Vec<Damage> {
-    let flips = |at: usize| (0..8).map(move |bit| Damage { at, bytes: vec![bytes[at] ^ 1 << bit] });
+    // A short run flips fewer bits of each byte.
+    let bits = usize::try_from(dqlite_seeds::scaled(8).min(8)).unwrap();
+    let flips =
+        |at: usize| (at..at + bits).map(move |bit| Damage { at, bytes: vec![bytes[at] ^ 1 << (bit % 8)] });
     let mut all: Vec<Damage> = headers(name, bytes).into_iter().flatten().flat_map(flips).collect();
     for size in [512, 4096] {
         for (at, old) in (0..).step_by(size).zip(bytes.chunks(size)) {

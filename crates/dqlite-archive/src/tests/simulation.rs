@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use dqlite_formats::protocol::archived::ExpectedArchives;
+use dqlite_seeds::{Seeds, search};
 
 use self::site::{COMMAND, DAY, EPOCH, NOTICE_TICKS, Site};
 
@@ -66,19 +67,19 @@ const FAULTS: [Fault; 18] = {
 };
 
 /// Each bug with the fault that shows it, and words of the check that then fails.
-const BUGS: [(ArchiveBug, Fault, &str); 12] = [
-    (ArchiveBug::ClocksChooseTheTimeline, Fault::RestoredCluster, "is healthy"),
-    (ArchiveBug::EmptyClusterClaims, Fault::EmptyCluster, "an empty cluster"),
-    (ArchiveBug::IdleWriterDoesNotWatch, Fault::RestoredCluster, "a restore gives"),
-    (ArchiveBug::DivergedClusterStops, Fault::ClonedDisks, "stays degraded"),
-    (ArchiveBug::GrowthIsIgnored, Fault::RestoredCluster, "does not wait"),
-    (ArchiveBug::ClaimIsForgotten, Fault::Unmounted, "a restore gives"),
-    (ArchiveBug::LocationIsNotNamed, Fault::KilledCommand, "a restore gives"),
-    (ArchiveBug::FailedStartIsSilent, Fault::UnusableLocation, "a restore gives"),
-    (ArchiveBug::NewKeyGetsNoBase, Fault::NewKey, "does not decrypt"),
-    (ArchiveBug::NodeIsNotNamed, Fault::RefusedNode, "does not name"),
-    (ArchiveBug::CorruptionIsIgnored, Fault::CorruptObject, "checksum"),
-    (ArchiveBug::StopDoesNotWait, Fault::CleanStop, "after a clean stop"),
+const BUGS: [(ArchiveBug, u64, Fault, &str); 12] = [
+    (ArchiveBug::ClocksChooseTheTimeline, 0, Fault::RestoredCluster, "is healthy"),
+    (ArchiveBug::EmptyClusterClaims, 0, Fault::EmptyCluster, "an empty cluster"),
+    (ArchiveBug::IdleWriterDoesNotWatch, 2, Fault::RestoredCluster, "a restore gives"),
+    (ArchiveBug::DivergedClusterStops, 2, Fault::ClonedDisks, "stays degraded"),
+    (ArchiveBug::GrowthIsIgnored, 0, Fault::RestoredCluster, "does not wait"),
+    (ArchiveBug::ClaimIsForgotten, 0, Fault::Unmounted, "a restore gives"),
+    (ArchiveBug::LocationIsNotNamed, 0, Fault::KilledCommand, "a restore gives"),
+    (ArchiveBug::FailedStartIsSilent, 1, Fault::UnusableLocation, "a restore gives"),
+    (ArchiveBug::NewKeyGetsNoBase, 1, Fault::NewKey, "does not decrypt"),
+    (ArchiveBug::NodeIsNotNamed, 0, Fault::RefusedNode, "does not name"),
+    (ArchiveBug::CorruptionIsIgnored, 2, Fault::CorruptObject, "checksum"),
+    (ArchiveBug::StopDoesNotWait, 0, Fault::CleanStop, "after a clean stop"),
 ];
 
 fn simulate(seed: u64, faults: &[Fault], episodes: usize) -> anyhow::Result<()> {
@@ -256,19 +257,9 @@ fn check_alone(site: &mut Site, fault: Fault) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn seeds(count: u64) -> std::ops::Range<u64> {
-    let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
-    let first = number("DQLITE_TEST_ARCHIVE_FROM", 0);
-    first..first + number("DQLITE_TEST_ARCHIVE_SEEDS", count)
-}
-
 #[test]
 fn healthy_implies_restorable_and_remedies_work() {
-    for seed in seeds(6) {
-        println!("seed {seed}");
-        simulate(seed, &FAULTS, 14)
-            .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
-    }
+    Seeds::named("ARCHIVE", 6).try_run(|seed| simulate(seed, &FAULTS, 14));
 }
 
 #[test]
@@ -290,16 +281,16 @@ fn a_stop_fails_whichever_archiver_wrote_to_the_mount_point() {
 
 #[test]
 fn each_seeded_bug_is_found() {
-    for (bug, fault, words) in BUGS {
-        find(bug, words, |seed| simulate(seed, &[fault], 2));
+    for (bug, recorded, fault, words) in BUGS {
+        find(bug, recorded, words, |seed| simulate(seed, &[fault], 2));
     }
 }
 
 /// Fails unless a seed fails with these words, and only with the bug.
-fn find(bug: ArchiveBug, words: &str, run: impl Fn(u64) -> anyhow::Result<()>) {
+fn find(bug: ArchiveBug, recorded: u64, words: &str, run: impl Fn(u64) -> anyhow::Result<()>) {
     SEEDED.set(Some(bug));
-    let shows = |seed: &u64| run(*seed).is_err_and(|error| format!("{error:#}").contains(words));
-    let seed = (0..40).find(shows).unwrap_or_else(|| panic!("{bug:?} is not found"));
+    let shows = |seed| run(seed).is_err_and(|error| format!("{error:#}").contains(words));
+    let seed = search(bug, recorded, 0..40, shows);
     SEEDED.set(None);
     run(seed).unwrap_or_else(|error| panic!("seed {seed} fails without {bug:?}: {error:#}"));
 }

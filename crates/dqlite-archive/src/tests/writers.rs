@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dqlite_seeds::Seeds;
 use fastrand::Rng;
 
 use super::model::{Memory, Model, Writer, assert_restores, open, restore, verify};
@@ -92,11 +93,7 @@ fn assert_no_garbage(store: &Arc<Memory>) {
 
 #[test]
 fn every_commit_in_the_window_is_restored_after_races_kills_and_failures() {
-    let seeds = std::env::var("DQLITE_TEST_ARCHIVE_SEEDS").map_or(6, |text| text.parse().unwrap());
-    for seed in 0..seeds {
-        println!("seed {seed}");
-        race(seed);
-    }
+    Seeds::named("ARCHIVE", 6).run(race);
 }
 
 #[test]

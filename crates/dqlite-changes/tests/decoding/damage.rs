@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use dqlite_changes::{Decoder, Error, FileImage};
+use dqlite_seeds::Seeds;
 
 use crate::followed::Followed;
 use crate::fuzz::{differing_pages, two_states};
@@ -39,11 +40,8 @@ fn the_fuzz_corpus_is_decoded() {
 #[test]
 fn random_damage_is_survived() {
     let sound = sample();
-    let mut refused = 0;
-    let seeds = crate::seeds(4);
     let pages = sound.len() / PAGE;
-    let rounds = seeds.start * 100..seeds.end * 100;
-    for round in rounds.clone() {
+    let is_refused = |round| {
         let mut random = fastrand::Rng::with_seed(round);
         let mut data = sound.clone();
         for _ in 0..random.usize(1..4) {
@@ -59,10 +57,12 @@ fn random_damage_is_survived() {
                 }
             }
         }
-        let outcome = std::panic::catch_unwind(|| two_states(&data).is_err());
-        refused += u64::from(outcome.unwrap_or_else(|_| panic!("DQLITE_TEST_CHANGES_FROM={}", round / 100)));
-    }
-    assert!(refused > (rounds.end - rounds.start) / 4, "most damage is noticed: {refused}");
+        two_states(&data).is_err()
+    };
+    let seeds = Seeds::named("CHANGES", 4);
+    let counts = seeds.run(|seed| (0..100).filter(|round| is_refused(seed * 100 + round)).count());
+    let refused: usize = counts.iter().sum();
+    assert!(refused > counts.len() * 100 / 4, "most damage is noticed: {refused}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Random statements on random schemas, under random settings of the file.
 
 use dqlite_changes::Change;
+use dqlite_seeds::Seeds;
 use fastrand::Rng;
 
 use crate::followed::Followed;
@@ -32,7 +33,8 @@ const KEYS: [(&str, &str, &str); 11] = [
 #[test]
 fn the_changes_of_random_commits_rebuild_what_sqlite_returns() {
     let mut counts = [0; 4];
-    for seed in crate::seeds(12) {
+    let seeds = Seeds::named("CHANGES", 12);
+    seeds.run(|seed| {
         let mut script = Script { random: Rng::with_seed(seed), columns: 0 };
         let tables: &[&str] = if seed % 5 == 4 { &["A", "c"] } else { &[] };
         let mut followed = Followed::new(&script.settings(seed), tables);
@@ -47,7 +49,7 @@ fn the_changes_of_random_commits_rebuild_what_sqlite_returns() {
             }
             let rewritten: Vec<_> =
                 (0..script.pick(&[0, 0, 30])).map(|_| script.random.u32(1..300)).collect();
-            let context = format!("DQLITE_TEST_CHANGES_FROM={seed}, commit {commit}: {statements:?}");
+            let context = format!("seed {seed}, commit {commit}: {statements:?}");
             followed.observe(&context, &rewritten, &mut |change| match change {
                 Change::Row(row) => {
                     counts[usize::from(row.old.is_some()) + 2 * usize::from(row.new.is_some())] += 1
@@ -58,9 +60,9 @@ fn the_changes_of_random_commits_rebuild_what_sqlite_returns() {
                 followed.restart(script.random.bool());
             }
         }
-    }
+    });
     println!("schema changes, deletions, insertions, updates: {counts:?}");
-    assert!(counts.iter().all(|count| *count > 0));
+    assert!(!seeds.is_full() || counts.iter().all(|count| *count > 0));
 }
 
 struct Script {

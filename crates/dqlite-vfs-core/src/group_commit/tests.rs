@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use dqlite_seeds::Seeds;
+
 use super::batch::PAGES_MAX;
 use super::queue::{GROUP_MAX, GROUPS_MAX, STALL_MAX};
 use super::{Batch, Order, Queue, Receipt, SeededBug, Transaction};
@@ -372,12 +374,9 @@ fn simulate(seed: u64) -> Result<BTreeSet<&'static str>, &'static str> {
 
 #[test]
 fn statements_in_groups_are_serialisable_and_told_the_truth() {
-    let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let first = number("DQLITE_TEST_GROUP_FROM", 0);
-    let seeds = number("DQLITE_TEST_GROUP_SEEDS", 200);
-    let run = |seed| simulate(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
-    let seen: BTreeSet<_> = (first..first + seeds).flat_map(run).collect();
-    assert_eq!(seen.len(), 9, "{seen:?}");
+    let seeds = Seeds::named("GROUP", 200);
+    let seen: BTreeSet<_> = seeds.try_run(simulate).into_iter().flatten().collect();
+    assert!(!seeds.is_full() || seen.len() == 9, "{seen:?}");
 }
 
 #[test]

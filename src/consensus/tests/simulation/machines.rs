@@ -15,12 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use dqlite_seeds::{Seeds, search, variable};
+
 use super::checker::{Verdict, must};
 use super::disk::Disk;
 use super::net::MS;
 use super::ours::Ours;
 use super::scenario::Scenario;
-use super::seeded_bugs::number;
 use super::{Event, Kind, Server, Simulation};
 use crate::base::{NodeId, Role};
 use crate::codec::membership::Configuration;
@@ -294,54 +295,46 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<(Accident, Outcome), String>
     };
     let all = || {
         let mut simulation = Simulation::new(seed, bug, scenario);
-        simulation.traced = number("DQLITE_TEST_CLUSTERS_TRACE", 0);
+        simulation.traced = variable("CLUSTERS_TRACE").unwrap_or(0);
         simulation.run_accident(accident)
     };
     let result = catch_unwind(AssertUnwindSafe(all))
         .unwrap_or_else(|panic| Err(panic_text(panic.as_ref()).to_owned()));
-    result.map(|outcome| (accident, outcome)).map_err(|text| format!("seed {seed}, {accident:?}: {text}"))
+    result.map(|outcome| (accident, outcome)).map_err(|text| format!("{accident:?}: {text}"))
 }
 
 #[test]
 fn stray_machines_mix_no_histories_and_leave_a_working_majority_alone() {
-    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
-    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 32);
+    let seeds = Seeds::named("CLUSTERS", 32);
     let mut outcomes = BTreeMap::<_, u64>::new();
-    let mut wrong = Vec::new();
-    for seed in from..from + seeds {
-        match run(seed, None) {
-            Ok(outcome) => *outcomes.entry(outcome).or_default() += 1,
-            Err(text) => wrong.push(text),
-        }
+    for outcome in seeds.try_run(|seed| run(seed, None)) {
+        *outcomes.entry(outcome).or_default() += 1;
     }
-    if from > 0 {
+    if seeds.is_full() {
         writeln!(std::io::stdout(), "{outcomes:?}").unwrap();
     }
-    assert!(wrong.is_empty(), "{} of {seeds} runs:\n{}", wrong.len(), wrong.join("\n"));
     // Only one run in sixteen ends with a node that gives up, so it may take further seeds.
     let has = |wanted| {
-        let further = (from + seeds..).take(400).map(|seed| run(seed, None).unwrap());
-        outcomes.keys().copied().chain(further).any(|(_, outcome)| outcome == wanted)
+        outcomes.keys().any(|(_, outcome)| *outcome == wanted)
+            || seeds.following(400).any(|seed| run(seed, None).map(|(_, outcome)| outcome == wanted))
     };
     assert!(
-        seeds < 32 || (has(Outcome::OneHistory) && has(Outcome::StrayGaveUp)),
+        !seeds.is_full() || (has(Outcome::OneHistory) && has(Outcome::StrayGaveUp)),
         "the runs do nothing: {outcomes:?}"
     );
 }
 
 #[test]
 fn random_accidents_find_each_seeded_bug() {
-    let seeds = number("DQLITE_TEST_CLUSTERS_BUG_SEEDS", 200);
+    let seeds = variable("CLUSTERS_BUG_SEEDS").unwrap_or(200);
     // Only every fourth seed has the accident in which a bug can show.
-    for (bug, first, symptom) in [
+    for (bug, recorded, symptom) in [
         (SeededBug::EmptyLogVotes, 320, "is a second leader"),
-        (SeededBug::OnlyVoterLeadsOn, 1, "is a second leader"),
-        (SeededBug::UncomparedHistories, 3, "mixes two histories"),
+        (SeededBug::OnlyVoterLeadsOn, 17, "is a second leader"),
+        (SeededBug::UncomparedHistories, 23, "mixes two histories"),
     ] {
-        let shows = |seed: &u64| run(*seed, Some(bug)).is_err_and(|text| text.contains(symptom));
-        let seed =
-            (0..seeds).map(|it| first + 4 * it).find(shows).unwrap_or_else(|| panic!("{bug:?} is not found"));
-        writeln!(std::io::stdout(), "{bug:?} is found by seed {seed}").unwrap();
+        let shows = |seed| run(seed, Some(bug)).is_err_and(|text| text.contains(symptom));
+        let seed = search(bug, recorded, (0..seeds).map(|it| recorded + 4 * it), shows);
         run(seed, None).unwrap();
     }
 }

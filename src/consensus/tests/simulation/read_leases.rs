@@ -3,10 +3,12 @@
 
 use std::time::Duration;
 
+use dqlite_seeds::{Seeds, search};
+
 use super::checker::{Verdict, must};
 use super::net::MS;
 use super::scenario::Scenario;
-use super::seeded_bugs::{number, run};
+use super::seeded_bugs::run;
 use super::{Event, Kind, Server, Simulation};
 use crate::base::NodeId;
 use crate::consensus::{Consensus, ReadLease, SeededBug};
@@ -134,36 +136,33 @@ fn scenario(seed: u64) -> Scenario {
 
 #[test]
 fn no_read_by_a_lease_is_stale_whatever_happens() {
-    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
-    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 16);
+    let seeds = Seeds::named("CLUSTERS", 16);
     let mut counts = [0; 3];
-    for seed in from..from + seeds {
-        let done =
-            run(seed, None, scenario(seed), 10_000).unwrap_or_else(|text| panic!("seed {seed}: {text}"));
+    for done in seeds.try_run(|seed| run(seed, None, scenario(seed), 10_000)) {
         counts
             .iter_mut()
             .zip([done.holder_reads, done.installs, done.changes])
             .for_each(|(all, more)| *all += more);
     }
-    assert!(seeds < 16 || !counts.contains(&0), "the runs do too little: {counts:?}");
+    assert!(!seeds.is_full() || !counts.contains(&0), "the runs do too little: {counts:?}");
 }
 
 #[test]
 fn a_bug_in_each_safety_rule_is_found() {
-    let mut missed = vec![
-        SeededBug::ReadLeaseFromGrant,
-        SeededBug::ReadLeaseBeyondLeaders,
-        SeededBug::GrantorVotes,
-        SeededBug::CommitWithoutHolders,
-        SeededBug::GrantWithoutIndex,
-        SeededBug::LeasedReadWithoutWait,
-        SeededBug::HolderAheadOfLeader,
-        SeededBug::ReleaseWithReadLeases,
-        SeededBug::ReadLeaseDuringChange,
-    ];
-    missed
-        .retain(|bug| (0..200).step_by(2).all(|seed| run(seed, Some(*bug), scenario(seed), 10_000).is_ok()));
-    assert_eq!(missed, []);
+    for (bug, recorded) in [
+        (SeededBug::ReadLeaseFromGrant, 0),
+        (SeededBug::ReadLeaseBeyondLeaders, 18),
+        (SeededBug::GrantorVotes, 0),
+        (SeededBug::CommitWithoutHolders, 0),
+        (SeededBug::GrantWithoutIndex, 44),
+        (SeededBug::LeasedReadWithoutWait, 0),
+        (SeededBug::HolderAheadOfLeader, 112),
+        (SeededBug::ReleaseWithReadLeases, 4),
+        (SeededBug::ReadLeaseDuringChange, 4),
+    ] {
+        let shows = |seed| run(seed, Some(bug), scenario(seed), 10_000).is_err();
+        search(bug, recorded, (0..200).step_by(2), shows);
+    }
 }
 
 #[test]

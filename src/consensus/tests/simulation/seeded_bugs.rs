@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use dqlite_seeds::{Seeds, search, variable};
+
 use super::net::MS;
 use super::scenario::{SLOW_DISK, Scenario};
 use super::{Done, Kind, Simulation};
@@ -10,26 +12,23 @@ use crate::consensus::replica::panic_text;
 use crate::consensus::seeded_bugs::{SEEDED, SeededBug};
 use crate::consensus::tests::{leases, legacy_peers, reads, wire};
 
-const FOUND_BY_CHANCE: [SeededBug; 14] = [
-    SeededBug::UnsyncedLeaderCounts,
-    SeededBug::JoinedRound,
-    SeededBug::SteppedLabel,
-    SeededBug::ShortAppends,
-    SeededBug::LateConfiguration,
-    SeededBug::EarlyVotes,
-    SeededBug::UncommittedSnapshot,
-    SeededBug::ForgottenTail,
-    SeededBug::LastingPause,
-    SeededBug::FreshByHearing,
-    SeededBug::LeaseFromReceipt,
-    SeededBug::LeaseByTicks,
-    SeededBug::LeaseDuringTransfer,
-    SeededBug::AnswersAsPromises,
+/// Each with a seed that finds it.
+const FOUND_BY_CHANCE: [(SeededBug, u64); 14] = [
+    (SeededBug::UnsyncedLeaderCounts, 0),
+    (SeededBug::JoinedRound, 27),
+    (SeededBug::SteppedLabel, 2),
+    (SeededBug::ShortAppends, 3),
+    (SeededBug::LateConfiguration, 0),
+    (SeededBug::EarlyVotes, 0),
+    (SeededBug::UncommittedSnapshot, 1),
+    (SeededBug::ForgottenTail, 1),
+    (SeededBug::LastingPause, 5),
+    (SeededBug::FreshByHearing, 3),
+    (SeededBug::LeaseFromReceipt, 49),
+    (SeededBug::LeaseByTicks, 0),
+    (SeededBug::LeaseDuringTransfer, 0),
+    (SeededBug::AnswersAsPromises, 189),
 ];
-
-pub(super) fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
 
 pub(super) fn run(
     seed: u64,
@@ -39,7 +38,7 @@ pub(super) fn run(
 ) -> Result<Done, String> {
     let all = || {
         let mut simulation = Simulation::new(seed, seeded_bugs, scenario);
-        simulation.traced = number("DQLITE_TEST_CLUSTERS_TRACE", 0);
+        simulation.traced = variable("CLUSTERS_TRACE").unwrap_or(0);
         simulation.run(steps, u64::MAX)?;
         if seeded_bugs.is_none_or(|it| matches!(it, SeededBug::SteppedLabel | SeededBug::LastingPause)) {
             simulation.heal()?;
@@ -125,15 +124,12 @@ fn against_leaders_ahead(scenario: Scenario) -> Scenario {
 
 #[test]
 fn a_leader_that_is_ahead_of_its_disk_loses_nothing_when_it_dies_or_the_disk_fails_or_fills() {
-    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
-    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 20);
+    let seeds = Seeds::named("CLUSTERS", 20);
     let mut faults = [0; 3];
-    for seed in from..from + seeds {
-        let done = run(seed, None, against_leaders_ahead(Scenario::of(seed)), 8000);
-        let done = done.unwrap_or_else(|text| panic!("seed {seed}: {text}"));
+    for done in seeds.try_run(|seed| run(seed, None, against_leaders_ahead(Scenario::of(seed)), 8000)) {
         faults.iter_mut().zip(done.faults_ahead).for_each(|(all, more)| *all += more);
     }
-    assert!(faults.iter().all(|count| *count >= seeds / 10), "too few faults: {faults:?}");
+    assert!(faults.iter().all(|count| *count >= seeds.count() / 10), "too few faults: {faults:?}");
 }
 
 /// Connections break often, and nodes come back at once.
@@ -153,18 +149,13 @@ fn against_leases(scenario: Scenario) -> Scenario {
 
 #[test]
 fn each_mistake_that_is_planted_is_found() {
-    let seeds = number("DQLITE_TEST_CLUSTERS_BUG_SEEDS", 200);
-    let mut missed = Vec::new();
-    for mistake in FOUND_BY_CHANCE {
+    let seeds = variable("CLUSTERS_BUG_SEEDS").unwrap_or(200);
+    for (mistake, recorded) in FOUND_BY_CHANCE {
         // Leadership has to move away and to return.
         let steps = if mistake == SeededBug::LastingPause { 12_000 } else { 6000 };
-        let found =
-            (0..seeds).find_map(|seed| run(seed, Some(mistake), scenario(mistake, seed), steps).err());
-        if found.is_none() {
-            missed.push(mistake);
-        }
+        let shows = |seed| run(seed, Some(mistake), scenario(mistake, seed), steps).is_err();
+        search(mistake, recorded, 0..seeds, shows);
     }
-    assert!(missed.is_empty(), "in {seeds} runs each not found: {missed:?}");
 }
 
 /// Bugs that need more coincidences than random runs have are found by tests of their own.
@@ -205,20 +196,11 @@ fn directed_tests_find_what_random_runs_hardly_do() {
 
 #[test]
 fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_is_stale() {
-    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
-    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 40);
-    let steps = number("DQLITE_TEST_CLUSTERS_STEPS", 4000);
-    let slow_disk = number("DQLITE_TEST_CLUSTERS_DISK_MS", SLOW_DISK);
+    let seeds = Seeds::named("CLUSTERS", 40);
+    let steps = variable("CLUSTERS_STEPS").unwrap_or(4000);
+    let slow_disk = variable("CLUSTERS_DISK_MS").unwrap_or(SLOW_DISK);
     let mut all = Done::default();
-    let mut wrong = Vec::new();
-    for seed in from..from + seeds {
-        let done = match run(seed, None, Scenario { slow_disk, ..Scenario::of(seed) }, steps) {
-            Ok(done) => done,
-            Err(text) => {
-                wrong.push(format!("seed {seed}: {text}"));
-                continue;
-            }
-        };
+    for done in seeds.try_run(|seed| run(seed, None, Scenario { slow_disk, ..Scenario::of(seed) }, steps)) {
         all.steps += done.steps;
         all.reads += done.reads;
         all.lease_reads += done.lease_reads;
@@ -229,7 +211,7 @@ fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_i
         all.changes += done.changes;
         all.fetched += done.fetched;
     }
-    if from > 0 {
+    if seeds.is_full() {
         let told = writeln!(
             std::io::stdout(),
             "{} steps, {} leaderships, {} writes, {} reads, {} more by lease, {} changes, {} installs, {} fetched, followers {} ms late",
@@ -245,7 +227,7 @@ fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_i
         );
         told.unwrap();
     }
-    assert!(wrong.is_empty(), "{} of {seeds} runs:\n{}", wrong.len(), wrong.join("\n"));
+    let seeds = seeds.count();
     // A single node may lead once and read nothing.
     let enough = all.leaderships > seeds && all.reads.min(all.lease_reads) > seeds && all.writes > 10 * seeds;
     assert!(enough || seeds < 10, "the runs do nothing");

@@ -1,6 +1,8 @@
 //! Simulation of the managers of a whole cluster, second by second. Consensus is a model: changes and transfers happen at
 //! once, and a majority elects any voter. Every removal and every transfer is checked against what the machines did.
 
+use dqlite_seeds::Seeds;
+
 use super::*;
 use crate::base::{Prng, Term};
 use crate::roles::LeadPreference::{Any, Avoid, Prefer};
@@ -259,8 +261,8 @@ impl World {
 fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_good() {
     let mut moves = 0;
     let mut forgotten = 0;
-    let first: u64 = std::env::var("DQLITE_TEST_ROLES_FROM").map_or(0, |seed| seed.parse().unwrap());
-    for seed in first..first + 16 {
+    let seeds = Seeds::named("ROLES", 16);
+    seeds.run(|seed| {
         let mut world = World { prng: Prng::new(seed), seed, ..World::new(&[Avoid, Any, Prefer, Any]) };
         for _ in 0..60 {
             let id = world.any(&world.ids(|_| true));
@@ -284,8 +286,8 @@ fn after_random_faults_the_lost_members_are_gone_and_the_best_voter_leads_for_go
         assert_eq!(world.replacements(), [0; 0], "seed {seed}");
         moves += world.moves;
         forgotten += world.forgotten;
-    }
-    assert!(moves > 16 && forgotten > 16, "{moves} transfers, {forgotten} removals");
+    });
+    assert!(!seeds.is_full() || (moves > 16 && forgotten > 16), "{moves} transfers, {forgotten} removals");
 }
 
 #[test]

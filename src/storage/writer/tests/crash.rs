@@ -358,8 +358,8 @@ fn a_start_after_a_crash_at_any_operation_finds_every_acknowledged_entry_and_non
     for (name, script) in scripts().into_iter().chain(scripts_of_starts()) {
         let mut seen = Seen::default();
         for prewrite in [false, true] {
-            let operations =
-                sweep(&script, prewrite, 6, None, &mut seen).unwrap_or_else(|text| panic!("{name}: {text}"));
+            let operations = sweep(&script, prewrite, dqlite_seeds::scaled(6), None, &mut seen)
+                .unwrap_or_else(|text| panic!("{name}: {text}"));
             assert!(operations > 50, "{name}: {operations}");
         }
     }

@@ -11,7 +11,7 @@ use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 
 /// Checks every directory that a crash may leave now.
 fn check_all(run: &Run, seeds: u64) {
-    for (seed, survival) in survivals(seeds) {
+    for (seed, survival) in survivals(dqlite_seeds::scaled(seeds)) {
         let left = run.disk.fork(seed);
         left.crash(survival);
         for auto_recovery in [true, false] {

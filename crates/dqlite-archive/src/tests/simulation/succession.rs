@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use dqlite_seeds::Seeds;
 use dqlite_wire::follow::Position;
 
 use super::operator;
@@ -42,24 +43,24 @@ const EPISODES: [Episode; 15] = [
 ];
 
 /// Each bug with an episode that shows it, and words of the check that then fails.
-const BUGS: [(ArchiveBug, Episode, &str); 17] = [
-    (ArchiveBug::ClaimRecordsTheEnd, overlapping_deploy, "nobody was told"),
-    (ArchiveBug::ClaimRecordsTheEnd, twins, "nobody was told"),
-    (ArchiveBug::ClaimRecordsTheEnd, recovery, "nobody was told"),
-    (ArchiveBug::RestoredClusterClaimsAtOnce, restores_in_a_row, "has written"),
-    (ArchiveBug::StartReadsAllTimelines, restores_in_a_row, "requests"),
-    (ArchiveBug::LateWriterLeavesNoMark, old_machine_returns, "nobody was told"),
-    (ArchiveBug::StartTrustsMarkers, deploys::replaced_unawares, "nobody was told"),
-    (ArchiveBug::EmptyClaimantHidesSource, deploys::claimant_dies_in_a_dispute, "nobody was told"),
-    (ArchiveBug::StopSkipsUpkeep, damage_under_short_lives, "nobody was told"),
-    (ArchiveBug::StopSkipsUpkeep, days_of_short_lives, "nothing has expired"),
-    (ArchiveBug::JournalIsNotKept, damage_under_short_lives, "nobody was told"),
-    (ArchiveBug::JournalIsNotKept, days_of_short_lives, "nothing has expired"),
-    (ArchiveBug::StopDoesNotRetry, outage_during_a_stop, "gives up"),
-    (ArchiveBug::ReportsReachOtherClusters, recovery, "the problem of another"),
-    (ArchiveBug::ClaimantIsNotExported, deploys::overlapping_lives, "nobody was told"),
-    (ArchiveBug::CommitsWaitForChecks, deploys::long_history, "a commit may wait"),
-    (ArchiveBug::SharedStoreIsCheckedOnce, copied_store, "a restore gives"),
+const BUGS: [(ArchiveBug, u64, Episode, &str); 17] = [
+    (ArchiveBug::ClaimRecordsTheEnd, 0, overlapping_deploy, "nobody was told"),
+    (ArchiveBug::ClaimRecordsTheEnd, 0, twins, "nobody was told"),
+    (ArchiveBug::ClaimRecordsTheEnd, 0, recovery, "nobody was told"),
+    (ArchiveBug::RestoredClusterClaimsAtOnce, 0, restores_in_a_row, "has written"),
+    (ArchiveBug::StartReadsAllTimelines, 0, restores_in_a_row, "requests"),
+    (ArchiveBug::LateWriterLeavesNoMark, 21, old_machine_returns, "nobody was told"),
+    (ArchiveBug::StartTrustsMarkers, 0, deploys::replaced_unawares, "nobody was told"),
+    (ArchiveBug::EmptyClaimantHidesSource, 0, deploys::claimant_dies_in_a_dispute, "nobody was told"),
+    (ArchiveBug::StopSkipsUpkeep, 0, damage_under_short_lives, "nobody was told"),
+    (ArchiveBug::StopSkipsUpkeep, 0, days_of_short_lives, "nothing has expired"),
+    (ArchiveBug::JournalIsNotKept, 0, damage_under_short_lives, "nobody was told"),
+    (ArchiveBug::JournalIsNotKept, 0, days_of_short_lives, "nothing has expired"),
+    (ArchiveBug::StopDoesNotRetry, 0, outage_during_a_stop, "gives up"),
+    (ArchiveBug::ReportsReachOtherClusters, 0, recovery, "the problem of another"),
+    (ArchiveBug::ClaimantIsNotExported, 0, deploys::overlapping_lives, "nobody was told"),
+    (ArchiveBug::CommitsWaitForChecks, 0, deploys::long_history, "a commit may wait"),
+    (ArchiveBug::SharedStoreIsCheckedOnce, 0, copied_store, "a restore gives"),
 ];
 
 /// Limit for the reads and listings of a life, with its restore.
@@ -453,19 +454,13 @@ fn simulate(seed: u64, episodes: &[Episode]) -> anyhow::Result<()> {
 
 #[test]
 fn an_archived_commit_is_restored_or_someone_is_told() {
-    for seed in super::seeds(4) {
-        simulate(seed, &EPISODES)
-            .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
-    }
+    Seeds::named("ARCHIVE", 4).try_run(|seed| simulate(seed, &EPISODES));
 }
 
 /// Overlapping lives have the most orders of events, and each takes little time.
 #[test]
 fn overlapping_lives_leave_no_commit_behind_unnoticed() {
-    for seed in super::seeds(4) {
-        simulate(seed, &[deploys::overlapping_lives])
-            .unwrap_or_else(|error| panic!("DQLITE_TEST_ARCHIVE_FROM={seed}: {error:#}"));
-    }
+    Seeds::named("ARCHIVE", 4).try_run(|seed| simulate(seed, &[deploys::overlapping_lives]));
 }
 
 #[test]
@@ -510,7 +505,7 @@ fn a_first_record_that_arrives_after_the_next_claim_is_noticed() {
 
 #[test]
 fn each_seeded_bug_is_found() {
-    for (bug, episode, words) in BUGS {
-        super::find(bug, words, |seed| simulate(seed, &[episode]));
+    for (bug, recorded, episode, words) in BUGS {
+        super::find(bug, recorded, words, |seed| simulate(seed, &[episode]));
     }
 }

@@ -3,6 +3,8 @@
 //! No node may mix histories. In the end there is one leader, and every member has its data and its configuration, unless the
 //! member holds a write that the leader lacks.
 
+use dqlite_seeds::{Seeds, search, variable};
+
 use super::*;
 use crate::base::{Entry, EntryKind, Term};
 use crate::consensus::Change;
@@ -164,21 +166,18 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Verdict {
         ..Scenario::of(seed)
     };
     let mut simulation = Simulation::new(seed, bug, scenario);
-    simulation.traced = number("DQLITE_TEST_CLUSTERS_TRACE", 0);
-    simulation.run_recovery(procedure).map_err(|text| format!("seed {seed}, {procedure:?}: {text}"))
+    simulation.traced = variable("CLUSTERS_TRACE").unwrap_or(0);
+    simulation.run_recovery(procedure).map_err(|text| format!("{procedure:?}: {text}"))
 }
 
 #[test]
 fn published_recoveries_bring_back_all_members_without_writes_of_their_own() {
-    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
-    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 40);
-    let wrong: Vec<String> = (from..from + seeds).filter_map(|seed| run(seed, None).err()).collect();
-    assert!(wrong.is_empty(), "{} of {seeds} runs:\n{}", wrong.len(), wrong.join("\n"));
+    Seeds::named("CLUSTERS", 40).try_run(|seed| run(seed, None));
 }
 
 #[test]
 fn recoveries_find_a_node_that_stays_out_for_barriers() {
     let shows =
         |seed| run(seed, Some(SeededBug::BarriersCountAsWrites)).is_err_and(|it| it.contains("stays out"));
-    assert!((0..64).any(shows));
+    search(SeededBug::BarriersCountAsWrites, 10, 0..64, shows);
 }

@@ -3,6 +3,8 @@
 //! Whichever history wins, each acknowledged write that a surviving disk held is in the cluster, or can be exported from a node
 //! that says so. Cluster identities are left out, so more nodes reach each other here than in a real cluster.
 
+use dqlite_seeds::{Seeds, search, variable};
+
 use super::super::disk::Writes;
 use super::*;
 use crate::base::Term;
@@ -244,30 +246,23 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Result<usize, String> {
     };
     let all = || {
         let mut simulation = Simulation::new(seed, bug, scenario);
-        simulation.traced = number("DQLITE_TEST_CLUSTERS_TRACE", 0);
+        simulation.traced = variable("CLUSTERS_TRACE").unwrap_or(0);
         simulation.run_steps()
     };
-    let result = catch_unwind(AssertUnwindSafe(all))
-        .unwrap_or_else(|panic| Err(panic_text(panic.as_ref()).to_owned()));
-    result.map_err(|text| format!("seed {seed}: {text}"))
+    catch_unwind(AssertUnwindSafe(all)).unwrap_or_else(|panic| Err(panic_text(panic.as_ref()).to_owned()))
 }
 
 #[test]
 fn no_sequence_of_recoveries_destroys_an_acknowledged_write() {
-    let from = number("DQLITE_TEST_CLUSTERS_FROM", 0);
-    let seeds = number("DQLITE_TEST_CLUSTERS_SEEDS", 32);
-    let results: Vec<_> = (from..from + seeds).map(|seed| run(seed, None)).collect();
-    let wrong: Vec<&str> = results.iter().filter_map(|it| it.as_ref().err().map(String::as_str)).collect();
-    assert!(wrong.is_empty(), "{} of {seeds} runs:\n{}", wrong.len(), wrong.join("\n"));
-    assert!(seeds < 32 || results.iter().flatten().any(|kept| *kept > 0), "no run needs a copy");
+    let seeds = Seeds::named("CLUSTERS", 32);
+    let copies = seeds.try_run(|seed| run(seed, None));
+    assert!(!seeds.is_full() || copies.iter().any(|kept| *kept > 0), "no run needs a copy");
 }
 
 #[test]
 fn sequences_of_recoveries_find_each_seeded_bug() {
-    for (bug, first) in [(SeededBug::DroppedWithoutCopy, 0), (SeededBug::UnnamedHistories, 0)] {
-        let shows = |seed: &u64| run(*seed, Some(bug)).is_err_and(|text| text.contains("has dropped"));
-        let mut seeds = first..first + number("DQLITE_TEST_CLUSTERS_BUG_SEEDS", 400);
-        let seed = seeds.find(shows).unwrap_or_else(|| panic!("{bug:?} is not found"));
-        writeln!(std::io::stdout(), "{bug:?} is found by seed {seed}").unwrap();
+    for (bug, recorded) in [(SeededBug::DroppedWithoutCopy, 0), (SeededBug::UnnamedHistories, 0)] {
+        let shows = |seed| run(seed, Some(bug)).is_err_and(|text| text.contains("has dropped"));
+        search(bug, recorded, 0..variable("CLUSTERS_BUG_SEEDS").unwrap_or(400), shows);
     }
 }

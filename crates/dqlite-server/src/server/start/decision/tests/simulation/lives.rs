@@ -1,6 +1,6 @@
 //! What happens to the machines in one run, what an operator does, and what must hold in the end.
 
-use std::ops::Range;
+use dqlite_seeds::Seeds;
 
 use super::*;
 
@@ -115,18 +115,12 @@ fn simulate(seed: u64, bug: Option<Bug>) -> Result<usize, String> {
     Err("the remedies do not end in one cluster".to_owned())
 }
 
-fn seeds() -> Range<u64> {
-    let variable = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    let first = variable("DQLITE_TEST_SEED", 0).wrapping_mul(1_000_000) / 2;
-    first..first + variable("DQLITE_TEST_START_SEEDS", 1000)
-}
-
 #[test]
 fn machines_with_the_same_peers_end_in_one_cluster_and_delete_nothing_that_counts() {
-    let remedies =
-        seeds().map(|seed| simulate(seed, None).unwrap_or_else(|fault| panic!("seed {seed}: {fault}")));
-    let remedies: Vec<_> = remedies.collect();
-    assert!(remedies.contains(&0) && remedies.contains(&1), "both ordinary lives and remedies expected");
+    let seeds = Seeds::named("START", 1000);
+    let remedies = seeds.try_run(|seed| simulate(seed, None));
+    let has_both = remedies.contains(&0) && remedies.contains(&1);
+    assert!(has_both || !seeds.is_full(), "both ordinary lives and remedies expected");
 }
 
 #[test]
