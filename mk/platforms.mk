@@ -2,8 +2,9 @@
 #
 #   make platforms          builds and checks all of them, without optimisation, and installs the tools for that
 #   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
-#   make shipped-check      what CI runs after `make check-all`: clippy, crashes, packages, an older go-dqlite, the optimised builds,
-#                           large databases, mixed clusters, LXD, operators' procedures, and short tests of other platforms and SQLites
+#   make shipped-check      what CI runs after `make check-all`: clippy, crashes, packages, the optimised builds, large databases,
+#                           mixed clusters, LXD, operators' procedures, and the rotating checks that the seed chooses
+#   make rotating-check     all rotating checks: short tests of other platforms, the oldest compiler, other SQLites and go-dqlites
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
 #   make soak-portable      `make check-all` and the crash tests on the portable platform layer
 
@@ -29,31 +30,41 @@ platforms-short:
 	@tools/deps check $(SYSTEM_TOOLS) i386
 	@$(CHECK_PLATFORMS) 'platform-macos-arm64 clippy-macos-amd64 clippy-freebsd-amd64' 'i386-test platform-portable'
 
-# One lane compiles, two test the optimised build, and one the unoptimised build. Markers select the scenarios.
-.PHONY: shipped-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test \
-	other-systems-check portable-short short-platforms-test platform-tools shipped-slice-test
-SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
+# Most of these need a build of their own, so CI runs one of each list. The lengths have no common factor, so all combinations occur.
 # The portable build replaces the server in target/debug, so it comes last in the only lane that uses that server.
-LANE_portability := 'clippy doc short-platforms-test other-systems-check oldest-rust-check'
-LANE_optimised   := 'shipped-programs-test shipped-slice-test' shipped-library-test
-LANE_faults      := 'crash-test locked-test older-go-turn sqlite-releases-test newest-sqlite-test portable-short'
+OLDER_GO           := v2 v1 v1.20 v1.11
+ROTATING_GO        := $(OLDER_GO:%=go-%-test)
+ROTATING_SQLITES   := $(SHIPPED_SQLITES:%=sqlite-%-test) newest-sqlite-test
+ROTATING_PLATFORMS := i386-short arm64-test musl-short macos-short freebsd-short oldest-rust-check portable-short
+by_seed = $(word $(shell echo $$(($(SEED) % $(words $(1)) + 1))),$(1))
+
+# One lane compiles, two test the optimised build, and one the build with assertions. Markers select the scenarios.
+.PHONY: shipped-check rotating-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test \
+	other-systems-check short-platforms-test platform-tools shipped-slice-test $(ROTATING_GO) $(ROTATING_PLATFORMS)
+SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
+LANE_portability = 'clippy doc $(filter-out portable-short,$(call by_seed,$(ROTATING_PLATFORMS)))'
+LANE_optimised   = 'shipped-programs-test shipped-slice-test' shipped-library-test
+LANE_faults      = 'crash-test $(call by_seed,$(ROTATING_GO)) locked-test sqlite-symbols-test $(call by_seed,$(ROTATING_SQLITES)) \
+	$(filter portable-short,$(call by_seed,$(ROTATING_PLATFORMS)))'
 # Only the command line sets it.
 LANES := portability optimised faults
 shipped-check:
 	@CI=true CARGO_INCREMENTAL=0 $(CHECK) platform-tools $(if $(filter faults,$(LANES)),all) \
 		$(if $(filter optimised,$(LANES)),shipped-build) then $(foreach lane,$(LANES),$(LANE_$(lane)))
 
-# apt and rustup run only once at a time, so the tools of the second lane are installed before the first needs its own.
+rotating-check:
+	@CI=true $(CHECK) 'platform-tools all' then '$(ROTATING_SQLITES) $(ROTATING_PLATFORMS)' '$(ROTATING_GO)'
+
+# apt runs only once at a time, so the tools of the other lanes are installed before the first needs its own.
 platform-tools:
-	@tools/deps check deb musl $(MUSL_TARGET)
+	@tools/deps check deb
 
-OLDER_GO := v2 v1 v1.20 v1.11
-older-go-test:
-	@$(SUBMAKE) go-test GO='$(OLDER_GO)'
+$(ROTATING_GO): go-%-test:
+	@$(SUBMAKE) go-test GO=$*
 
-# One of them, chosen by the seed.
+older-go-test: $(ROTATING_GO)
 older-go-turn:
-	@set -- $(OLDER_GO); shift $$(($(SEED) % $$#)); $(SUBMAKE) go-test GO=$$1
+	@$(SUBMAKE) $(call by_seed,$(ROTATING_GO))
 
 shipped-build:
 	@$(SHIPPED) all programs
@@ -72,7 +83,6 @@ portable-short:
 	@$(SUBMAKE) PLATFORM=portable PROFILE=test portable-run
 
 # The oldest compiler that Cargo.toml allows. Nothing is linked, so the C code of dependencies needs no optimisation.
-.PHONY: oldest-rust-check
 OLDEST_RUST := $(shell sed -n 's/^rust-version = "\(.*\)"/\1.0/p' Cargo.toml)
 OLDEST_CHECK = CFLAGS=-O0 rustup run $(OLDEST_RUST) cargo check --locked --target-dir '$(abspath $(TARGET))/oldest-rust'
 oldest-rust-check:
@@ -80,14 +90,24 @@ oldest-rust-check:
 		$(OLDEST_CHECK) --workspace; \
 	else tools/skip 'the oldest compiler' 'missing: Rust $(OLDEST_RUST), which rustup cannot fetch'; fi
 
-other-systems-check:
-	@if tools/deps aarch64-apple-darwin x86_64-unknown-freebsd; then $(SUBMAKE) clippy-macos-arm64 clippy-freebsd-amd64; \
-	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
+# Runs a command if rustup has the standard library for a target.
+with_target = if tools/deps $(1); then $(2); else tools/skip 'other platforms' "missing: Rust's standard library for $(1)"; fi
 
-short-platforms-test:
-	@if tools/deps i686-unknown-linux-gnu; then \
-		tools/deps check i386 && $(SUBMAKE) i386-test arm64-test; \
-	else tools/skip 'other platforms' "missing: Rust's standard library for them"; fi
+macos-short:
+	@$(call with_target,aarch64-apple-darwin,$(SUBMAKE) clippy-macos-arm64)
+
+freebsd-short:
+	@$(call with_target,x86_64-unknown-freebsd,$(SUBMAKE) clippy-freebsd-amd64)
+
+i386-short:
+	@$(call with_target,i686-unknown-linux-gnu,tools/deps i386 && $(SUBMAKE) i386-test)
+
+musl-short:
+	@tools/deps musl $(MUSL_TARGET) && $(SUBMAKE) PROFILE=dev static-musl
+	$(SCENARIOS) tests/system/static -m shipped
+
+other-systems-check: macos-short freebsd-short
+short-platforms-test: i386-short arm64-test
 
 $(SYSTEMS:%=platform-%): platform-%:
 	@$(SUBMAKE) $(call as_system,$*) system-test
@@ -95,8 +115,9 @@ $(SYSTEMS:%=platform-%): platform-%:
 $(SYSTEMS:%=clippy-%): clippy-%:
 	@$(SUBMAKE) $(call as_system,$*) system-clippy
 
+# Cargo locks target/debug for a cross build too. With a folder of their own, these do not wait for the other lane of `make platforms`.
 $(ARCHITECTURES:%=platform-%): platform-%: shared
-	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/architecture $* '$(DIST)'
+	@CARGO_TARGET_DIR='$(abspath $(TARGET))/architectures' MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/architecture $* '$(DIST)'
 
 i386-test:
 	@MAKE='$(MAKE)' tests/system/architecture i386 --short

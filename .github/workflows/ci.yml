@@ -23,7 +23,8 @@ jobs:
     timeout-minutes: 180
     # The tests use Debian's packages, and as root make namespaces and mount file systems.
     container:
-      image: rust:1-bookworm
+      # The stages deny warnings, and a newer compiler brings new ones. Raise this in the commit that fixes those.
+      image: rust:1.95.0-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
