@@ -122,7 +122,8 @@ def test_a_store_that_is_down_shows_in_status_and_loses_nothing(cluster, archive
     node, db = first_node(cluster, "--metrics", metrics)
     archive.archiver(node.address)
     status = "status", "--servers", node.address
-    until("the archive in status", lambda: "archive: the newest stored commit" in archive.run(*status))
+    # Until the first copy is stored, status exits with 1.
+    until("the archive in status", lambda: "archive: the newest stored commit" in cluster.program.attempt(*status))
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{metrics}/metrics") as page:
         stored = re.search(r"^dqlite_archive_commit_timestamp_seconds\S* (\d+)", page.read().decode(), re.MULTILINE)
     assert stored and 0 <= time.time() - int(stored[1]) < 600, "the metric is wrong"
@@ -140,7 +141,7 @@ def test_an_archive_is_expected_until_the_operator_says_otherwise(cluster, archi
     node, _ = first_node(cluster)
     address, mark = node.address, cluster.folder / "node/archive-expected"
     archiver = archive.archiver(address, "--keep-for", "6m")
-    until("the retention in status", lambda: "keeps commits for 6 minutes" in archive.run("status", "--servers", address))
+    until("the retention in status", lambda: "keeps commits for 6 minutes" in cluster.program.attempt("status", "--servers", address))
     archiver.stop()
     node.stop()
     cluster.start(node)

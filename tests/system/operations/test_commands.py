@@ -10,9 +10,10 @@ import shutil
 import sqlite3
 import subprocess
 from contextlib import closing
+from pathlib import Path
 
 import pytest
-from harness import retry, until
+from harness import compile_shim, retry, until
 from operations.offline import KILL, STEPS, Fault, damage_log, has_strace
 
 
@@ -45,7 +46,9 @@ def is_thorough(request):
 def sweep(server, folder, is_thorough):
     if not has_strace():
         pytest.skip("strace is missing or may not trace")
+    preloaded = {}
     if is_thorough:
+        preloaded = {"LD_PRELOAD": str(compile_shim(Path(__file__).with_name("wakeups.c"), folder))}
         kinds = list(itertools.product([*STEPS, "write", "pwrite64", "mkdir", "mkdirat", "rmdir", "ftruncate"], [KILL, "error=EIO", "error=ENOSPC"]))
     else:
         # An error at a rename shows the same as one at the sync after it.
@@ -64,9 +67,10 @@ def sweep(server, folder, is_thorough):
         server.require(*words(whole))
         expected, count = state_of(server, whole), 0
         for (call, effect), in_any_thread in itertools.product(kinds, [False] if original else [False, True]):
+            environment = server.environment if effect == KILL else server.environment | preloaded
             for number in itertools.count(1):
                 directory, fault = copy(original), Fault(call, number, effect, in_any_thread)
-                done = fault.run([*server.command, *words(directory)], server.environment, directory.with_suffix(".trace"))
+                done = fault.run([*server.command, *words(directory)], environment, directory.with_suffix(".trace"))
                 if not done:
                     break
                 place = f"{words(directory)} with {fault}: {done.stderr.strip()}"
