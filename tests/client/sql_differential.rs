@@ -139,7 +139,7 @@ fn run(seed: u64, count: usize) {
 
 #[test]
 fn generated_statements_do_what_they_do_in_plain_sqlite() {
-    for seed in 1..=10 {
+    for seed in 1..=dqlite_seeds::scaled(10) {
         run(seed, 1000);
     }
 }

@@ -315,10 +315,10 @@ fn every_version_reads_its_own_pages_though_slots_are_written_again() {
 fn each_seeded_bug_is_found() {
     for (bug, recorded) in [
         (SeededBug::NoAccess, 0),
-        (SeededBug::EarlyAccess, 0),
-        (SeededBug::LateCache, 0),
+        (SeededBug::EarlyAccess, 9),
+        (SeededBug::LateCache, 2),
         (SeededBug::NotRetained, 0),
-        (SeededBug::EarlyDatabases, 0),
+        (SeededBug::EarlyDatabases, 13),
     ] {
         dqlite_seeds::search(bug, recorded, 0..40, |seed| run(seed, Some(bug)).is_err());
     }
