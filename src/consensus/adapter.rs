@@ -159,7 +159,7 @@ impl Consensus {
             && !self.role.declines()
             && !self.follower.divergence().is_outvoted(&self.replica, self.clock.now())
             && !self.is_installing()
-            && self.stalls.blockage().is_none()
+            && !self.stalls.is_blocked()
             && self.lacks().is_none()
             && self.applied_index() <= self.last_index()
     }

@@ -12,12 +12,17 @@
 //!   all statements. Then leadership goes to another voter, and this one starts no election before a
 //!   statement gets the lock. Storing entries and voting need no SQL.
 //!
+//! A leader leaves because of its disk only if the other voters do better: see `other_disks`. A follower whose answers
+//! wait for its disk sends receipts meanwhile, so that its leader does not take it for dead.
+//!
 //! Health reports show these stalls for any node. A leader's report also shows members that have stalled.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::other_disks::OtherDisks;
 use super::replica::RaftReplica;
+use super::seeded_bugs::SeededBug;
 use crate::base::health::ProblemKind;
 use crate::base::{Index, NodeId};
 
@@ -83,18 +88,26 @@ impl Lag {
 /// Measures time without progress in processed ticks, not on the clock. So a pause of the whole process, after which
 /// completions may be waiting to be read, barely counts.
 #[derive(Debug, Default)]
-struct Stall {
+pub(super) struct Stall {
     mark: Option<u64>,
     ticks: usize,
 }
 
 impl Stall {
     /// Counts one tick. `mark` changes whenever there is progress, and is `None` while there is nothing to do.
-    fn tick(&mut self, mark: Option<u64>) {
+    pub(super) fn tick(&mut self, mark: Option<u64>) {
         if mark.is_none() || mark != self.mark {
             *self = Self { mark, ticks: 0 };
         }
         self.ticks += usize::from(mark.is_some());
+    }
+
+    pub(super) fn ticks(&self) -> usize {
+        self.ticks
+    }
+
+    fn ticks_beyond(&self, ticks_max: usize) -> Option<usize> {
+        self.ticks.checked_sub(ticks_max).filter(|ticks| *ticks > 0)
     }
 
     /// Whether the work with this mark has made no progress for more than `ticks_max` ticks.
@@ -110,6 +123,8 @@ pub(super) enum Remedy {
     GiveUp(String),
     /// Transfer leadership for this reason, and step down if that is refused.
     HandOver(&'static str),
+    /// Append a barrier, which shows whether the other voters' disks work.
+    TestOthers,
 }
 
 /// Stalls that make this node useless as a leader. Outlives leaderships.
@@ -130,6 +145,9 @@ pub(super) struct StallDetector {
     late_ticks_max: usize,
     /// This leader's last index at each of the past `operation_ticks_max` ticks.
     last_indexes: VecDeque<Index>,
+    others: OtherDisks,
+    /// A receipt was sent since the last tick.
+    has_sent_receipt: bool,
 }
 
 impl StallDetector {
@@ -145,6 +163,8 @@ impl StallDetector {
             election_ticks,
             late_ticks_max: LATE_TIMEOUTS * election_ticks,
             last_indexes: VecDeque::new(),
+            others: OtherDisks::default(),
+            has_sent_receipt: false,
         }
     }
 
@@ -156,16 +176,24 @@ impl StallDetector {
         self.operation_mark = mark;
     }
 
-    /// If a stall has made this node unfit to lead, returns its description and the ticks by which it exceeds its
-    /// limit.
-    pub(super) fn blockage(&self) -> Option<(&'static str, usize)> {
-        let beyond = |stall: &Stall, mark: Option<u64>, ticks_max: usize| {
-            stall.ticks.checked_sub(ticks_max).filter(|ticks| *ticks > 0 && mark.is_some())
-        };
-        let sql = beyond(&self.sql, self.sql_mark, self.election_ticks);
-        let disk = beyond(&self.operation, self.operation_mark, self.operation_ticks_max);
-        disk.map(|ticks| ("a disk operation hangs", ticks))
-            .or(sql.map(|ticks| ("one statement blocks all others", ticks)))
+    /// Whether a stall has made this node unfit to lead.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.sql_overdue().is_some() || self.operation_overdue().is_some()
+    }
+
+    fn sql_overdue(&self) -> Option<usize> {
+        self.sql_mark.and(self.sql.ticks_beyond(self.election_ticks))
+    }
+
+    fn operation_overdue(&self) -> Option<usize> {
+        self.operation_mark.and(self.operation.ticks_beyond(self.operation_ticks_max))
+    }
+
+    /// An append has arrived. Returns whether to send a receipt, because answers have waited for the disk for a third of
+    /// the time after which the leader would step down.
+    pub(super) fn take_receipt(&mut self, oldest_ticket: Option<u64>) -> bool {
+        self.disk.exceeds(oldest_ticket, self.election_ticks / 3)
+            && !std::mem::replace(&mut self.has_sent_receipt, true)
     }
 
     /// The stalls of this node, whatever its role.
@@ -207,7 +235,9 @@ impl StallDetector {
         replica: &RaftReplica,
         oldest_ticket: Option<u64>,
         transferring: bool,
+        is_in_contact: impl Fn(NodeId) -> bool,
     ) -> Option<Remedy> {
+        self.has_sent_receipt = false;
         self.disk.tick(oldest_ticket);
         self.sql.tick(self.sql_mark);
         self.operation.tick(self.operation_mark);
@@ -216,16 +246,30 @@ impl StallDetector {
         let has_successors =
             replica.raw()?.raft.prs().conf().voters().ids().iter().any(|id| id != replica.id().0);
         if !has_successors || !replica.leads() {
+            self.others = OtherDisks::default();
             return None;
         }
-        if self.disk.ticks > TIMEOUTS * self.election_ticks {
+
+        if self.others.tick(replica, self.disk.ticks.max(self.operation.ticks), is_in_contact) {
+            return Some(Remedy::TestOthers);
+        }
+        let outdone_for = if replica.has_bug(SeededBug::LeavesWithoutSuccessor) {
+            Some(usize::MAX)
+        } else {
+            self.others.better_for(replica)
+        };
+        if outdone_for.is_some() && self.disk.ticks > TIMEOUTS * self.election_ticks {
             let why = format!("the disk has not finished a write for {TIMEOUTS} election timeouts");
             return Some(Remedy::GiveUp(why));
         }
         if transferring {
             return None;
         }
-        let (why, ticks) = self.blockage()?;
+
+        let (why, ticks) = match self.operation_overdue().zip(outdone_for) {
+            Some((overdue, outdone)) => ("a disk operation hangs", overdue.min(outdone)),
+            None => ("one statement blocks all others", self.sql_overdue()?),
+        };
         // Step down if a handover has not succeeded within an election timeout.
         Some(if ticks > self.election_ticks { Remedy::GiveUp(why.to_owned()) } else { Remedy::HandOver(why) })
     }
@@ -238,7 +282,7 @@ impl StallDetector {
         if lag.tick(log.last_index(), log.committed, log.persisted) == Pace::InTime {
             self.late_ticks_max = (self.late_ticks_max - 1).max(least);
         }
-        if lag.ticks < self.late_ticks_max || transferring {
+        if lag.ticks < self.late_ticks_max || transferring || !self.others.are_working(replica) {
             return false;
         }
         *lag = Lag::default();

@@ -8,7 +8,7 @@
 //! An empty node replaces a member only if the leader has no contact with the member. On a slow link, one append can
 //! take longer than an election timeout, and heartbeats wait behind the append. Its bytes count as contact then: the
 //! follower starts no election, and sends receipts so that the leader does not step down. A receipt acknowledges no
-//! entry, confirms no read and promises nothing.
+//! entry, confirms no read and promises nothing. A follower also sends receipts while it waits for a slow disk.
 
 mod append_results;
 mod appends;

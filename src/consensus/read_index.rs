@@ -251,7 +251,7 @@ impl ReadIndexRounds {
     }
 
     /// Whether the peer has answered this probe or a later one.
-    fn has_answered(&self, id: NodeId, seq: u64) -> bool {
+    pub(super) fn has_answered(&self, id: NodeId, seq: u64) -> bool {
         self.answered.get(&id).is_some_and(|answered| *answered >= seq)
     }
 }

@@ -305,7 +305,8 @@ impl Persistence {
         cut_off
     }
 
-    fn stores_metadata(&self) -> bool {
+    /// Whether a write of the term and vote is outstanding.
+    pub(super) fn stores_metadata(&self) -> bool {
         self.outstanding.iter().any(|work| work.stores_metadata)
     }
 

@@ -107,6 +107,12 @@ pub enum SeededBug {
     ReadLeaseDuringChange,
     /// A holder that delays commits keeps its read lease.
     SlowHolderKeepsLease,
+    /// A follower is silent while it waits for its disk.
+    SilentWhileStoring,
+    /// A leader whose disk stalls leaves, although the other disks stall too.
+    LeavesWithoutSuccessor,
+    /// The election timeout runs while votes are being stored.
+    FixedElectionTimeout,
 }
 
 impl SeededBug {

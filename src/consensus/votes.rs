@@ -20,6 +20,7 @@ use raft::eraftpb::MessageType;
 
 use super::Effect;
 use super::addresses::Addresses;
+use super::election_wait::ElectionWait;
 use super::failover::{Failover, Probed, Reply};
 use super::membership::is_voter;
 use super::outbound::TRANSFER_CONTEXT;
@@ -40,13 +41,14 @@ pub enum LeaderLoss {
     Silence,
 }
 
-/// This node's part in elections. A promise delays them, and quick failover starts them early.
+/// This node's part in elections. A promise or the wait for slow voters delays them, and quick failover starts them early.
 ///
 /// In all methods, `installing` says that a snapshot is being installed, and `settled` that the rest of the node
 /// allows an election.
 #[derive(Debug, Default)]
 pub(super) struct Elections {
     promise: Promise,
+    wait: ElectionWait,
     failover: Failover,
     loss: LeaderLoss,
     recovered: RecoveredVotes,
@@ -116,6 +118,15 @@ impl Elections {
         }
     }
 
+    /// One tick for raft-rs. `is_storing`: this node's vote is not durable yet.
+    pub(super) fn tick(&mut self, replica: &mut RaftReplica, settled: bool, is_storing: bool, now: Time) {
+        self.wait.tick(replica, is_storing);
+        // The randomised timeout follows the wait, so that nodes which have waited equally long do not campaign together.
+        if !self.wait.holds() {
+            replica.tick(settled && !self.promise.holds(now));
+        }
+    }
+
     /// When [`Self::handle_timeout`] is to be called.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.failover.poll_timeout()
@@ -130,7 +141,8 @@ impl Elections {
         settled: bool,
         now: Time,
     ) -> Vec<Effect> {
-        self.failover.handle_timeout(replica, addresses, followed, settled && !self.promise.holds(now), now)
+        let may_campaign = settled && !self.promise.holds(now) && !self.wait.holds();
+        self.failover.handle_timeout(replica, addresses, followed, may_campaign, now)
     }
 
     /// The leader hands over to this node. The order is obeyed only if this log is as long as the leader's.

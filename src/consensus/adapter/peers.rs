@@ -11,7 +11,7 @@ use crate::consensus::lineage::Verdict;
 use crate::consensus::outbound::OutboundMessage;
 use crate::consensus::partial_appends::commit_for;
 use crate::consensus::replica::raft_message;
-use crate::consensus::{Effect, LeaderLoss, Offer, Probed, common_prefix, recovery};
+use crate::consensus::{Effect, LeaderLoss, Offer, Probed, SeededBug, common_prefix, recovery};
 
 impl Consensus {
     /// A message arrived from the peer that connected as `from`, at `from_address`.
@@ -79,6 +79,13 @@ impl Consensus {
             self.follower.take_append(replica, from, append, features, durable)
         });
         self.send(answer);
+        // Before the term is durable, a receipt would only wait with the answer.
+        if durable == Some(self.term())
+            && self.stalls.take_receipt(self.persistence.oldest_ticket())
+            && !self.has_bug(SeededBug::SilentWhileStoring)
+        {
+            self.send_receipt(from);
+        }
     }
 
     /// Returns whether an append may continue this node's history, and acts on one that does not.
@@ -193,12 +200,17 @@ impl Consensus {
         self.addresses.note_caller(from, from_address);
         self.elections.handle_leader_heard();
         self.replica.follow(from, term);
+        self.send_receipt(from);
+        self.role.check_other_leader(&self.replica);
+    }
+
+    /// Tells the leader that this node follows it, and acknowledges no entry.
+    fn send_receipt(&mut self, leader: NodeId) {
         let receipt = AppendResult::RECEIPT;
         let durable = self.persistence.durable_term();
         let answer =
-            self.follower.answer_read_probe(&mut self.replica, from, receipt, AppendResult::EXACT, durable);
+            self.follower.answer_read_probe(&mut self.replica, leader, receipt, AppendResult::EXACT, durable);
         self.send(answer);
-        self.role.check_other_leader(&self.replica);
     }
 
     /// Whether to follow a leader before its append has been compared with this log. A working leader is replaced only

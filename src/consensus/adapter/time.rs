@@ -41,7 +41,8 @@ impl Consensus {
             if self.has_bug(SeededBug::PromiseByTicks) && self.clock.next_tick() <= now {
                 self.elections.promise_mut().shorten(self.clock.tick());
             }
-            self.replica.tick(self.is_settled() && !self.elections.promise().holds(latest));
+            let settled = self.is_settled();
+            self.elections.tick(&mut self.replica, settled, self.persistence.stores_metadata(), latest);
             self.observe_replica();
             self.check_stalls();
         }
@@ -123,7 +124,15 @@ impl Consensus {
     fn check_stalls(&mut self) {
         let oldest = self.persistence.oldest_ticket();
         let transferring = self.changes.is_transferring();
-        match self.stalls.check_stalls(&self.replica, oldest, transferring) {
+        let leadership = self.leader.current();
+        let is_in_contact =
+            |id| leadership.is_some_and(|it| it.is_in_contact(&self.replica, id, self.clock.now()));
+        match self.stalls.check_stalls(&self.replica, oldest, transferring, is_in_contact) {
+            Some(Remedy::TestOthers) => {
+                if let Err(refused) = self.propose(EntryKind::Barrier, barrier()) {
+                    log::debug!("no barrier tests the other voters' disks: {refused:?}");
+                }
+            }
             Some(Remedy::GiveUp(why)) => self.give_up(&why),
             Some(Remedy::HandOver(text)) => match self.transfer(NodeId(0)) {
                 Ok(target) => log::error!("{text}: this node hands leadership over to {target}"),

@@ -112,7 +112,7 @@ impl Leadership {
             }
             None
         } else if result.rejected > 0 && installs {
-            if result.rejected == progress.pending_snapshot {
+            if result.rejected == progress.pending_snapshot && !self.is_before_fence(from) {
                 self.report_snapshot_failed(
                     replica,
                     from,

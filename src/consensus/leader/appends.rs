@@ -32,7 +32,11 @@ impl Leadership {
         let translated = match message.get_msg_type() {
             MessageType::MsgAppend => self.translate_append(replica, message, now),
             MessageType::MsgHeartbeat => Ok(self.heartbeat(replica, to).map(Message::AppendEntries)),
-            MessageType::MsgSnapshot => Ok(self.snapshot_head(replica, to).map(Message::InstallSnapshot)),
+            MessageType::MsgSnapshot => {
+                let fence = self.snapshot_fence(replica, to).map(Message::AppendEntries);
+                outgoing.extend(fence.map(|message| OutboundMessage { to, message }));
+                Ok(self.snapshot_head(replica, to).map(Message::InstallSnapshot))
+            }
             MessageType::MsgTimeoutNow => Ok(replica.log().map(|log| self.timeout_now(log))),
             _ => Ok(None),
         };

@@ -13,7 +13,7 @@ use crate::base::limits::{
     SNAPSHOT_INSTALL_BYTES_PER_SECOND, SNAPSHOT_RETRY, SNAPSHOT_RETRY_MAX, SNAPSHOT_TIMEOUT,
 };
 use crate::base::{Index, NodeId, Time};
-use crate::codec::peer::{AppendResult, InstallSnapshot};
+use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot};
 use crate::consensus::log_view::SnapshotPause;
 use crate::consensus::replica::RaftReplica;
 use crate::consensus::{Effect, SeededBug};
@@ -31,6 +31,8 @@ pub(super) struct Delivery {
     log_end: Option<Index>,
     /// Failed snapshots in a row.
     failures: u32,
+    /// The number of the probe that was sent with the snapshot, behind all earlier appends.
+    fence: Option<u64>,
     tail: Option<Tail>,
 }
 
@@ -88,6 +90,23 @@ impl Delivery {
 }
 
 impl Leadership {
+    /// Returns a probe to send with a first snapshot that ends where the last heartbeats did. Their rejections name the
+    /// same index as that of the snapshot would, but they arrive before the answer to the probe.
+    pub(super) fn snapshot_fence(&mut self, replica: &RaftReplica, to: NodeId) -> Option<AppendEntries> {
+        let index = replica.log()?.snapshot_meta()?.index;
+        let peer = self.peers.get_mut(&to)?;
+        let is_ambiguous = peer.sent_to == Some(index) && peer.snapshot.failures == 0;
+        peer.snapshot.fence = is_ambiguous.then(|| self.rounds.next_seq());
+        Some(self.rounds.probe(replica, peer.snapshot.fence?))
+    }
+
+    /// Whether this peer may still be answering appends from before its snapshot. If the probe is lost and the snapshot
+    /// is refused, the snapshot's timeout ends the wait.
+    pub(super) fn is_before_fence(&self, id: NodeId) -> bool {
+        let fence = self.peers.get(&id).and_then(|peer| peer.snapshot.fence);
+        fence.is_some_and(|seq| !self.rounds.has_answered(id, seq))
+    }
+
     /// The head of the newest snapshot, which raft-rs wants to send to this peer.
     pub(super) fn snapshot_head(&mut self, replica: &RaftReplica, to: NodeId) -> Option<InstallSnapshot> {
         let meta = replica.log()?.snapshot_meta()?.clone();

@@ -14,6 +14,7 @@ pub(super) mod ours;
 mod read_leases;
 mod scenario;
 pub(in crate::consensus::tests::simulation) mod seeded_bugs;
+mod slowness;
 mod steps;
 
 use std::cmp::Reverse;
@@ -79,6 +80,8 @@ struct SimulatedNode {
     stalled: u64,
     disk_busy: bool,
     slow_disk: bool,
+    /// What each sync adds to a write, until the test changes it.
+    sync_time: u64,
     tick_at: u64,
     reads: BTreeMap<ReadIndexId, Read>,
     /// When it had left each term, as others can see it.
@@ -165,6 +168,7 @@ impl Simulation {
                 stalled: 0,
                 disk_busy: false,
                 slow_disk: false,
+                sync_time: 0,
                 tick_at: u64::MAX,
                 reads: BTreeMap::new(),
                 left: BTreeMap::new(),

@@ -108,6 +108,39 @@ fn a_server_that_was_removed_and_is_added_again_does_not_wait_for_the_end_of_an_
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_does_not_wait_for_a_voter_that_needs_its_snapshot() {
+    let mut node = far_ahead();
+    node.propose(21);
+    for heartbeats in 0..20 {
+        assert!(heartbeats > 17 || node.consensus.is_leader());
+        node.receive(2, result(2, 0, 21));
+        node.receive(3, result(2, 21, 0));
+        node.wait(HEARTBEAT);
+    }
+    assert!(!node.consensus.is_leader());
+}
+
+#[test]
+fn a_late_rejection_of_a_heartbeat_is_not_taken_for_that_of_the_snapshot() {
+    let mut node = leader();
+    node.receive(2, result(2, 0, 2));
+    node.consensus.compact(meta(2, 2, &voters(&[1, 2, 3])), Index(3));
+    node.wait(2 * HEARTBEAT);
+    node.sent.clear();
+    node.receive(3, result(2, 1, 0));
+    assert!(node.snapshot_of().is_some());
+    node.receive(3, result(2, 2, 0));
+    node.receive(3, result(2, 2, 0));
+    assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
+
+    let sent = node.sent_to(3);
+    let [Message::AppendEntries(probe)] = sent.as_slice() else { panic!("{sent:?}") };
+    node.receive(3, result(2, probe.prev_index.0, 0));
+    node.receive(3, result(2, 2, 0));
+    assert_eq!(node.consensus.leading().0.snapshot_failures(NodeId(3)), 1);
+}
+
+#[test]
 fn an_answer_from_before_the_snapshot_does_not_count_as_its_installation() {
     let mut node = far_ahead();
     node.receive(3, result(2, 0, 5));

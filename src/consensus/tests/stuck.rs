@@ -10,13 +10,17 @@ use crate::consensus::log_view::barrier;
 
 /// Time passes; the disk of node `frozen` does nothing.
 fn wait_frozen(cluster: &mut Cluster, frozen: u64, duration: Duration) {
+    wait_all_frozen(cluster, &[frozen], duration);
+}
+
+fn wait_all_frozen(cluster: &mut Cluster, frozen: &[u64], duration: Duration) {
     for _ in 0..duration.as_millis() / 100 {
         for node in &mut cluster.nodes {
             node.wait(Duration::from_millis(100));
         }
         loop {
             for (id, node) in (1..).zip(&mut cluster.nodes) {
-                if id != frozen {
+                if !frozen.contains(&id) {
                     node.persist_all();
                 }
             }
@@ -157,13 +161,47 @@ fn a_leader_whose_disk_hangs_gives_up_and_another_leads_until_it_answers() {
 }
 
 #[test]
-fn a_leader_without_which_nothing_can_be_committed_gives_up_when_its_disk_hangs() {
-    let (mut cluster, old) = led(2);
-    cluster.node(old).propose(7);
-    wait_frozen(&mut cluster, old, 2 * ELECTION);
-    assert_eq!(cluster.leader(), Some(old), "it may be a slow disk");
-    wait_frozen(&mut cluster, old, 2 * ELECTION);
-    assert!(!cluster.node(old).consensus.is_leader());
+fn a_leader_without_which_nothing_can_be_committed_waits_for_its_disk() {
+    for count in [2, 3] {
+        let (mut cluster, leader) = led(count);
+        if count == 3 {
+            cluster.cut.push(leader % 3 + 1);
+        }
+        cluster.node(leader).take_news();
+        cluster.node(leader).propose(7);
+        wait_frozen(&mut cluster, leader, 10 * ELECTION);
+        cluster.settle();
+        assert_eq!(cluster.node(leader).take_news(), []);
+        assert_eq!(cluster.node(leader).applied_numbers(), [7]);
+    }
+}
+
+#[test]
+fn a_stall_of_a_majoritys_disks_deposes_nobody_even_if_it_ends_last_on_the_leader() {
+    for frozen in [&[1, 2][..], &[1, 3], &[2, 3], &[1, 2, 3]] {
+        let (mut cluster, leader) = led(3);
+        let node = cluster.node(leader);
+        node.take_news();
+        node.propose(7);
+        node.consensus.handle_disk_waits(frozen.contains(&leader).then_some(1));
+        wait_all_frozen(&mut cluster, frozen, 10 * ELECTION);
+        assert_eq!(cluster.node(leader).applied_numbers(), [0; 0], "{frozen:?}");
+        assert_eq!(cluster.node(leader).consensus.in_contact().count(), 3, "{frozen:?}");
+        wait_frozen(&mut cluster, leader, ELECTION / 2);
+        assert_eq!(cluster.node(leader).take_news(), [], "{frozen:?}");
+        assert_eq!(cluster.node(leader).applied_numbers(), [7], "{frozen:?}");
+    }
+}
+
+#[test]
+fn an_idle_leader_with_a_hung_operation_stays_until_the_other_disks_work() {
+    let (mut cluster, old) = led(3);
+    let last = cluster.node(old).consensus.last_index();
+    cluster.node(old).consensus.handle_disk_waits(Some(1));
+    wait_all_frozen(&mut cluster, &[1, 2, 3], 10 * ELECTION);
+    assert_eq!((cluster.leader(), cluster.node(old).consensus.last_index()), (Some(old), last.next()));
+    cluster.wait(ELECTION + 2 * HEARTBEAT);
+    assert!(cluster.leader().is_some_and(|new| new != old));
 }
 
 #[test]

@@ -156,7 +156,7 @@ fn a_bug_in_each_safety_rule_is_found() {
         (SeededBug::CommitWithoutHolders, 0),
         (SeededBug::GrantWithoutIndex, 44),
         (SeededBug::LeasedReadWithoutWait, 0),
-        (SeededBug::HolderAheadOfLeader, 112),
+        (SeededBug::HolderAheadOfLeader, 156),
         (SeededBug::ReleaseWithReadLeases, 4),
         (SeededBug::ReadLeaseDuringChange, 4),
     ] {

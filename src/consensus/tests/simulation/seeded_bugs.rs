@@ -22,7 +22,7 @@ const FOUND_BY_CHANCE: [(SeededBug, u64); 14] = [
     (SeededBug::EarlyVotes, 0),
     (SeededBug::UncommittedSnapshot, 1),
     (SeededBug::ForgottenTail, 1),
-    (SeededBug::LastingPause, 5),
+    (SeededBug::LastingPause, 17),
     (SeededBug::FreshByHearing, 3),
     (SeededBug::LeaseFromReceipt, 49),
     (SeededBug::LeaseByTicks, 0),

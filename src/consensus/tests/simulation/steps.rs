@@ -323,6 +323,9 @@ impl Simulation {
             Server::Down(_) => return,
         };
         let c_node = matches!(place.server, Server::CNode(_));
+        // A vote is written to a new file, which takes a sync of the file and one of the directory.
+        let is_vote = matches!(jobs, Some(Job::Write(work, _)) if work.metadata.is_some());
+        let syncs = place.sync_time * if is_vote { 2 } else { 1 };
         let mut due = None;
         if let Some(job) = jobs
             && !place.disk_busy
@@ -336,7 +339,7 @@ impl Simulation {
             });
         }
         if let Some(most) = due {
-            let when = self.now + MS / 2 + self.prng.below(most * MS);
+            let when = self.now + syncs + MS / 2 + self.prng.below(most * MS);
             self.at(when, Event::Disk { id, life });
         }
         if let Some(tick) = tick {

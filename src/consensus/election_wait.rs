@@ -1,0 +1,65 @@
+//! How long a node that has voted waits for the result, before its election timeout begins.
+//!
+//! The candidate stores its vote, and then each voter stores its own. On slow disks that outlasts the election timeout,
+//! and a new election would discard votes that are about to arrive. So the timeout stands still:
+//! - while this node's vote is being written, and twice as long again, since the others' disks may be as slow;
+//! - after elections that have timed out, for a time that doubles with each, since they may be slower.
+//!
+//! This only delays campaigns. A waiting node answers requests for votes as usual, so safety does not depend on it.
+
+use std::time::Duration;
+
+use super::replica::RaftReplica;
+use super::seeded_bugs::SeededBug;
+use super::timer::tick_length;
+
+/// The longest wait after the vote is stored. It is also the most that a failover loses if the candidate dies meanwhile.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct ElectionWait {
+    /// The last term in which this node has voted, and for how many ticks it has then known no leader.
+    term: u64,
+    undecided_ticks: usize,
+    /// The ticks with which the wait of that term began.
+    backoff: usize,
+    remaining: usize,
+}
+
+impl ElectionWait {
+    /// Counts one tick. `is_storing`: the vote is not durable yet.
+    pub(super) fn tick(&mut self, replica: &RaftReplica, is_storing: bool) {
+        let Some(raft) = replica.raw().map(|raw| &raw.raft) else { return };
+        if raft.commit_to_current_term() || replica.has_bug(SeededBug::FixedElectionTimeout) {
+            *self = Self::default();
+            return;
+        }
+        // A leader that has committed nothing may still be deposed by a late candidate, so the backoff stays.
+        if raft.leader_id != 0 || raft.vote == 0 {
+            self.remaining = 0;
+            return;
+        }
+
+        let timeout = raft.election_timeout();
+        let limit = WAIT_MAX.as_nanos() / tick_length(replica.config().heartbeat).as_nanos();
+        let limit = usize::try_from(limit).unwrap_or(0);
+        if self.term != raft.term {
+            // A quick failover repeats its election early, which says nothing about the disks.
+            if self.undecided_ticks >= timeout {
+                self.backoff = (2 * self.backoff + timeout).min(limit);
+            }
+            self.term = raft.term;
+            self.undecided_ticks = 0;
+            self.remaining = self.backoff;
+        }
+
+        self.undecided_ticks = self.undecided_ticks.saturating_add(1);
+        self.remaining =
+            if is_storing { (self.remaining + 2).min(limit) } else { self.remaining.saturating_sub(1) };
+    }
+
+    /// Whether this node is still waiting, and starts no election.
+    pub(super) fn holds(&self) -> bool {
+        self.remaining > 0
+    }
+}

@@ -1,0 +1,104 @@
+//! Lasting slowness: the syncs of one voter, of a majority or of all take seconds, and never become quick again.
+//!
+//! Writes must commit meanwhile, also after a handover or the leader's death. A leader may leave by itself only if its disk
+//! is slow and those of a majority are not.
+
+use dqlite_seeds::{Seeds, search};
+
+use super::checker::{Verdict, must};
+use super::net::MS;
+use super::scenario::Scenario;
+use super::{Kind, Server, Simulation};
+use crate::consensus::SeededBug;
+use crate::consensus::tests::harness::bytes;
+
+const SECOND: u64 = 1000 * MS;
+
+impl Simulation {
+    /// One client's write, which it repeats after each change of leader.
+    fn write_within(&mut self, time: u64) -> Verdict {
+        let deadline = self.now + time;
+        let mut proposed = None;
+        while self.now < deadline {
+            for id in self.leaders() {
+                self.done.writes += 1;
+                let payload = bytes(self.done.writes);
+                let Server::Ours(it) = &mut self.place(id).server else { continue };
+                match proposed.filter(|(term, _)| *term == it.consensus.term()) {
+                    Some((_, index)) if it.consensus.applied_index() >= index => return Ok(()),
+                    None if it.consensus.has_applied_own_term() && it.consensus.takes_proposals() => {
+                        it.propose(payload);
+                        proposed = Some((it.consensus.term(), it.consensus.last_index()));
+                        self.settle(id)?;
+                    }
+                    _ => {}
+                }
+            }
+            self.run(u64::MAX / 2, self.now + SECOND / 4)?;
+        }
+        Err(format!("no write commits in {} s{}", time / SECOND, self.describe()))
+    }
+
+    fn run_slowly(&mut self) -> Verdict {
+        self.calm = true;
+        self.write_within(60 * SECOND)?;
+        let leader = self.leaders()[0];
+        let voters = self.count();
+        let slow = [1, voters / 2 + 1, voters][usize::try_from(self.prng.below(3)).unwrap()];
+        let sync_time = [600, 1500, 5000, 12_000][usize::try_from(self.prng.below(4)).unwrap()] * MS;
+        let first = self.any();
+        for number in first..first + slow {
+            self.place(number % voters + 1).sync_time = sync_time;
+        }
+        let limit = 60 * SECOND + 40 * sync_time;
+
+        let leaderships = self.done.leaderships;
+        (0..4).try_for_each(|_| self.write_within(limit))?;
+        let has_better = slow == 1 && self.place(leader).sync_time > 0;
+        must!(has_better || self.done.leaderships == leaderships, "a leader has left without a better one");
+
+        let leader = self.leaders()[0];
+        match (self.prng.below(3), &mut self.place(leader).server) {
+            (0, Server::Ours(it)) => it.transfer(leader % voters + 1),
+            (1, _) => self.kill(leader),
+            // Its machine is silent, so no connection closes.
+            _ => {
+                for other in 1..=voters {
+                    self.net.cuts.extend([((leader, other), u64::MAX / 4), ((other, leader), u64::MAX / 4)]);
+                }
+            }
+        }
+        self.settle(leader)?;
+        (0..3).try_for_each(|_| self.write_within(limit))
+    }
+}
+
+fn run(seed: u64, bug: Option<SeededBug>) -> Verdict {
+    let scenario = Scenario {
+        kinds: vec![Kind::Ours],
+        extra: 0,
+        away: u64::MAX / 4,
+        threshold: u64::MAX / 4,
+        client_every: 1000 * SECOND,
+        over: true,
+        ..Scenario::of(seed)
+    };
+    Simulation::new(seed, bug, scenario).run_slowly()
+}
+
+#[test]
+fn writes_commit_while_disks_stay_slow_and_no_leader_leaves_without_a_better_one() {
+    Seeds::named("CLUSTERS", 100).try_run(|seed| run(seed, None));
+}
+
+#[test]
+fn slow_disks_find_each_seeded_bug() {
+    for (bug, recorded, symptom) in [
+        (SeededBug::SilentWhileStoring, 34, "without a better one"),
+        (SeededBug::LeavesWithoutSuccessor, 24, "no write commits"),
+        (SeededBug::FixedElectionTimeout, 2, "no write commits"),
+    ] {
+        let shows = |seed| run(seed, Some(bug)).is_err_and(|text| text.contains(symptom));
+        assert_eq!(run(search(bug, recorded, 0..200, shows), None), Ok(()));
+    }
+}
