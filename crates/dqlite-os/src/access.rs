@@ -6,6 +6,7 @@
 pub mod caller;
 pub mod file;
 pub mod folder;
+mod interrupts;
 pub mod message;
 pub mod replica;
 pub mod stored_members;

@@ -3,6 +3,7 @@
 //! This crate is internal to dqlite: its interface changes between releases.
 
 pub mod access;
+pub mod dial;
 pub mod mutex;
 pub mod platform;
 pub mod resolver;

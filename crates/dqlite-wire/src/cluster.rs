@@ -5,6 +5,8 @@
 //! election. An unresponsive server gets a short timeout at first, and is asked less often than those that answer. If
 //! the servers reject the client, for example for its certificate, the search fails without waiting.
 //!
+//! A slow dial goes on while other servers are asked, as long as one of them names that server, or none answers.
+//!
 //! The leader is recognised by its ID, so it is usable at any address that reaches it. While no member answers at its
 //! own address, the other addresses are redialled in each round, because a load balancer may pick the leader next time.
 //!
@@ -14,6 +16,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dqlite_os::dial::{Dialed, PendingDial, timed_out};
 use dqlite_os::resolver::{FIRST_TIMEOUT, is_pending};
 
 use crate::Role;
@@ -21,8 +24,8 @@ use crate::codec::Server;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::identity::OneCluster;
-use crate::transport::Connector;
-use crate::waiting::SHORT_TIMEOUT;
+use crate::transport::{Connector, Stream};
+use crate::waiting::{SHORT_TIMEOUT, WaitingStream, left};
 
 /// The most servers that a search asks. It exceeds any real cluster, but bounds the work that a member list can cause.
 const SERVERS_MAX: usize = 64;
@@ -37,6 +40,14 @@ const PAUSE_DIVISOR: u32 = 64;
 
 /// A server's initial timeout: a few intercontinental round trips. It doubles each time that the server exceeds it.
 const INITIAL_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// While a dial is pending or queued, the search waits this many times as long as the last answer took. So its questions
+/// leave most of a slow processor to the dial, and a quick machine still learns of another leader at once.
+const DIAL_WAIT_FACTOR: u32 = 4;
+const DIAL_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// A dial that takes longer is begun again: a load balancer may have passed it to a frozen server.
+const DIAL_TIME_MAX: Duration = SHORT_TIMEOUT;
 
 /// The longest chain of redirects to follow. The first server in it may not know of the latest election yet.
 const HOPS_MAX: usize = 3;
@@ -151,6 +162,11 @@ fn awaits_name(error: &Error, since: Instant) -> bool {
     matches!(error, Error::Io { error, .. } if is_pending(error)) && since.elapsed() < FIRST_TIMEOUT
 }
 
+/// Whether the server was not dialled, because too many other dials are running.
+fn is_queue_full(error: &Error) -> bool {
+    matches!(error, Error::Io { error, .. } if error.kind() == io::ErrorKind::ResourceBusy)
+}
+
 /// The servers that are known during one search.
 struct Search {
     connector: Arc<dyn Connector>,
@@ -158,6 +174,8 @@ struct Search {
     deadline: Instant,
     /// The timeout with which each new candidate starts.
     initial_timeout: Duration,
+    /// See [`DIAL_WAIT_FACTOR`].
+    dial_wait: Duration,
 }
 
 /// A server that may lead, or know who does.
@@ -165,6 +183,8 @@ struct Candidate {
     address: String,
     added: Instant,
     connection: Option<Connection>,
+    /// A dial that has outlasted an attempt, and when it began.
+    dial: Option<(PendingDial<Box<dyn Stream>>, Instant)>,
     /// The server's own member list lacks this address, which may be a forwarded port or a load balancer.
     is_alias: bool,
     /// The server is known only from a member list, where it is a spare.
@@ -181,7 +201,8 @@ impl Search {
     fn new(cluster: &Cluster, limit: Duration, initial_timeout: Duration) -> Self {
         let connector = Arc::clone(&cluster.connector);
         let deadline = Instant::now() + limit.min(LIMIT_MAX);
-        let mut search = Self { connector, candidates: Vec::new(), deadline, initial_timeout };
+        let mut search =
+            Self { connector, candidates: Vec::new(), deadline, initial_timeout, dial_wait: INITIAL_TIMEOUT };
         cluster.servers.iter().for_each(|server| search.add(server, false));
         search
     }
@@ -199,6 +220,7 @@ impl Search {
                 address,
                 added,
                 connection: None,
+                dial: None,
                 is_alias: false,
                 is_spare,
                 timeout: self.initial_timeout,
@@ -221,7 +243,8 @@ impl Search {
 
     /// Whether to ask this server now. One that timed out waits for its backoff, unless all servers have failed.
     fn is_due(&self, at: usize) -> bool {
-        let retry_at = self.candidates.get(at).and_then(|candidate| candidate.retry_at);
+        let retry_at =
+            self.candidates.get(at).filter(|it| it.dial.is_none()).and_then(|candidate| candidate.retry_at);
         retry_at.is_none_or(|retry_at| retry_at <= Instant::now())
             || self.candidates.iter().all(|candidate| candidate.last_answer.is_err())
     }
@@ -260,6 +283,16 @@ impl Search {
         None
     }
 
+    /// Ends the pending dials to servers that no answer names. They would only delay the questions to the others.
+    fn end_needless_dials(&mut self) {
+        let named: Vec<_> = self.named_leaders().filter_map(|leader| self.find(leader)).collect();
+        for (at, candidate) in self.candidates.iter_mut().enumerate() {
+            if !named.contains(&at) {
+                candidate.dial = None;
+            }
+        }
+    }
+
     fn named_leaders(&self) -> impl Iterator<Item = &String> {
         self.candidates.iter().filter_map(|candidate| candidate.last_answer.as_ref().ok()?.as_ref())
     }
@@ -290,10 +323,14 @@ impl Search {
         let queue_time = if is_named { self.connector.queue_time() } else { Duration::ZERO };
         let candidate = self.candidates.get_mut(at)?;
         let begun = Instant::now();
+        let wait = if candidate.dial.is_some() { self.dial_wait } else { candidate.timeout + queue_time };
         let Answer { mut connection, leader, mut servers } =
-            match candidate.ask(&self.connector, self.deadline.min(begun + candidate.timeout + queue_time)) {
+            match candidate.ask(&self.connector, self.deadline.min(begun + wait), self.deadline) {
                 Ok(answer) => answer,
                 Err(error) => {
+                    if is_named && is_queue_full(&error) {
+                        crate::pause(self.dial_wait.min(left(self.deadline).unwrap_or_default()));
+                    }
                     if begun.elapsed() >= candidate.timeout {
                         candidate.timeout = (candidate.timeout * 2).min(SHORT_TIMEOUT);
                         candidate.retry_at = Some(Instant::now() + candidate.timeout * 2);
@@ -309,6 +346,7 @@ impl Search {
                     return None;
                 }
             };
+        self.dial_wait = (begun.elapsed() * DIAL_WAIT_FACTOR).clamp(PAUSES.0, DIAL_WAIT_MAX);
         connection.set_deadline(self.deadline.min(Instant::now() + candidate.timeout));
         let leads = leader.as_ref().map_or(Ok(false), |(id, address)| connection.recognise(*id, address));
         match leads {
@@ -328,6 +366,7 @@ impl Search {
             self.add(address, false);
         }
         servers.iter().for_each(|server| self.add(&server.address, server.role == Role::Spare));
+        self.end_needless_dials();
         None
     }
 }
@@ -345,14 +384,46 @@ impl Candidate {
     /// Asks for the leader. If the server knows none, also asks for the members, since spares and stand-bys know the
     /// voters. Reuses the previous round's connection if it still works, and then asks for the members even if another
     /// server is named as the leader.
-    fn ask(&mut self, connector: &Arc<dyn Connector>, until: Instant) -> Result<Answer, Error> {
+    fn ask(
+        &mut self,
+        connector: &Arc<dyn Connector>,
+        until: Instant,
+        deadline: Instant,
+    ) -> Result<Answer, Error> {
         if let Some(mut connection) = self.connection.take() {
             connection.set_deadline(until);
             if let Ok(answer) = ask(connection, true) {
                 return Ok(answer);
             }
         }
-        ask(Connection::connect(connector, &self.address, until)?, false)
+        let stream = self.connect(connector, until, deadline);
+        let stream = stream.map_err(|error| Error::Io { address: self.address.clone(), error })?;
+        ask(Connection::begin(stream)?, false)
+    }
+
+    /// Begins or continues a dial, and waits for it `until` then. `deadline` is that of the whole search.
+    fn connect(
+        &mut self,
+        connector: &Arc<dyn Connector>,
+        until: Instant,
+        deadline: Instant,
+    ) -> io::Result<WaitingStream> {
+        let timeout = left(until)?;
+        let (begun, dialed) = match self.dial.take() {
+            Some((wait, begun)) => (begun, wait(timeout)?),
+            None => (Instant::now(), connector.dial(&self.address, timeout)?),
+        };
+        match dialed {
+            Dialed::Connected(stream) => {
+                // After a slow dial the first answer will be slow too, and a timeout would waste the dial.
+                let allowed = Instant::now() + (begun.elapsed() * DIAL_WAIT_FACTOR).min(SHORT_TIMEOUT);
+                Ok(WaitingStream::new(stream, connector, &self.address, until.max(allowed).min(deadline)))
+            }
+            Dialed::Pending(wait) => {
+                self.dial = Some((wait, begun)).filter(|_| begun.elapsed() < DIAL_TIME_MAX);
+                Err(timed_out())
+            }
+        }
     }
 }
 

@@ -83,7 +83,11 @@ impl Connection {
     /// Connects to `address`. Fails after `deadline`.
     pub fn connect(connector: &Arc<dyn Connector>, address: &str, deadline: Instant) -> Result<Self, Error> {
         let failed = |error| Error::Io { address: address.to_owned(), error };
-        let stream = WaitingStream::connect(connector, address, deadline).map_err(failed)?;
+        Self::begin(WaitingStream::connect(connector, address, deadline).map_err(failed)?)
+    }
+
+    /// Begins the protocol on a new stream.
+    pub(crate) fn begin(stream: WaitingStream) -> Result<Self, Error> {
         let mut connection = Self {
             stream,
             answered: false,

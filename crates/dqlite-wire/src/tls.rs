@@ -21,6 +21,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dqlite_os::dial::Dialed;
 use rustls::{ClientConnection, StreamOwned};
 
 use crate::transport::{Connector, Stream, connect_tcp, is_reset};
@@ -37,6 +38,10 @@ pub struct Secured(pub Arc<Identity>);
 
 impl Connector for Secured {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        self.dial(address, timeout)?.or_timeout()
+    }
+
+    fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<Box<dyn Stream>>> {
         let configs = self.0.current();
         let deadline = Instant::now() + timeout;
         let tls = ClientConnection::new(Arc::clone(&configs.client), configs.name.clone());
@@ -54,10 +59,14 @@ fn handshake(
     tcp: Box<dyn Stream>,
     deadline: Instant,
     hint: Option<&'static str>,
-) -> io::Result<Box<dyn Stream>> {
+) -> io::Result<Dialed<Box<dyn Stream>>> {
     let mut tcp = Interruptible(tcp);
     while tls.is_handshaking() {
-        tcp.0.set_timeout(left(deadline)?)?;
+        let Ok(timeout) = left(deadline) else {
+            let resume = move |timeout| handshake(tls, tcp.0, Instant::now() + timeout, hint);
+            return Ok(Dialed::Pending(Box::new(resume)));
+        };
+        tcp.0.set_timeout(timeout)?;
         match tls.complete_io(&mut tcp).map_err(unwrapped) {
             // A socket's timeout is `WouldBlock`; the check of the deadline reports it.
             Err(error) if !matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {
@@ -66,7 +75,11 @@ fn handshake(
             _ => {}
         }
     }
-    Ok(Box::new(SecuredStream { stream: StreamOwned::new(tls, tcp), answered: false, hint }))
+    Ok(Dialed::Connected(Box::new(SecuredStream {
+        stream: StreamOwned::new(tls, tcp),
+        answered: false,
+        hint,
+    })))
 }
 
 /// Adds the likely cause to a refusal of the certificate, since the server's alert names none.
@@ -175,7 +188,10 @@ mod tests {
             .unwrap();
         let config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         let tls = ClientConnection::new(Arc::new(config), "a".try_into().unwrap()).unwrap();
-        handshake(tls, Box::new(tcp), Instant::now() + Duration::from_millis(20), None).err().unwrap()
+        handshake(tls, Box::new(tcp), Instant::now() + Duration::from_millis(20), None)
+            .and_then(Dialed::or_timeout)
+            .err()
+            .unwrap()
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use dqlite_os::dial::Dialed;
 use dqlite_os::platform::{SocketId, send_deferred, set_ack_timeout, set_timeouts, socket_id};
 use socket2::{SockRef, TcpKeepalive};
 
@@ -93,6 +94,11 @@ pub trait Connector: Send + Sync {
     /// Connects to `address`, a `HOST:PORT`, within `timeout`, TLS handshake included. `ResourceBusy` means that the
     /// server was not dialled, because too many other dials are running.
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>>;
+
+    /// As [`Self::connect`], but a dial that takes longer goes on, if the connector supports that.
+    fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<Box<dyn Stream>>> {
+        self.connect(address, timeout).map(Dialed::Connected)
+    }
 
     /// How long a dial may have to wait for others before it begins.
     fn queue_time(&self) -> Duration {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dqlite_formats::protocol::{Request, VERSION};
+use dqlite_os::dial::timed_out;
 
 use crate::codec::WORD;
 use crate::connection::Connection;
@@ -49,10 +50,19 @@ pub struct WaitingStream {
 impl WaitingStream {
     pub fn connect(connector: &Arc<dyn Connector>, address: &str, deadline: Instant) -> io::Result<Self> {
         let left = left(deadline)?.min(SHORT_TIMEOUT + connector.queue_time());
-        let stream = BufReader::new(connector.connect(address, left)?);
+        Ok(Self::new(connector.connect(address, left)?, connector, address, deadline))
+    }
+
+    pub fn new(
+        stream: Box<dyn Stream>,
+        connector: &Arc<dyn Connector>,
+        address: &str,
+        deadline: Instant,
+    ) -> Self {
+        let stream = BufReader::new(stream);
         let connector = Arc::clone(connector);
         let address = address.to_owned();
-        Ok(Self { stream, connector, address, wait_limit: WaitLimit::Until(deadline), timeout: None })
+        Self { stream, connector, address, wait_limit: WaitLimit::Until(deadline), timeout: None }
     }
 
     pub fn address(&self) -> &str {
@@ -165,7 +175,7 @@ impl WaitingStream {
 /// The time left until the deadline.
 pub fn left(deadline: Instant) -> io::Result<Duration> {
     let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() { Err(io::Error::new(ErrorKind::TimedOut, "no answer in time")) } else { Ok(left) }
+    if left.is_zero() { Err(timed_out()) } else { Ok(left) }
 }
 
 impl io::Read for WaitingStream {

@@ -8,6 +8,7 @@ use std::io::{self, Cursor, Read, Write};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use dqlite_os::dial::Dialed;
 use dqlite_wire::{Cluster, Connection, Connector, Error, Stream, Value};
 
 /// Servers by their addresses, each with all that it ever sends. One that sends nothing more is silent, or closes.
@@ -385,4 +386,41 @@ fn silent_spares_do_not_delay_the_next_question_to_a_voter() {
     let cluster = Cluster::new(connector.clone(), &["a".to_owned()]);
     assert_eq!(cluster.leader(Duration::from_secs(60)).unwrap().address(), "a");
     assert_eq!(*connector.1.lock().unwrap(), 1);
+}
+
+/// A dial to the server `slow` needs this many further waits. Counts those dials.
+struct SlowDial(Script, u32, Mutex<u32>);
+
+impl Connector for SlowDial {
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        self.dial(address, timeout)?.or_timeout()
+    }
+
+    fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<Box<dyn Stream>>> {
+        fn after(waits: u32, stream: Box<dyn Stream>) -> Dialed<Box<dyn Stream>> {
+            match waits {
+                0 => Dialed::Connected(stream),
+                _ => Dialed::Pending(Box::new(move |_| Ok(after(waits - 1, stream)))),
+            }
+        }
+        let is_slow = address == "slow";
+        *self.2.lock().unwrap() += u32::from(is_slow);
+        Ok(after(if is_slow { self.1 } else { 0 }, self.0.connect(address, timeout)?))
+    }
+}
+
+#[test]
+fn a_slow_dial_goes_on_while_other_servers_are_asked() {
+    let welcome = || message(2, &[&number(0)]);
+    let first = |id, address| [server(id, address), welcome()].concat();
+    let later = |id, address| [server(id, address), message(3, &[&number(0)]), welcome()].concat();
+    // It ends, or another leader is elected meanwhile.
+    for (waits, expected) in [(3, "slow"), (u32::MAX, "b")] {
+        let member = [first(2, "slow"), later(2, "slow").repeat(3), later(3, "b")].concat();
+        let answers = HashMap::from([("a", member), ("slow", first(2, "slow")), ("b", first(3, "b"))]);
+        let connector = Arc::new(SlowDial(Script { answers, closes: true }, waits, Mutex::new(0)));
+        let cluster = Cluster::new(connector.clone(), &["a".to_owned()]);
+        assert_eq!(cluster.leader(Duration::from_secs(20)).unwrap().address(), expected);
+        assert_eq!(*connector.2.lock().unwrap(), 1);
+    }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dqlite_formats::cluster::names::ACCESS;
 use dqlite_os::access::caller;
+use dqlite_os::dial::Dialed;
 
 use super::file::{AccessFile, open_regular};
 use super::stored_members;
@@ -58,9 +59,18 @@ impl LocalNode {
     /// # Errors
     /// The node has stopped, refuses, or cannot reach the member.
     pub fn connect(&self, address: &str, timeout: Duration) -> io::Result<OwnedFd> {
-        let connected = caller::connect(&self.directory, &self.address, address, timeout)?;
-        platform::adopt_socket(connected.as_fd())?;
-        Ok(connected)
+        self.dial(address, timeout)?.or_timeout()
+    }
+
+    /// As [`Self::connect`], but a dial that takes longer goes on.
+    ///
+    /// # Errors
+    /// The node has stopped, refuses, or cannot reach the member.
+    pub fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<OwnedFd>> {
+        caller::connect(&self.directory, &self.address, address, timeout)?.and_then(|connected| {
+            platform::adopt_socket(connected.as_fd())?;
+            Ok(connected)
+        })
     }
 }
 

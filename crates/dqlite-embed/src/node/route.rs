@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dqlite::admin::LocalNode;
+use dqlite_os::dial::Dialed;
 use dqlite_wire::{Cluster, Connection, Connector, Error, Role, Stream};
 
 use super::fork;
@@ -83,12 +84,18 @@ struct Dialer {
 
 impl Connector for Dialer {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-        self.node.connect(address, timeout.min(self.limit)).map_err(|error| {
+        self.dial(address, timeout)?.or_timeout()
+    }
+
+    fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<Box<dyn Stream>>> {
+        self.node.dial(address, timeout.min(self.limit)).map_err(|error| {
             // Without a handle, this process will not restart the node. `InvalidData` then aborts the search for a
             // leader.
             if fork::has_handle(&self.directory) {
                 // A process in another container may have been the first to take over.
                 crate::connect::containers::request_socket_file(&self.directory);
+                error
+            } else if error.kind() == io::ErrorKind::ResourceBusy {
                 error
             } else {
                 io::Error::new(io::ErrorKind::InvalidData, error)

@@ -7,21 +7,25 @@ use std::path::Path;
 use std::time::Duration;
 
 use dqlite_formats::cluster::names::ACCESS;
-use rustix::io::{Errno, ioctl_fionbio, retry_on_intr};
+use rustix::io::{Errno, ioctl_fionbio};
+use rustix::net::sockopt::Timeout;
 
 use crate::access::file::AccessFile;
 use crate::access::folder;
+use crate::access::interrupts::retry_within_timeout;
 use crate::access::message::AccessAnswer;
+use crate::dial::Dialed;
 use crate::platform;
 
 const RIGHTS_HINT: &str = "run the command as root or as the node's user";
 
 /// A blocking stream socket of any family, connected to the member at `address`. `own` also means the directory's node.
-pub fn connect(directory: &Path, own: &str, address: &str, timeout: Duration) -> io::Result<OwnedFd> {
+pub fn connect(directory: &Path, own: &str, address: &str, timeout: Duration) -> io::Result<Dialed<OwnedFd>> {
     let stopped = || io::Error::other(format!("the node in {} is not running", directory.display()));
     let (socket, file) = open(directory)?.ok_or_else(stopped)?;
     let is_own = address == own || address == file.address;
-    request(socket, &file, if is_own { "" } else { address }, timeout)
+    send_request(&socket, &file, if is_own { "" } else { address })?;
+    receive_answer(socket, timeout)
 }
 
 /// Whether the node runs, and only its socket file leads to it: it is in another container.
@@ -75,13 +79,23 @@ pub fn request(
     address: &str,
     timeout: Duration,
 ) -> io::Result<OwnedFd> {
+    send_request(&socket, file, address)?;
+    receive_answer(socket, timeout)?.or_timeout()
+}
+
+fn send_request(socket: &UnixStream, file: &AccessFile, address: &str) -> io::Result<()> {
     let request = file.token.request(address).ok_or_else(|| io::Error::other("the address is too long"))?;
     // The request fits a new socket's buffer. The node may have refused already; then its answer says why.
     let _ = platform::send(socket.as_fd(), &request);
+    Ok(())
+}
+
+fn receive_answer(socket: UnixStream, timeout: Duration) -> io::Result<Dialed<OwnedFd>> {
     // macOS sets no option on a connection that has ended, where nothing needs to wait.
     socket.set_nonblocking(socket.set_read_timeout(Some(timeout)).is_err())?;
-    let (byte, passed) = match retry_on_intr(|| platform::receive_descriptor(socket.as_fd())) {
-        Err(Errno::AGAIN) => return Err(io::Error::new(ErrorKind::TimedOut, "no answer in time")),
+    let receive = || platform::receive_descriptor(socket.as_fd());
+    let (byte, passed) = match retry_within_timeout(&socket, Timeout::Recv, receive) {
+        Err(Errno::AGAIN) => return Ok(Dialed::Pending(Box::new(|timeout| receive_answer(socket, timeout)))),
         received => received?,
     };
     let connected = match byte.and_then(AccessAnswer::decode) {
@@ -103,7 +117,7 @@ pub fn request(
     };
     let connected = connected.map_err(io::Error::other)?;
     ioctl_fionbio(&connected, false)?;
-    Ok(connected)
+    Ok(Dialed::Connected(connected))
 }
 
 /// The named socket is out of reach from another container, so the socket file comes next.

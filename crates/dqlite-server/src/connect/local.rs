@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use dqlite::admin::LocalNode;
+use dqlite_os::dial::Dialed;
 use dqlite_wire::{Cluster, Connector, Socket, Stream, prepare_client};
 
 use super::containers::{SOCKET_FILE_TIMEOUT, request_socket_file};
@@ -25,13 +26,19 @@ pub struct ThroughNode(pub LocalNode);
 
 impl Connector for ThroughNode {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-        // The descriptor may be a Unix socket. Reads and writes work the same, but `local_addr` fails for it.
-        let socket = TcpStream::from(self.0.connect(address, timeout)?);
-        super::sockets::record(&socket);
-        if socket.local_addr().is_ok() {
-            prepare_client(&socket)?;
-        }
-        Ok(Box::new(Socket::from(socket)))
+        self.dial(address, timeout)?.or_timeout()
+    }
+
+    fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<Box<dyn Stream>>> {
+        self.0.dial(address, timeout)?.and_then(|socket| {
+            // The descriptor may be a Unix socket. Reads and writes work the same, but `local_addr` fails for it.
+            let socket = TcpStream::from(socket);
+            super::sockets::record(&socket);
+            if socket.local_addr().is_ok() {
+                prepare_client(&socket)?;
+            }
+            Ok(Box::new(Socket::from(socket)) as Box<dyn Stream>)
+        })
     }
 
     fn queue_time(&self) -> Duration {

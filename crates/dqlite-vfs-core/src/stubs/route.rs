@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dqlite_os::access::file::AccessFile;
 use dqlite_os::access::{caller, stored_members};
+use dqlite_os::dial::Dialed;
 use dqlite_wire::{Cluster, Connection, Connector, Error, Socket, Stream, prepare_client};
 
 use super::target::Target;
@@ -119,12 +120,18 @@ struct LocalConnector {
 
 impl Connector for LocalConnector {
     fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-        let socket = TcpStream::from(caller::connect(&self.directory, &self.own, address, timeout)?);
-        // A Unix socket has no IP address, and no options of TCP.
-        if socket.local_addr().is_ok() {
-            prepare_client(&socket)?;
-        }
-        Ok(Box::new(Socket::from(socket)))
+        self.dial(address, timeout)?.or_timeout()
+    }
+
+    fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<Box<dyn Stream>>> {
+        caller::connect(&self.directory, &self.own, address, timeout)?.and_then(|socket| {
+            let socket = TcpStream::from(socket);
+            // A Unix socket has no IP address, and no options of TCP.
+            if socket.local_addr().is_ok() {
+                prepare_client(&socket)?;
+            }
+            Ok(Box::new(Socket::from(socket)) as Box<dyn Stream>)
+        })
     }
 
     fn local_member(&self) -> Option<&str> {

@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::io::{Errno, retry_on_intr};
+use rustix::net::sockopt::Timeout;
 use rustix::net::{RecvFlags, recv};
 
 use super::message::{ReplicaAnswer, ReplicaCall};
+use crate::access::interrupts::retry_within_timeout;
 use crate::platform;
 
 const WORDS_MAX: usize = 8192;
@@ -37,7 +39,9 @@ impl ReplicaChannel {
     /// The reader's end, and the files of the shared memory.
     pub fn connect(socket: UnixStream) -> io::Result<(Self, [File; 2])> {
         let receive = || -> io::Result<File> {
-            let (_, file) = retry_on_intr(|| platform::receive_descriptor(socket.as_fd()))?;
+            let (_, file) = retry_within_timeout(&socket, Timeout::Recv, || {
+                platform::receive_descriptor(socket.as_fd())
+            })?;
             Ok(file.ok_or(ErrorKind::UnexpectedEof)?.into())
         };
         let files = [receive()?, receive()?];
@@ -72,7 +76,9 @@ impl ReplicaChannel {
             return Ok(true);
         }
         self.socket().set_read_timeout(Some(limit))?;
-        let peeked = retry_on_intr(|| recv(self.socket(), &mut [0; 1], RecvFlags::PEEK));
+        let peeked = retry_within_timeout(self.socket(), Timeout::Recv, || {
+            recv(self.socket(), &mut [0; 1], RecvFlags::PEEK)
+        });
         self.socket().set_read_timeout(None).map(|()| peeked != Err(Errno::AGAIN))
     }
 
@@ -91,7 +97,9 @@ impl ReplicaChannel {
         let queued = std::mem::take(&mut self.queued);
         let mut rest = queued.as_slice();
         while !rest.is_empty() {
-            let count = retry_on_intr(|| platform::send(self.socket().as_fd(), rest))?;
+            let count = retry_within_timeout(self.socket(), Timeout::Send, || {
+                platform::send(self.socket().as_fd(), rest)
+            })?;
             rest = rest.get(count..).unwrap_or_default();
         }
         Ok(())
@@ -145,7 +153,8 @@ struct SharedStream(Arc<UnixStream>);
 
 impl Read for SharedStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        (&*self.0).read(buffer)
+        let receive = || recv(&*self.0, &mut *buffer, RecvFlags::empty());
+        Ok(retry_within_timeout(&self.0, Timeout::Recv, receive)?.0)
     }
 }
 
