@@ -229,7 +229,11 @@ class TappedCluster(Cluster):
         self._wait_for_followers(is_quiet, seconds)
 
     def settle_live(self, seconds):
-        """While writers go on: waits until they have all that is committed now, and are near the end of the leader's log.
+        """While writers go on: waits until they are near the end of the leader's log."""
+        self._wait_for_followers(lambda followers: all(answer.end >= sent.end - 50 for sent, answer in followers), seconds)
+
+    def catch_up(self):
+        """As `settle_live`, and they have all that is committed now.
 
         Only new answers count: the tap still has those from before a node's restart, and from the leader's earlier terms.
         """
@@ -239,7 +243,7 @@ class TappedCluster(Cluster):
         def keep_up(followers):
             return all(answer.time > began and answer.end >= max(committed, sent.end - 50) for sent, answer in followers)
 
-        self._wait_for_followers(keep_up, seconds)
+        self._wait_for_followers(keep_up, TIMEOUT)
 
     def _wait_for_followers(self, condition, seconds):
         """`condition` gets the newest append to each follower and its newest answer, once all accept the leader's term."""

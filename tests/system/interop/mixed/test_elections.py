@@ -39,7 +39,7 @@ def test_row_02_every_node_leads(tapped, often):
             slowest = max(slowest, took)
             load.more(10)
             cluster.start(leader)
-            cluster.settle_live(20)
+            cluster.catch_up()
         else:
             assert led == set(cluster.members), f"only {led} have led"
         load.more(10)
