@@ -6,6 +6,8 @@
 #   make soak PART=histories    histories of clusters under faults; EPISODES=240
 #   make soak PART=oracle       an hour beside plain SQLite; ORACLE_SEED=N starts from another seed
 #   make soak PART=go           go-dqlite's suites in full; GO=v2 for one release, GO='v2 v1' for some, GO=cowsql for go-cowsql
+#   make soak PART=simulations  the simulations on new seeds, as does `make simulate`; MINUTES=30
+#   make soak-once              each scenario function of the soak once, at a small size; SEED=N chooses the variants, ONLY=EXPRESSION narrows it
 #
 # Each folder of tests/system that has scenarios with the marker `soak` is a part, which runs those. It needs no line here.
 
@@ -35,7 +37,7 @@ soak-machines soak-operator: SEEDS := 20
 # Each run has another seed.
 soak-cluster soak-histories soak-sessions soak-programs: SEED = $$(date +%s)
 # For the builds of earlier releases.
-soak-histories: export PROFILE := $(PROFILE)
+soak-histories soak-once: export PROFILE := $(PROFILE)
 # Words for tools/deps.
 soak-applications: SOAK_TOOLS := applications
 soak-bindings: SOAK_TOOLS := check languages
@@ -43,7 +45,7 @@ soak-file-systems soak-machines: SOAK_TOOLS := file-systems
 soak-manual: SOAK_TOOLS := languages
 
 # These parts are more than one run of pytest, and have a rule: below, in mk/dist.mk or in mk/platforms.mk.
-RULED_PARTS := archive arm64 dist embedded go large package-source package-upgrade packages portable race sqlite vfs
+RULED_PARTS := archive arm64 dist embedded go large package-source package-upgrade packages portable race simulations sqlite vfs
 # Parts of other names run the scenarios of these folders; `make musl-test` those of static.
 DIVIDED_FOLDERS := crash foreign interop limits operations static tls verify
 
@@ -55,7 +57,7 @@ SOAK_PARTS   := $(sort $(FOLDER_PARTS) $(LISTED_PARTS) $(RULED_PARTS))
 # Only the command line sets it.
 PART := $(SOAK_PARTS)
 UNKNOWN_PARTS = $(filter-out $(SOAK_PARTS) list,$(PART))
-.PHONY: soak soak-list $(SOAK_PARTS:%=soak-%)
+.PHONY: soak soak-list soak-once $(SOAK_PARTS:%=soak-%)
 soak: $(if $(UNKNOWN_PARTS),,$(PART:%=soak-%))
 	@:$(if $(UNKNOWN_PARTS),$(error PART: expected some of '$(SOAK_PARTS)', found '$(UNKNOWN_PARTS)'))
 
@@ -67,6 +69,20 @@ $(addprefix soak-,$(FOLDER_PARTS) $(LISTED_PARTS)): soak-%: all
 	$(if $(SOAK_TOOLS),@tools/deps $(SOAK_TOOLS))
 	$(BUILD_NODE)
 	$(SCENARIOS) $(or $(soak.$*),tests/system/$* -m soak)
+
+BUILD_DIVERTING_VFS = $(BUILD_VFS) --features divert --target-dir '$(abspath $(TARGET))/divert'
+
+# Finds the scenarios that fail every time. Those of one file run in turn, since some share a build folder or a server.
+# The summary names each scenario with the marker `special_build`, and the command that runs it.
+ONCE_SIZES := long=0 seconds=8 episodes=1 kills=2 ballast=32
+soak-once: WORKERS := 3
+soak-once: all programs package-parts
+	@tools/deps check applications file-systems languages
+	$(BUILD_DIVERTING_VFS)
+	$(BUILD_NODE)
+	$(SCENARIOS) --program='$(DIST)/dqlite-node' --once $(ONCE_SIZES:%=--size=%) --dist=loadfile --no-fold-skipped -vv $(if $(ONLY),-k '$(ONLY)')
+
+soak-simulations: simulate
 
 # Archives under many random faults, and in a real S3 server.
 soak-archive: shared
@@ -85,7 +101,7 @@ soak-embedded: shared programs package-parts
 # Trac, and leaders killed under them; the same for a minute under small programs; Debian's programs beside dqlite-node.
 soak-vfs: shared vfs
 	@tools/deps languages
-	$(BUILD_VFS) --features divert --target-dir '$(abspath $(TARGET))/divert'
+	$(BUILD_DIVERTING_VFS)
 	$(BUILD_NODE)
 	$(SCENARIOS) tests/system/programs/test_*.py --size=seconds=60 --size=kills=30
 	$(SCENARIOS) tests/system/interop/test_server.py

@@ -36,6 +36,7 @@ def pytest_addoption(parser):
     group.addoption("--seed", type=int, default=int(subprocess.check_output(ROOT / "tools/seed")), help="the first seed (default: the commit's)")
     group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
     group.addoption("--slice", type=int, metavar="SECONDS", help="runs only short scenarios of the soak, which the seed chooses")
+    group.addoption("--once", action="store_true", help="runs each function of the soak in one variant, which the seed chooses")
     group.addoption("--faults", type=int, default=3, help="how many faults a random scenario of an archive has")
     group.addoption("--size", action="append", default=[], metavar="NAME=NUMBER", help="replaces a default of the fixture `size`")
 
@@ -57,7 +58,7 @@ def pytest_generate_tests(metafunc):
 
 def pytest_itemcollected(item):
     item.config.stash.setdefault(COLLECTED, []).append(item)
-    if not STAGES & {marker.name for marker in item.iter_markers()}:
+    if not stages_of(item):
         item.add_marker("check")
 
 
@@ -70,21 +71,43 @@ def pytest_collection_modifyitems(config, items):
         items.clear()
     elif config.option.slice:
         items[:] = slice_of(items, config.option)
+    elif config.option.once:
+        items[:] = once_each(items, config.option)
     seconds = {item: marker.args[0] for item in items if (marker := item.get_closest_marker("lasts"))}
     pairs = itertools.zip_longest(sorted(seconds, key=seconds.get, reverse=True), [item for item in items if item not in seconds])
     items[:] = [item for pair in pairs for item in pair if item]
 
 
+def stages_of(item):
+    return STAGES & {marker.name for marker in item.iter_markers()}
+
+
 def slice_of(items, options):
-    soak = {item.nodeid: item for item in items if STAGES & {marker.name for marker in item.iter_markers()} == {"soak"}}
+    soak = {item.nodeid: item for item in items if stages_of(item) == {"soak"}}
     chosen = slices.choose(slices.durations(soak, slices.SHORT_SOAK.read_text()), options.slice, options.seed)
     return [soak[name] for name in sorted(chosen, key=chosen.get, reverse=True)]
+
+
+def once_each(items, options):
+    is_soak_only = {item.nodeid: stages_of(item) == {"soak"} for item in items if "soak" in stages_of(item)}
+    names = slices.one_variant_each(is_soak_only, slices.SHORT_SOAK.read_text(), options.seed)
+    chosen = [item for item in items if item.nodeid in names]
+    for item in chosen:
+        if command := left_to(item):
+            item.add_marker(pytest.mark.skip(reason=f"left to `{command}`"))
+    return chosen
+
+
+def left_to(item):
+    """The command that runs a scenario which --once only names."""
+    marker = item.get_closest_marker("special_build")
+    return marker.args[0] if marker and item.config.option.once else None
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item, call):
     report = yield
-    if call.excinfo and call.excinfo.errisinstance((Missing, pytest.skip.Exception)):
+    if call.excinfo and call.excinfo.errisinstance((Missing, pytest.skip.Exception)) and not left_to(item):
         apply_skip_rule(item, report, str(call.excinfo.value))
     if report.failed:
         item.stash[FAILED] = True
@@ -102,7 +125,7 @@ def apply_skip_rule(item, report, reason):
 
 
 def repeating_command(item):
-    values = {option: item.config.getoption(option.dest, None) for option in group.options if option.dest not in ("seeds", "size", "slice")}
+    values = {option: item.config.getoption(option.dest, None) for option in group.options if option.dest not in ("once", "seeds", "size", "slice")}
     options = {option.names()[0][2:]: value for option, value in values.items() if value not in (None, option.attrs().get("default"))}
     if "seed" in item.fixturenames:
         options.update(seed=item.callspec.params["seed"])

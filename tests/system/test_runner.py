@@ -28,6 +28,17 @@ def test_long(size):
 def test_longest():
     pass
 """
+SOAK_SAMPLES = """
+@pytest.mark.soak
+@pytest.mark.parametrize("variant", "abc")
+def test_varied(variant):
+    pass
+
+@pytest.mark.soak
+@pytest.mark.special_build("make packages")
+def test_packaged():
+    assert False
+"""
 
 
 @pytest.fixture
@@ -123,6 +134,25 @@ def test_slices_keep_their_size_and_together_reach_every_short_scenario():
     assert slices.choose(dict(reversed(durations.items())), 50, 0) == chosen[0]
     with pytest.raises(Failure, match="renamed.py"):
         slices.durations(short, "10 renamed.py::*")
+
+
+def test_one_variant_of_each_function_avoids_those_of_ci_and_known_faults():
+    soak_only = ["plain", "mixed[a]", "mixed[b]", "mixed[c-c]", "idle[a]", "idle[c-c]"]
+    scenarios = {f"tests/system/{name}": name in soak_only for name in [*soak_only, "mixed[shipped]", "shipped"]}
+    table = "# A comment.\n0 idle*\n0 *c-c*\n10 *a*\n"
+    chosen = [slices.one_variant_each(scenarios, table, seed) for seed in range(20)]
+    assert all(len(it) == 4 for it in chosen)
+    assert set().union(*chosen) == {f"tests/system/{name}" for name in ("plain", "mixed[a]", "mixed[b]", "idle[a]", "shipped")}
+    narrowed = {name: scenarios[name] for name in reversed(scenarios) if "mixed" in name}
+    assert all(slices.one_variant_each(narrowed, table, seed) < it for seed, it in enumerate(chosen))
+
+
+def test_once_runs_each_function_of_the_soak_and_names_those_that_it_leaves(run, folder):
+    (folder / "test_samples.py").write_text(SAMPLES + SOAK_SAMPLES)
+    done = run("--once", "--numprocesses=1", "-ra", "--no-fold-skipped", ci="true")
+    assert done.returncode == 0 and " 1 passed, 1 skipped in " in done.stdout
+    assert re.search(r"test_packaged .*left to `make packages`", done.stdout)
+    assert " 1 failed, 3 passed, " in run("-m", "soak").stdout
 
 
 def test_a_wait_takes_no_empty_result_for_success():

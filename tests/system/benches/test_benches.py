@@ -102,6 +102,7 @@ def test_embedded(online):
         check_report(run("embedded/run", "--only", "^1 writer at a follower", "--rounds", "1", "--seconds", "1"), "1 writer at a follower, 4 ms | per second")
 
 
+@pytest.mark.special_build("make static-musl soak-benches")
 def test_musl(dist, program_path, examples):
     compiler = TARGET / "musl" / {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine] / "cc"
     if not (dist / "musl/dqlite-node").exists():

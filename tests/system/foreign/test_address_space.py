@@ -11,6 +11,7 @@ SQLITE_NOMEM = 7
 
 
 @pytest.mark.soak
+@pytest.mark.special_build("make platform-i386")
 @pytest.mark.on_disk
 def test_more_than_4_gib(cluster, foreign):
     node = cluster.add(host=foreign)

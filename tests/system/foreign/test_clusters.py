@@ -6,7 +6,7 @@ import pytest
 from foreign.builds import Foreign
 from harness import Failure, retry
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.special_build("make soak-arm64")]
 
 # None of them reads the same in the other byte order, or cut to 32 bits.
 IDS = [1, 0x0102030405060708, 0x7F00000000000003]

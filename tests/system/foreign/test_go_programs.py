@@ -4,7 +4,7 @@ import pytest
 from interop import recipes
 from interop.demos import Demos, Programs
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.special_build("make soak-arm64")]
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 from harness import NodeProgram
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.special_build("make soak-arm64")]
 
 WRITE = "CREATE TABLE t(a, b, c); INSERT INTO t VALUES(72623859790382856, 1.5, randomblob(300000))"
 READ = "SELECT a, b, length(c) FROM t"

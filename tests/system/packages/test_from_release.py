@@ -97,6 +97,7 @@ def earlier(pytestconfig):
 
 
 @pytest.mark.soak
+@pytest.mark.special_build("make soak-package-upgrade")
 @pytest.mark.parametrize("suite", ["sid"])
 def test_an_upgrade_from_an_earlier_release(earlier, packages, system, cluster):
     old, new = release(earlier), release(packages)

@@ -13,7 +13,7 @@ from harness import ROOT, Missing
 from harness.probes import has_seeded_bugs
 from harness.tools import TARGET
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.special_build("make soak-dist")]
 
 GLIBC = "2.28"
 MACHINE = platform.machine()

@@ -52,6 +52,7 @@ def test_no_file_has_seeded_bugs(musl):
 
 
 @pytest.mark.soak
+@pytest.mark.special_build("make musl-test")
 def test_memory_functions(musl):
     command = musl.compile(SOURCES / "string_test.c", "-O2", "-fno-builtin", "-fno-tree-loop-distribute-patterns", ROOT / "tools/musl/string.c")
     assert output(*command) == "DONE\n"
@@ -59,6 +60,7 @@ def test_memory_functions(musl):
 
 @pytest.mark.parametrize("linking", ["pkg_config", "plain", "gc_sections", "gold"])
 @pytest.mark.soak
+@pytest.mark.special_build("make musl-test")
 def test_panic(musl, linking):
     """`plain` has only the flags that go-dqlite passes."""
     if linking == "gold":
@@ -69,11 +71,13 @@ def test_panic(musl, linking):
 
 
 @pytest.mark.soak
+@pytest.mark.special_build("make musl-test")
 def test_allocators(musl):
     assert output(*musl.compile(SOURCES / "allocators.c", "-Wl,--wrap=malloc", *musl.flags())) == "library\nprogram\n"
 
 
 @pytest.mark.soak
+@pytest.mark.special_build("make musl-test")
 def test_small_stack(musl, folder):
     """The restored database has a schema that SQLite parses and checks by deep recursion."""
     with closing(sqlite3.connect(folder / "app.db")) as db:
@@ -97,6 +101,7 @@ def test_host(musl, folder):
 
 
 @pytest.mark.soak
+@pytest.mark.special_build("make musl-test")
 def test_cowsql(musl, folder):
     source = folder / "version.c"
     source.write_text("#include <cowsql.h>\nint main(void) { return cowsql_version_number() <= 0; }\n")
@@ -153,6 +158,7 @@ def test_empty_root(musl, folder):
 
 
 @pytest.mark.soak
+@pytest.mark.special_build("make musl-test")
 def test_memory_returns(musl, folder):
     """The memory of deleted data goes back to the system, in a C program and in dqlite-node. Not under an emulator."""
     address = free_address()
