@@ -10,6 +10,7 @@ A sample is NAME.tar.gz, a data directory or a backup, and NAME.json, which has 
     keeps         optional: options that dqlite-node.toml keeps; the node also archives to `store` for the secret key `identity`
     finding       optional: what a verification found at the time `verified`; the node also expects an archive
     extension     optional: the C source of answer.so, which the node loads
+    dropped       optional: as `databases`, for the copy `dropped-1` of writes that a recovery has dropped
 
 archives.py, embedded.py and feeds.py describe more kinds.
 """
@@ -24,6 +25,8 @@ from pathlib import Path
 from typing import Any
 
 from harness import Cluster, Failure, Installation, Network, Node, NodeProgram, Value, require_free, retry, until
+from harness.probes import dump
+from operations.offline import Recovery
 from releases.interfaces import http_get
 
 Queries = dict[str, list[list[object]]]
@@ -90,6 +93,8 @@ class Sample:
                 compare("--extension", node.open("app").query, {"SELECT answer()": [[42]]})
             if "finding" in self._info:
                 self._check_finding(node)
+            if "dropped" in self._info:
+                self._check_dropped_writes(node, directory)
 
     def check_replicates(self) -> None:
         """Two new nodes get all rows, and go on while the old one is cut off. That one then catches up."""
@@ -131,6 +136,15 @@ class Sample:
         metrics = http_get(self._info["metrics"], "/metrics") or ""
         if not re.search(rf"^dqlite_verify_timestamp_seconds\S* {self._info['verified']}$", metrics, re.MULTILINE):
             raise Failure("the time of the verification was not kept")
+
+    def _check_dropped_writes(self, node: Node, directory: Path) -> None:
+        program, copy, saved = self._installation.program, directory / "dropped-1", _working_directory(directory) / "saved"
+        status = program.status([node.address])
+        if status["code"] != 1 or not any(f"export --from {copy} --all" in it for it in status["problems"]):
+            raise Failure(f"the copy of dropped writes is not reported: {status}")
+        program.require("export", "--from", copy, "--all", saved)
+        for database, queries in self._info["dropped"].items():
+            compare_file(f"the dropped writes of {database}", saved / database, queries)
 
     def _check_later_options(self, node: Node, directory: Path) -> None:
         """The options that are kept from release 4 on."""
@@ -226,6 +240,40 @@ def make(installation: Installation, scratch: Path) -> Iterator[Made]:
     yield "dqlite-node", directory, {"kind": "dqlite-node", "about": about, "metrics": METRICS, "databases": databases}
     about = "With names that are escaped, and one that is too long for a file."
     yield "backup-all", backup, {"kind": "backup", "about": about, "databases": databases}
+
+    yield _drop_writes(installation, scratch / "dropped-writes")
+
+
+def _drop_writes(installation: Installation, folder: Path) -> Made:
+    """Node 2 misses a write, and is recovered alone. Node 1 returns with that write, and ends as the only member."""
+    names = NAMES[:2]
+    folder.mkdir()
+    with Cluster(installation.library, None, "latency=60", "snapshot=32,32", folder=folder) as cluster:
+
+        def write(key: str, *replicas: Node) -> None:
+            cluster.execute("REPLACE INTO kv VALUES(?, 1)", [key])
+            until(f"{key!r} on the replicas", lambda: all(key.encode() in dump(node, "app") for node in replicas))
+
+        returning = cluster.add(address=ADDRESS)
+        fill(returning, names, 11)
+        until("a snapshot", lambda: any(returning.directory.glob("snapshot-*.meta")))
+        recovered, third = cluster.grow(2)
+        # A recovery's entry has term 1. With a write of that term in its place, node 1 would ignore the recovered leader.
+        cluster.transfer(third)
+        write("before the failure", recovered)
+        recovered.kill()
+        write("dropped by the recovery", returning)
+        dropped = cluster.on_leader(lambda leader: read(leader, names))
+        cluster.kill(*cluster)
+        Recovery(str(installation.prefix), folder).set_members(recovered.directory, [(recovered.id, recovered.address)])
+        cluster.start(recovered)
+        write("after the recovery")
+        cluster.assign(cluster.start(returning), "voter", [recovered])
+        cluster.transfer(returning)
+        cluster.remove(recovered)
+        databases = cluster.on_node(lambda leader: read(leader, names), returning)
+    about = "It returned to a recovered cluster with a write which that lacked, became its only member, and was killed."
+    return "dropped-writes", returning.directory, {"kind": "library", "id": 1, "about": about, "databases": databases, "dropped": dropped}
 
 
 def _fill_and_kill(installation: Installation, directory: Path, environment: Mapping[str, str]) -> Databases:

@@ -1,6 +1,7 @@
 """Programs written against earlier releases keep working, and the data of those releases opens whole."""
 
 import fcntl
+import shutil
 
 import pytest
 from harness import Failure, Installation
@@ -88,6 +89,14 @@ def test_files_lost_from_a_sample_are_noticed(sample):
     for path in directory.glob(sample.LOSABLE):
         path.unlink()
     with pytest.raises(Failure):
+        sample.check_opens(directory, {})
+
+
+@pytest.mark.parametrize("name", ["release-8-dropped-writes"])
+def test_a_lost_copy_of_dropped_writes_is_noticed(sample):
+    directory = sample.unpack()
+    shutil.rmtree(directory / "dropped-1")
+    with pytest.raises(Failure, match="not reported"):
         sample.check_opens(directory, {})
 
 
