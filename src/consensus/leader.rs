@@ -81,6 +81,8 @@ struct PeerProgress {
     heartbeat_due: bool,
     /// When the peer answered last.
     heard: Option<Time>,
+    /// The same without receipts, which a peer sends even if its disk hangs.
+    replicated: Option<Time>,
     /// Consecutive responses in which the peer lacked entries that it had acknowledged.
     denials: u32,
     copies: Copies,
@@ -248,6 +250,11 @@ impl Leadership {
         self.has_heard(id, 2 * replica.config().heartbeat, now)
     }
 
+    /// Whether the peer has answered within this time, with more than a receipt.
+    pub(super) fn has_replicated(&self, id: NodeId, within: Duration, now: Time) -> bool {
+        self.peers.get(&id).and_then(|peer| peer.replicated).is_some_and(|at| now.since(at) < within)
+    }
+
     /// Whether this leader cannot commit because voters that answer do not store its entries (see [`Copies`]).
     pub(super) fn lacks_storing_majority(&self, replica: &RaftReplica, now: Time) -> bool {
         let members = replica.configuration();
@@ -284,6 +291,11 @@ impl Leadership {
 }
 
 impl PeerProgress {
+    fn note_answer(&mut self, now: Time) {
+        self.heard = Some(now);
+        self.replicated = Some(now);
+    }
+
     /// An append that ends at `end` was sent with the commit index `commit`. The peer takes that commit index
     /// as far as it has the entries.
     fn note_sent(&mut self, end: Index, commit: Index) {

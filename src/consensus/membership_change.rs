@@ -190,7 +190,9 @@ pub(super) fn choose_successor(
 ) -> Result<NodeId, ChangeError> {
     // In an idle cluster a voter that is down has all entries, too.
     let is_up = |id| leadership.is_some_and(|it| it.is_up(replica, id, now));
-    let rank = |id| (is_up(id), !tried.contains(&id), replica.stored_by(id));
+    // One that sends only receipts could not store its vote.
+    let stores = |id| leadership.is_some_and(|it| it.has_replicated(id, 2 * replica.config().heartbeat, now));
+    let rank = |id| (stores(id), is_up(id), !tried.contains(&id), replica.stored_by(id));
     transfer_target(replica.configuration(), replica.id(), wanted, rank)
 }
 

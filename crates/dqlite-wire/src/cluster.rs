@@ -5,7 +5,7 @@
 //! election. An unresponsive server gets a short timeout at first, and is asked less often than those that answer. If
 //! the servers reject the client, for example for its certificate, the search fails without waiting.
 //!
-//! A slow dial goes on while other servers are asked, as long as one of them names that server, or none answers.
+//! A slow dial goes on while other servers are asked, as long as one of them names that server as the leader.
 //!
 //! The leader is recognised by its ID, so it is usable at any address that reaches it. While no member answers at its
 //! own address, the other addresses are redialled in each round, because a load balancer may pick the leader next time.
@@ -46,7 +46,7 @@ const INITIAL_TIMEOUT: Duration = Duration::from_millis(400);
 const DIAL_WAIT_FACTOR: u32 = 4;
 const DIAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// A dial that takes longer is begun again: a load balancer may have passed it to a frozen server.
+/// A dial that takes longer is begun again, since its connection may be dead.
 const DIAL_TIME_MAX: Duration = SHORT_TIMEOUT;
 
 /// The longest chain of redirects to follow. The first server in it may not know of the latest election yet.
@@ -328,6 +328,10 @@ impl Search {
             match candidate.ask(&self.connector, self.deadline.min(begun + wait), self.deadline) {
                 Ok(answer) => answer,
                 Err(error) => {
+                    // Any other address may be a load balancer's, where the next dial can reach a server that works.
+                    if !is_named && self.connector.local_member() != Some(candidate.address.as_str()) {
+                        candidate.dial = None;
+                    }
                     if is_named && is_queue_full(&error) {
                         crate::pause(self.dial_wait.min(left(self.deadline).unwrap_or_default()));
                     }

@@ -388,7 +388,7 @@ fn silent_spares_do_not_delay_the_next_question_to_a_voter() {
     assert_eq!(*connector.1.lock().unwrap(), 1);
 }
 
-/// A dial to the server `slow` needs this many further waits. Counts those dials.
+/// The first dial to the server `slow` needs this many further waits. Counts the dials to it.
 struct SlowDial(Script, u32, Mutex<u32>);
 
 impl Connector for SlowDial {
@@ -405,7 +405,10 @@ impl Connector for SlowDial {
         }
         let is_slow = address == "slow";
         *self.2.lock().unwrap() += u32::from(is_slow);
-        Ok(after(if is_slow { self.1 } else { 0 }, self.0.connect(address, timeout)?))
+        Ok(after(
+            if is_slow && *self.2.lock().unwrap() == 1 { self.1 } else { 0 },
+            self.0.connect(address, timeout)?,
+        ))
     }
 }
 
@@ -423,4 +426,12 @@ fn a_slow_dial_goes_on_while_other_servers_are_asked() {
         assert_eq!(cluster.leader(Duration::from_secs(20)).unwrap().address(), expected);
         assert_eq!(*connector.2.lock().unwrap(), 1);
     }
+}
+
+#[test]
+fn a_load_balancer_is_dialled_again_if_it_has_chosen_a_frozen_server() {
+    let script = Script { answers: [("slow", server(1, "slow"))].into(), closes: true };
+    let connector = Arc::new(SlowDial(script, 3, Mutex::new(0)));
+    Cluster::new(connector.clone(), &["slow".to_owned()]).leader(Duration::from_secs(20)).unwrap();
+    assert_eq!(*connector.2.lock().unwrap(), 2);
 }

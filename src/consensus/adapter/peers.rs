@@ -310,6 +310,16 @@ impl Consensus {
         })
     }
 
+    /// Those of [`Self::in_contact`] that have sent more than receipts. Only they should get a vote or the leadership.
+    pub fn replicating(&self) -> impl Iterator<Item = NodeId> {
+        let leadership = self.leader.current();
+        let within = self.replica.config().election_timeout;
+        self.in_contact().filter(move |&id| {
+            id == self.replica.id()
+                || leadership.is_some_and(|it| it.has_replicated(id, within, self.clock.now()))
+        })
+    }
+
     /// The last entry that a member has confirmed to this node as its leader.
     pub fn stored_by(&self, id: NodeId) -> Index {
         self.replica.stored_by(id)

@@ -101,7 +101,7 @@ impl Leadership {
         // If nothing was sent in this term, the response cannot belong to it.
         let peer = self.peer(from);
         let Some(sent_to) = peer.sent_to else { return };
-        peer.heard = Some(now);
+        peer.note_answer(now);
         let mut message = raft_message(MessageType::MsgAppendResponse, from, replica.id(), result.term);
         let matched = progress.matched;
         let last = replica.last_index();

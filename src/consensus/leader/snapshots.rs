@@ -91,7 +91,8 @@ impl Delivery {
 
 impl Leadership {
     /// Returns a probe to send with a first snapshot that ends where the last heartbeats did. Their rejections name the
-    /// same index as that of the snapshot would, but they arrive before the answer to the probe.
+    /// same index as that of the snapshot would, but they arrive before the answer to the probe. If they wait for
+    /// the peer's disk they come later, which costs a second attempt.
     pub(super) fn snapshot_fence(&mut self, replica: &RaftReplica, to: NodeId) -> Option<AppendEntries> {
         let index = replica.log()?.snapshot_meta()?.index;
         let peer = self.peers.get_mut(&to)?;
@@ -235,7 +236,7 @@ impl Leadership {
         let last = answer.last_index;
         if progress.state == ProgressState::Snapshot {
             // The peer may be sent nothing but read-index probes, whose answers do not count elsewhere.
-            peer.heard = Some(now);
+            peer.note_answer(now);
         }
         if answer.rejected == 0 && last.0 == progress.matched && last > Index(0) {
             // The peer has accepted a heartbeat. That proves nothing, since it also does so during an installation.

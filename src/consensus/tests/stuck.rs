@@ -194,6 +194,19 @@ fn a_stall_of_a_majoritys_disks_deposes_nobody_even_if_it_ends_last_on_the_leade
 }
 
 #[test]
+fn a_follower_whose_disk_hangs_stays_in_contact_but_is_chosen_for_nothing() {
+    let (mut cluster, leader) = led(3);
+    let hung = leader % 3 + 1;
+    let sound = NodeId(hung % 3 + 1);
+    cluster.node(leader).propose(7);
+    wait_frozen(&mut cluster, hung, ELECTION + HEARTBEAT);
+    let consensus = &cluster.node(leader).consensus;
+    assert_eq!(consensus.in_contact().count(), 3);
+    assert_eq!(Vec::from_iter(consensus.replicating().filter(|id| id.0 != leader)), [sound]);
+    assert_eq!(consensus.next_successor(&[sound]), Some(sound));
+}
+
+#[test]
 fn an_idle_leader_with_a_hung_operation_stays_until_the_other_disks_work() {
     let (mut cluster, old) = led(3);
     let last = cluster.node(old).consensus.last_index();

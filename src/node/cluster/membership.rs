@@ -298,7 +298,7 @@ impl Departure {
 
     /// The staying voter with the longest log, or else 0 for any voter. Consensus alone could choose one that has just stopped.
     pub fn next_leader(&self, consensus: &Consensus) -> NodeId {
-        let staying = consensus.in_contact().filter(|id| self.staying.contains(id));
+        let staying = consensus.replicating().filter(|id| self.staying.contains(id));
         staying.min_by_key(|id| Reverse(consensus.stored_by(*id))).unwrap_or(NodeId(0))
     }
 }

@@ -53,7 +53,7 @@ impl Succession {
         }
         // A transfer to a silent voter would only hold up writes.
         let next =
-            consensus.next_successor(&self.tried).filter(|id| consensus.in_contact().any(|it| it == *id));
+            consensus.next_successor(&self.tried).filter(|id| consensus.replicating().any(|it| it == *id));
         if let Some(target) = next.and_then(|id| consensus.transfer(id).ok()) {
             self.tried.push(target);
             let why = "a database is damaged";

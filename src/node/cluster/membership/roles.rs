@@ -70,7 +70,7 @@ impl Membership {
         now: Time,
     ) {
         let members = consensus.configuration();
-        let heard = Vec::from_iter(consensus.in_contact());
+        let heard = Vec::from_iter(consensus.replicating());
         self.manager
             .set_unheard(members.servers.iter().map(|it| it.id).filter(|id| !heard.contains(id)).collect());
         self.manager.set_lagging(heard.into_iter().filter(|id| consensus.lags(*id)).collect());
