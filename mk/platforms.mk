@@ -22,6 +22,9 @@ as_system = SYSTEM=$(word 1,$(subst -, ,$(1))) ARCH=$(word 2,$(subst -, ,$(1)))
 CHECK_PLATFORMS = CI=true PROFILE=dev CARGO_INCREMENTAL=0 MAKE='$(MAKE)' DQLITE_TEST_SEED=$(SEED) tools/check $@
 SYSTEM_TOOLS := llvm aarch64-apple-darwin x86_64-apple-darwin x86_64-unknown-freebsd
 
+# Like CI, the long targets run the Rust tests in full.
+platforms platforms-short shipped-check rotating-check soak-portable soak-sqlite soak-arm64: export DQLITE_TEST_AMOUNT ?= 100
+
 platforms:
 	@tools/deps check $(SYSTEM_TOOLS) $(ARCHITECTURES) arm64 musl x86_64-unknown-linux-musl aarch64-unknown-linux-musl
 	@$(CHECK_PLATFORMS) shared then '$(SYSTEMS:%=platform-%) platform-portable platform-musl' '$(ARCHITECTURES:%=platform-%)'
