@@ -1,7 +1,5 @@
 //! Long random runs on a disk that fails, fills up and loses power, against a model that is a vector.
 
-use dqlite_seeds::Seeds;
-
 use super::script::load;
 use super::*;
 use crate::base::Prng;
@@ -312,7 +310,7 @@ fn said(loaded: &Loaded) -> String {
 
 #[test]
 fn whatever_happens_in_whatever_order_a_start_finds_what_was_acknowledged() {
-    Seeds::new(300).run(|seed| {
+    for seed in 0..300 {
         let world = std::cell::RefCell::new(World::new(seed));
         let run = std::panic::AssertUnwindSafe(|| {
             let mut world = world.borrow_mut();
@@ -325,5 +323,5 @@ fn whatever_happens_in_whatever_order_a_start_finds_what_was_acknowledged() {
         if std::panic::catch_unwind(run).is_err() {
             panic!("seed {seed}: {}", world.borrow().account());
         }
-    });
+    }
 }
