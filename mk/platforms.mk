@@ -69,8 +69,9 @@ older-go-test: $(ROTATING_GO)
 older-go-turn:
 	@$(SUBMAKE) $(call by_seed,$(ROTATING_GO))
 
+# Side by side, since link-time optimisation uses one processor. Their profiles have a lock each.
 shipped-build:
-	@$(SHIPPED) all programs
+	@$(SHIPPED) shared static & $(SHIPPED) programs vfs; status=$$?; wait $$! && exit $$status
 
 shipped-library-test:
 	@$(SHIPPED) --keep-going ffi-test history-test oracle-test small-cache-test
