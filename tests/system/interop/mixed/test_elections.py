@@ -34,8 +34,15 @@ def test_row_02_every_node_leads(tapped, often):
             led.add(leader)
             if led == set(cluster.members) and turn >= often(0, 30):
                 break
+            # Among equal logs the lowest ID campaigns first, so the last node needs a longer log than its rival to win.
+            is_helped = turn >= 2 and len(led) == len(cluster.members) - 1
+            if is_helped:
+                cluster.cut(leader, sorted(led - {leader}))
+                load.more(10)
             cluster.stop(leader) if turn % 2 == 0 else cluster.kill(leader)
             _, took = new_leader(cluster, leader)
+            if is_helped:
+                cluster.heal()
             slowest = max(slowest, took)
             load.more(10)
             cluster.start(leader)
