@@ -80,6 +80,7 @@ mod promise;
 mod read_index;
 mod read_leases;
 mod ready;
+mod recovered_voters;
 mod recovery;
 mod replica;
 mod role;

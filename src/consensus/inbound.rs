@@ -10,7 +10,7 @@ use raft::eraftpb::MessageType;
 
 pub use self::install::Offer;
 use self::install::PendingInstall;
-use super::divergence::Divergence;
+use super::divergence::{Decision, Divergence};
 use super::history::find_conflict;
 use super::lineage::LineageGuard;
 use super::log_view::handle;
@@ -18,6 +18,7 @@ use super::membership::is_only_voter;
 use super::outbound::OutboundMessage;
 use super::partial_appends::{announced_by, withholds_commit};
 use super::read_leases::Holder;
+use super::recovered_voters::RecoveredVoters;
 use super::replica::{RaftReplica, raft_message};
 use super::seeded_bugs::SeededBug;
 use super::staleness::Staleness;
@@ -48,6 +49,7 @@ pub(super) struct Follower {
     announced: Index,
     divergence: Divergence,
     lineage: LineageGuard,
+    recovered_voters: RecoveredVoters,
     holder: Holder,
 }
 
@@ -78,6 +80,16 @@ impl Follower {
 
     pub(super) fn divergence_mut(&mut self) -> &mut Divergence {
         &mut self.divergence
+    }
+
+    /// Compares the voters of a recovery with those in the leader's log.
+    pub(super) fn compare_voters(
+        &mut self,
+        replica: &RaftReplica,
+        from: NodeId,
+        append: &AppendEntries,
+    ) -> Decision {
+        self.recovered_voters.handle_append(replica, self.lineage.history(), from, append)
     }
 
     /// Returns whether an append is valid and comes from the leader. Any other is refused or ignored here.

@@ -16,7 +16,7 @@ use crate::codec::peer::RequestVote;
 const TERM_STEP: u64 = 1_000_000;
 
 /// The term of every recovery's entry.
-const RECOVERY_TERM: Term = Term(1);
+pub(super) const RECOVERY_TERM: Term = Term(1);
 
 /// The starting term of a recovered log whose highest term is `highest`. It is rounded so that members with different
 /// logs agree on it, and one that starts late does not depose the leader.

@@ -90,7 +90,17 @@ impl Consensus {
 
     /// Returns whether an append may continue this node's history, and acts on one that does not.
     fn continues_history(&mut self, from: NodeId, append: &AppendEntries, now: Time) -> bool {
-        match self.follower.divergence_mut().handle_append(&self.replica, from, append, now) {
+        let on_history = self.follower.divergence_mut().handle_append(&self.replica, from, append, now);
+        if !self.act_on(on_history, from, append) {
+            return false;
+        }
+        let on_voters = self.follower.compare_voters(&self.replica, from, append);
+        self.act_on(on_voters, from, append)
+    }
+
+    /// Returns whether to go on with the append.
+    fn act_on(&mut self, decision: Decision, from: NodeId, append: &AppendEntries) -> bool {
+        match decision {
             Decision::Accept => return true,
             Decision::Ignore => {}
             Decision::AskAfter(last_index) => {

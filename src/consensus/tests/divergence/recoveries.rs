@@ -225,3 +225,21 @@ fn a_recovered_log_shows_its_last_write_to_a_voter_that_lacks_it() {
         assert_eq!(shown, Some(last));
     }
 }
+
+#[test]
+fn a_follower_takes_the_voters_of_its_leaders_recovery() {
+    let mut theirs = log(ALL, &[(2, 7), (2, 8), (2, 9), (1, 0), (STEPPED, 0), (STEPPED, 5)]);
+    theirs.entries[4] = change(5, 1, &voters(ALL));
+    for own in [ALL, &[1, 2, 4]] {
+        let mut node = recovered_node(&voters(own));
+        // The leader continues after this log's end, and then where the node asks it to.
+        for (prev, last) in [(5, 5), (4, 7)] {
+            let mut append = from_log(&theirs, prev);
+            append.summary.as_mut().unwrap().history = Some(history(7, 0, (2, 4)));
+            node.hear(2, &append);
+            assert_eq!(node.consensus.last_index(), Index(last), "{own:?}");
+        }
+        assert_eq!(node.consensus.configuration(), &voters(ALL));
+        assert_eq!(node.copies_requested(), 0);
+    }
+}
