@@ -207,6 +207,10 @@ impl Disk for RealDisk {
         Ok(done)
     }
 
+    fn drop_cached(&mut self, file: &File) {
+        platform::drop_cached(file);
+    }
+
     fn write_at(&mut self, file: &mut File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write(file, offset, bytes)
     }

@@ -36,6 +36,9 @@ pub trait Disk {
     /// Reads at most `buf.len()` bytes at `offset`; fewer only at the end of the file.
     fn read_at(&mut self, file: &Self::File, offset: u64, buf: &mut [u8]) -> io::Result<usize>;
 
+    /// Drops what the system has cached of the file and regards as written, so that reads show the medium.
+    fn drop_cached(&mut self, _file: &Self::File) {}
+
     /// Writes all of `bytes` at `offset`.
     ///
     /// # Errors
@@ -110,6 +113,10 @@ impl<D: Disk + ?Sized> Disk for &mut D {
 
     fn read_at(&mut self, file: &Self::File, offset: u64, buf: &mut [u8]) -> io::Result<usize> {
         (**self).read_at(file, offset, buf)
+    }
+
+    fn drop_cached(&mut self, file: &Self::File) {
+        (**self).drop_cached(file);
     }
 
     fn write_at(&mut self, file: &mut Self::File, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -281,6 +281,10 @@ impl Disk for SimulatedDisk {
         Ok(len)
     }
 
+    fn drop_cached(&mut self, file: &FaultFile) {
+        self.state().model.drop_cached(file.inode);
+    }
+
     fn write_at(&mut self, file: &mut FaultFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state();
         let inode = state.inode(file)?;

@@ -208,6 +208,14 @@ impl Model {
         self.settle(inode, Survival::Torn);
     }
 
+    /// Reads no longer return what a failed sync has lost.
+    pub fn drop_cached(&mut self, inode: usize) {
+        if let Some(file) = self.inodes.get_mut(inode) {
+            file.seen.clone_from(&file.durable);
+            file.pending.iter().for_each(|change| apply(&mut file.seen, change));
+        }
+    }
+
     pub fn sync_dir(&mut self, prefix: &str) {
         for change in self.pending_names.extract_if(.., |change| change.is_in(prefix)) {
             apply_names(&mut self.durable_names, &change);

@@ -79,7 +79,7 @@ pub(super) fn sync_metadata<D: Disk>(disk: &mut D, files: &[(String, u64)]) -> R
         if matches!(FileName::parse(name), FileName::Metadata(_)) && !is_short_metadata(name, *size) {
             let failed = |error| LoadError::disk("write", name, &error);
             let mut file = disk.open(name).map_err(failed)?;
-            rewrite(disk, &mut file, *size).map_err(failed)?;
+            rewrite(disk, name, &mut file, *size).map_err(failed)?;
             // Sync before this node acts on the vote in it. Otherwise a crash forgets that.
             disk.sync(&mut file).map_err(failed)?;
         }
@@ -111,7 +111,7 @@ pub(super) fn sync_dir<D: Disk>(disk: &mut D) -> Result<(), LoadError> {
 fn cut<D: Disk>(disk: &mut D, name: &str, len: u64) -> Result<(), LoadError> {
     let failed = |error| LoadError::disk("truncate", name, &error);
     let mut file = disk.open(name).map_err(failed)?;
-    rewrite(disk, &mut file, len).map_err(|error| LoadError::disk("write", name, &error))?;
+    rewrite(disk, name, &mut file, len).map_err(|error| LoadError::disk("write", name, &error))?;
     disk.set_len(&mut file, len).map_err(failed)?;
     // Sync before the file is renamed to a closed segment, which must have its exact size. Bytes that an earlier
     // process wrote and did not sync become durable here too, before anything depends on them.
@@ -122,7 +122,7 @@ fn cut<D: Disk>(disk: &mut D, name: &str, len: u64) -> Result<(), LoadError> {
 ///
 /// After a failed sync, the operating system still returns the bytes that it failed to write, and treats them as clean.
 /// If an earlier process stopped at such a failure, a sync alone would succeed without writing anything.
-fn rewrite<D: Disk>(disk: &mut D, file: &mut D::File, len: u64) -> io::Result<()> {
+fn rewrite<D: Disk>(disk: &mut D, name: &str, file: &mut D::File, len: u64) -> io::Result<()> {
     let mut chunk = vec![0; REWRITE_BYTES];
     let mut at = 0;
     while at < len {
@@ -132,13 +132,25 @@ fn rewrite<D: Disk>(disk: &mut D, file: &mut D::File, len: u64) -> io::Result<()
             return Err(io::ErrorKind::UnexpectedEof.into());
         };
         match disk.write_at(file, at, bytes) {
-            // Only a copy-on-write file system needs space for this, and Btrfs does not show bytes that it lost.
-            Err(error) if is_full(&error) => return Ok(()),
+            // Only a copy-on-write file system needs space for this.
+            Err(error) if is_full(&error) => return check_stored(disk, name, file, &error),
             written => written?,
         }
         at += bytes.len() as u64;
     }
     Ok(())
+}
+
+/// Fails if the medium lacks bytes that the loader has read. The next start then finds the file as after a power cut.
+fn check_stored<D: Disk>(disk: &mut D, name: &str, file: &D::File, full: &io::Error) -> io::Result<()> {
+    let cached = disk.read_all(name)?;
+    disk.drop_cached(file);
+    if disk.read_all(name)? == cached {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "{full}, and an earlier write has not reached the disk: start the node again"
+    )))
 }
 
 fn rename<D: Disk>(disk: &mut D, from: &str, to: &str) -> Result<(), LoadError> {

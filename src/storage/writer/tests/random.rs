@@ -1,5 +1,7 @@
 //! Long random runs on a disk that fails, fills up and loses power, against a model that is a vector.
 
+use dqlite_seeds::Seeds;
+
 use super::script::load;
 use super::*;
 use crate::base::Prng;
@@ -308,20 +310,25 @@ fn said(loaded: &Loaded) -> String {
     format!("{snapshot:?} {entries:?}, {:?}", loaded.notes)
 }
 
+fn run(seed: u64) {
+    let mut world = World::new(seed);
+    let steps = std::panic::AssertUnwindSafe(|| {
+        for _ in 0..60 {
+            if !world.step() || world.below(8) == 0 {
+                world.restart();
+            }
+        }
+    });
+    assert!(std::panic::catch_unwind(steps).is_ok(), "seed {seed}: {}", world.account());
+}
+
 #[test]
 fn whatever_happens_in_whatever_order_a_start_finds_what_was_acknowledged() {
-    for seed in 0..300 {
-        let world = std::cell::RefCell::new(World::new(seed));
-        let run = std::panic::AssertUnwindSafe(|| {
-            let mut world = world.borrow_mut();
-            for _ in 0..60 {
-                if !world.step() || world.below(8) == 0 {
-                    world.restart();
-                }
-            }
-        });
-        if std::panic::catch_unwind(run).is_err() {
-            panic!("seed {seed}: {}", world.borrow().account());
-        }
-    }
+    Seeds::new(300).run(run);
+}
+
+#[test]
+fn a_start_on_a_full_disk_does_not_build_on_bytes_that_a_failed_sync_has_lost() {
+    run(12_600_106);
+    run(807_898_147_498);
 }
