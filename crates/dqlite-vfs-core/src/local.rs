@@ -2,6 +2,7 @@
 
 mod attached_commits;
 pub mod node;
+mod pace;
 pub mod pages;
 pub mod reads;
 pub mod replica;

@@ -5,13 +5,14 @@
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use super::pace::Pace;
 use super::replica::{Replica, ReplicaReader};
 use super::shared;
 use crate::base::platform::Uptime;
-use crate::base::process;
+use crate::base::{lock, process};
 use crate::pages::version::{ReplicaVersion, Version};
 use crate::stubs::target::Target;
 
@@ -50,6 +51,7 @@ pub struct LocalNode {
     /// The highest index that the node failed to apply in time. Readers do not wait for the node until it has
     /// caught up with it.
     overdue: AtomicU64,
+    pace: Mutex<Pace>,
 }
 
 impl LocalNode {
@@ -67,6 +69,7 @@ impl LocalNode {
             resolved: AtomicU64::new(0),
             awaited: AtomicU64::new(0),
             overdue: AtomicU64::new(0),
+            pace: Mutex::default(),
         }))
     }
 
@@ -148,8 +151,9 @@ impl LocalNode {
         reader: &mut dyn ReplicaReader,
     ) -> Option<(ReplicaVersion, Version)> {
         let unindexed = self.unindexed.load(SeqCst);
+        let asked = Uptime::now();
         let leader_version = self.ask_position(leader)?;
-        let pinned = self.pin_matching(&leader_version, reader)?;
+        let pinned = self.pin_matching(&leader_version, reader, asked)?;
         self.resolve_unindexed(unindexed, leader_version.position().0);
         Some((pinned, leader_version))
     }
@@ -158,14 +162,27 @@ impl LocalNode {
         &self,
         leader_version: &Version,
         reader: &mut dyn ReplicaReader,
+        asked: Uptime,
     ) -> Option<ReplicaVersion> {
         if !leader_version.is_committed() {
             return None;
         }
         let identity = leader_version.position().1?;
-        let pinned = reader.pin_matching(leader_version.entries(), identity.digest, APPLY_WAIT);
+        let needed = *leader_version.entries().start();
+        let mut pin = || reader.pin_matching(leader_version.entries(), identity.digest, APPLY_WAIT);
+        if self.replica.applied() >= needed {
+            return pin();
+        }
+
+        let round_trip = asked.elapsed();
+        let begun = self.since.elapsed();
+        let mut pinned = None;
+        if lock(&self.pace).is_worth_waiting(begun) {
+            pinned = pin();
+            lock(&self.pace).note_wait(begun..self.since.elapsed(), round_trip);
+        }
         if pinned.is_none() {
-            self.check_applied(*leader_version.entries().start());
+            self.check_applied(needed);
         }
         pinned
     }
