@@ -5,7 +5,8 @@
 //! election. An unresponsive server gets a short timeout at first, and is asked less often than those that answer. If
 //! the servers reject the client, for example for its certificate, the search fails without waiting.
 //!
-//! A slow dial goes on while other servers are asked, as long as one of them names that server as the leader.
+//! A slow dial goes on while other servers are asked, as long as one of them names that server as the leader. If that
+//! is the local member, nobody else is dialled meanwhile: it learns of the next leader as soon as they do.
 //!
 //! The leader is recognised by its ID, so it is usable at any address that reaches it. While no member answers at its
 //! own address, the other addresses are redialled in each round, because a load balancer may pick the leader next time.
@@ -41,7 +42,7 @@ const PAUSE_DIVISOR: u32 = 64;
 /// A server's initial timeout: a few intercontinental round trips. It doubles each time that the server exceeds it.
 const INITIAL_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// While a dial is pending or queued, the search waits this many times as long as the last answer took. So its questions
+/// While a dial is pending or queued, the search waits this many times as long as recent delays. So its questions
 /// leave most of a slow processor to the dial, and a quick machine still learns of another leader at once.
 const DIAL_WAIT_FACTOR: u32 = 4;
 const DIAL_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -214,6 +215,8 @@ impl Search {
             let unasked =
                 || Error::Io { address: address.to_owned(), error: io::Error::other("a spare, not asked") };
             let last_answer = if is_spare { Err(unasked()) } else { Ok(None) };
+            // Every other dial goes through the local member, so giving up on it early gains nothing.
+            let is_local = self.connector.local_member() == Some(address);
             let address = address.to_owned();
             let added = Instant::now();
             let candidate = Candidate {
@@ -223,7 +226,7 @@ impl Search {
                 dial: None,
                 is_alias: false,
                 is_spare,
-                timeout: self.initial_timeout,
+                timeout: if is_local { SHORT_TIMEOUT } else { self.initial_timeout },
                 retry_at: None,
                 last_answer,
             };
@@ -243,10 +246,29 @@ impl Search {
 
     /// Whether to ask this server now. One that timed out waits for its backoff, unless all servers have failed.
     fn is_due(&self, at: usize) -> bool {
-        let retry_at =
-            self.candidates.get(at).filter(|it| it.dial.is_none()).and_then(|candidate| candidate.retry_at);
-        retry_at.is_none_or(|retry_at| retry_at <= Instant::now())
+        let Some(candidate) = self.candidates.get(at) else { return false };
+        if let Some((local, leader)) = self.dial_for_local_member() {
+            return at == local || at == leader;
+        }
+        candidate.dial.is_some()
+            || candidate.retry_at.is_none_or(|retry_at| retry_at <= Instant::now())
             || self.candidates.iter().all(|candidate| candidate.last_answer.is_err())
+    }
+
+    /// The local member and the leader that it names, while the dial to that leader is pending or queued.
+    fn dial_for_local_member(&self) -> Option<(usize, usize)> {
+        let local = self.find(self.connector.local_member()?)?;
+        let at = self.find(self.candidates.get(local)?.last_answer.as_ref().ok()?.as_ref()?)?;
+        let leader = self.candidates.get(at)?;
+        (leader.dial.is_some() || leader.last_answer.as_ref().is_err_and(is_queue_full))
+            .then_some((local, at))
+    }
+
+    /// An answer has taken this long, or a wait has ended this late. The effect fades, since a process under a quota
+    /// is quick between its pauses.
+    fn note_delay(&mut self, delay: Duration) {
+        self.dial_wait =
+            (delay * DIAL_WAIT_FACTOR).max(self.dial_wait * 3 / 4).clamp(PAUSES.0, DIAL_WAIT_MAX);
     }
 
     /// Asks each server once, including those discovered during the round. There may be many spares, and they matter
@@ -324,6 +346,7 @@ impl Search {
         let candidate = self.candidates.get_mut(at)?;
         let begun = Instant::now();
         let wait = if candidate.dial.is_some() { self.dial_wait } else { candidate.timeout + queue_time };
+        let dial_wait = self.dial_wait;
         let Answer { mut connection, leader, mut servers } =
             match candidate.ask(&self.connector, self.deadline.min(begun + wait), self.deadline) {
                 Ok(answer) => answer,
@@ -332,10 +355,11 @@ impl Search {
                     if !is_named && self.connector.local_member() != Some(candidate.address.as_str()) {
                         candidate.dial = None;
                     }
+                    let mut planned = wait;
                     if is_named && is_queue_full(&error) {
-                        crate::pause(self.dial_wait.min(left(self.deadline).unwrap_or_default()));
-                    }
-                    if begun.elapsed() >= candidate.timeout {
+                        planned = dial_wait;
+                        crate::pause(dial_wait.min(left(self.deadline).unwrap_or_default()));
+                    } else if begun.elapsed() >= candidate.timeout {
                         candidate.timeout = (candidate.timeout * 2).min(SHORT_TIMEOUT);
                         candidate.retry_at = Some(Instant::now() + candidate.timeout * 2);
                     }
@@ -347,10 +371,11 @@ impl Search {
                     if candidate.last_answer.is_ok() || Instant::now() < self.deadline {
                         candidate.last_answer = Err(error);
                     }
+                    self.note_delay(begun.elapsed().saturating_sub(planned));
                     return None;
                 }
             };
-        self.dial_wait = (begun.elapsed() * DIAL_WAIT_FACTOR).clamp(PAUSES.0, DIAL_WAIT_MAX);
+        let took = begun.elapsed();
         connection.set_deadline(self.deadline.min(Instant::now() + candidate.timeout));
         let leads = leader.as_ref().map_or(Ok(false), |(id, address)| connection.recognise(*id, address));
         match leads {
@@ -365,6 +390,7 @@ impl Search {
         let leader = leader.map(|(_, address)| address);
         candidate.retry_at = None;
         candidate.last_answer = Ok(leader.clone());
+        self.note_delay(took);
         servers.sort_by_key(|server| server.role);
         if let Some(address) = &leader {
             self.add(address, false);

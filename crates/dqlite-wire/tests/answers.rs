@@ -435,3 +435,33 @@ fn a_load_balancer_is_dialled_again_if_it_has_chosen_a_frozen_server() {
     Cluster::new(connector.clone(), &["slow".to_owned()]).leader(Duration::from_secs(20)).unwrap();
     assert_eq!(*connector.2.lock().unwrap(), 2);
 }
+
+/// The server `a` is the local member, and `b` must not be dialled.
+struct ThroughMember(SlowDial);
+
+impl Connector for ThroughMember {
+    fn connect(&self, address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+        self.dial(address, timeout)?.or_timeout()
+    }
+
+    fn dial(&self, address: &str, timeout: Duration) -> io::Result<Dialed<Box<dyn Stream>>> {
+        assert_ne!(address, "b");
+        self.0.dial(address, timeout)
+    }
+
+    fn local_member(&self) -> Option<&str> {
+        Some("a")
+    }
+}
+
+#[test]
+fn no_other_member_is_dialled_beside_a_slow_dial_to_the_local_members_leader() {
+    let welcome = || message(2, &[&number(0)]);
+    let first = || [server(2, "slow"), welcome()].concat();
+    let members = message(3, &[&number(1), &number(3), &number(b'b'.into()), &number(0)]);
+    let later = [server(2, "slow"), members, welcome()].concat();
+    let answers = HashMap::from([("a", [first(), later.repeat(9)].concat()), ("slow", first())]);
+    let connector = Arc::new(ThroughMember(SlowDial(Script { answers, closes: true }, 6, Mutex::new(0))));
+    let cluster = Cluster::new(connector, &["a".to_owned()]);
+    assert_eq!(cluster.leader(Duration::from_secs(20)).unwrap().address(), "slow");
+}
