@@ -5,6 +5,7 @@ mod checks;
 pub mod expiry;
 mod member;
 mod silent;
+pub mod slow_disks;
 pub mod statements;
 mod survey;
 mod unlisted;
@@ -128,7 +129,15 @@ impl Status {
                 let hidden =
                     if options.is_brief { None } else { witness::hidden_leader(&mut survey.members, begun) };
                 let Some(leader) = hidden else {
-                    return Self::of(survey, Some(format!("{:#}", connect::explain_search(error, patience))));
+                    let outage = if slow_disks::delay_election(&survey.members) {
+                        format!(
+                            "no leader found in {} s, although more than half of the voters answer: slow disks delay an election",
+                            patience.as_secs_f64()
+                        )
+                    } else {
+                        format!("{:#}", connect::explain_search(error, patience))
+                    };
+                    return Self::of(survey, Some(outage));
                 };
                 let mut status = Self::of(survey, None);
                 status.problems.insert(0, format!("{leader} leads, but cannot be reached from here"));

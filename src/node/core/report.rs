@@ -124,7 +124,7 @@ impl Core {
     /// The health of this node and, if it leads, of the other members. `listed` is as for
     /// [`Readiness::check`].
     pub fn health(&self, listed: Option<&Listed>, now: Time) -> Health {
-        Health { own: self.own_problems(listed, now), members: self.member_problems(), is_checking: false }
+        Health { own: self.own_problems(listed, now), members: self.member_problems(), ..Health::default() }
     }
 
     fn own_problems(&self, listed: Option<&Listed>, now: Time) -> Vec<Problem> {

@@ -31,6 +31,7 @@ struct Probe {
     running_since: Option<Time>,
     current_until: Time,
     found: Vec<Problem>,
+    took: Option<Duration>,
 }
 
 impl Probes {
@@ -67,6 +68,7 @@ impl Probes {
         if now < links.current_until {
             health.own.extend_from_slice(&links.found);
         }
+        health.disk_test_ms = disk.took.and_then(|it| u64::try_from(it.as_millis()).ok());
         health.is_checking = disk.running_since.or(links.running_since).is_some();
     }
 }
@@ -78,8 +80,10 @@ fn start(shared: &Arc<Mutex<Probe>>, run: impl FnOnce() -> Vec<Problem> + Send +
         return;
     }
     let body = move || {
+        let begun = now();
         let found = run();
-        *lock(&result) = Probe { running_since: None, current_until: now().after(CURRENT_FOR), found };
+        let took = Some(now().since(begun));
+        *lock(&result) = Probe { running_since: None, current_until: now().after(CURRENT_FOR), found, took };
     };
     match threads::start("dqlite-health", body) {
         Ok(_) => probe.running_since = Some(now()),
@@ -121,7 +125,9 @@ mod tests {
         assert_eq!(Arc::strong_count(&gate), 2);
         assert_eq!(after(&probes, 2 * DISK_TIME_MAX).own, [ProblemKind::DiskStalled.into()]);
         gate.wait();
-        assert_eq!(finished(&probes), Health::default());
+        let mut health = finished(&probes);
+        assert!(health.disk_test_ms.take().is_some());
+        assert_eq!(health, Health::default());
     }
 
     #[test]

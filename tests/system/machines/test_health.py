@@ -51,7 +51,7 @@ def test_a_hung_disk_shows_everywhere_and_only_its_node_is_not_ready(machines):
     until("a node that is not ready", lambda: get(endpoint(hung), "/readyz") == (503, f"node {hung.id}: it has a disk that hangs\n"))
     until("the node's metric", lambda: "disk_stalled" in problems(endpoint(hung)))
     machines.execute(WRITE)
-    until("the leader's metric", lambda: problems(endpoint(machines.leader()), "dqlite_peer_problem") in (["silent"], ["lags"]))
+    until("the leader's metric", lambda: problems(endpoint(machines.leader()), "dqlite_peer_problem") == ["lags"])
     checks = [(machines.leader(), "/readyz"), (sound, "/readyz"), (hung, "/livez")]
     until("checks that pass", lambda: all(get(endpoint(node), path)[0] == 200 for node, path in checks))
     machines.resume_disk(hung)

@@ -165,6 +165,8 @@ pub struct Health {
     pub members: Vec<(u64, Problem)>,
     /// A [check](crate::protocol::report::check) is running, and may add a problem.
     pub is_checking: bool,
+    /// How long the last finished test of the disk took.
+    pub disk_test_ms: Option<u64>,
 }
 
 impl Health {
@@ -216,7 +218,7 @@ mod tests {
             (&[Damaged, DiskFull], true, None),
         ] {
             let own = own.iter().map(|kind| Problem::from(*kind)).collect();
-            let health = Health { own, members: vec![(2, Diverged.into())], is_checking: true };
+            let health = Health { own, members: vec![(2, Diverged.into())], ..Health::default() };
             assert_eq!(health.unready(leads).map(Problem::kind), expected);
         }
     }

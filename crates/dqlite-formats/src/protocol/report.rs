@@ -60,6 +60,7 @@ pub mod item {
     pub const VERIFY_TIME: Item<u64> = Item::new("verify_time");
     pub const INSTANCE: Item<u64> = Item::new("instance");
     pub const ELECTION_TIMEOUT_MS: Item<u64> = Item::new("election_timeout_ms");
+    pub const DISK_TEST_MS: Item<u64> = Item::new("disk_test_ms");
     pub const CLUSTER_RECORD: Item<ClusterIdentity> = Item::new(crate::cluster::REPORT_ITEM);
     pub(super) const PROBLEMS: Item<Vec<Problem>> = Item::new("problems");
     pub(super) const MEMBER_PROBLEMS: Item<Vec<(u64, Problem)>> = Item::new("member_problems");
@@ -198,13 +199,21 @@ impl Report {
         self.add(item::PROBLEMS, health.own);
         self.add(item::MEMBER_PROBLEMS, health.members);
         self.add(item::CHECKING, health.is_checking);
+        if let Some(ms) = health.disk_test_ms {
+            self.add(item::DISK_TEST_MS, ms);
+        }
     }
 
     /// The node's verdict. Releases before 6 have none, so theirs is derived from the other items.
     pub fn health(&self) -> Health {
         let Some(own) = self.get(item::PROBLEMS) else { return self.derived_health() };
         let members = self.get(item::MEMBER_PROBLEMS).unwrap_or_default();
-        Health { own, members, is_checking: self.get(item::CHECKING) == Some(true) }
+        Health {
+            own,
+            members,
+            is_checking: self.get(item::CHECKING) == Some(true),
+            disk_test_ms: self.get(item::DISK_TEST_MS),
+        }
     }
 
     /// The archives that the node expects.
@@ -223,7 +232,7 @@ impl Report {
         Health {
             own: own.into_iter().flatten().collect(),
             members: catching_up.map(|id| (id, ProblemKind::CatchingUp.into())).collect(),
-            is_checking: false,
+            ..Health::default()
         }
     }
 
@@ -239,7 +248,12 @@ mod tests {
     #[test]
     fn every_problem_survives_a_report_and_no_detail_forges_another() {
         let own: Vec<_> = ProblemKind::ALL.iter().map(|kind| kind.with("a\0\nfailed b")).collect();
-        let health = Health { members: (7..).zip(own.clone()).collect(), own, is_checking: true };
+        let health = Health {
+            members: (7..).zip(own.clone()).collect(),
+            own,
+            is_checking: true,
+            disk_test_ms: Some(7),
+        };
         let mut report = Report::default();
         report.add_health(health.clone());
         assert_eq!(report.health(), health);

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use dqlite_formats::protocol::report::item;
-use dqlite_server::health::{Member, State, Status, expiry, statements};
+use dqlite_server::health::{Member, State, Status, expiry, slow_disks, statements};
 use serde_json::json;
 
 use crate::archive::ArchiveState;
@@ -55,6 +55,7 @@ fn print_table(status: &Status) -> io::Result<()> {
     print("")?;
     status.archives.iter().flat_map(|it| it.lines(status.archives.len() > 1)).try_for_each(print)?;
     statements::slow(&status.members).into_iter().try_for_each(print)?;
+    slow_disks::lines(&status.members).into_iter().try_for_each(print)?;
     let problems: Vec<String> = status.problems.iter().map(visible).collect();
     match status.state {
         State::Healthy => print("healthy"),
@@ -74,6 +75,6 @@ fn print_json(status: &Status) -> io::Result<()> {
     };
     let members: Vec<_> = status.members.iter().map(Member::json).collect();
     let archives: Vec<_> = status.archives.iter().map(ArchiveState::json).collect();
-    let object = json!({ "archive": archives.first(), "archives": archives, "asked": status.was_asked, "state": state, "cluster": status.cluster, "leader": status.leader, "problems": status.problems, "slow_statements": statements::slow(&status.members), "members": members });
+    let object = json!({ "archive": archives.first(), "archives": archives, "asked": status.was_asked, "state": state, "cluster": status.cluster, "leader": status.leader, "problems": status.problems, "slow_statements": statements::slow(&status.members), "slow_disks": slow_disks::lines(&status.members), "members": members });
     print_lines(format_args!("{object:#}"))
 }
