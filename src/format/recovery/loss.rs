@@ -28,6 +28,9 @@ pub struct Loss {
     pub why: String,
     /// Whether files are missing or belong to another log, rather than damaged.
     pub misplaced: bool,
+    /// The only evidence is an open segment whose entries the log already has. Nothing is lost if a copy in two passes
+    /// has left it behind. But it may also have overwritten the real end of the log.
+    pub is_outdated_segment: bool,
     /// The last entry whose head was read, and the highest term up to it.
     read_to: (Index, Term),
     configuration: Option<Configuration>,
@@ -151,6 +154,7 @@ impl Planner<'_> {
             last: first,
             why,
             misplaced,
+            is_outdated_segment: false,
             read_to: (first.prev(), Term(0)),
             configuration: None,
             may_hide_change: false,
@@ -243,6 +247,7 @@ impl Planner<'_> {
             // The snapshot has the missing entries.
             self.restart_at(first);
         } else if first != next {
+            let is_intact = self.cut_off.is_none();
             let why = match self.cut_off.take() {
                 Some(defect) if first > next => {
                     self.lose(defect.text, false);
@@ -250,11 +255,25 @@ impl Planner<'_> {
                 }
                 _ => format!("{} begins with entry {first} where entry {next} is expected", file.name),
             };
+            let is_outdated = is_intact && self.has_entries_of(file, first);
             self.lose(why, true);
+            if let Some(loss) = &mut self.plan.loss {
+                loss.is_outdated_segment = is_outdated;
+            }
             return false;
         }
         self.cut_off = None;
         true
+    }
+
+    /// Whether the log so far, or the snapshot before it, has all entries of a segment that begins at `first`.
+    fn has_entries_of(&self, file: &SegmentFile, first: Index) -> bool {
+        file.entries.iter().zip(0..).all(|(stored, offset)| {
+            let index = after(first, offset);
+            self.plan.entry(index).map_or(index <= self.snapshot_index(), |entry| {
+                (entry.term, entry.payload.fingerprint()) == (stored.term, stored.payload.fingerprint())
+            })
+        })
     }
 }
 

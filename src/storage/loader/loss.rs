@@ -17,6 +17,9 @@ const ADVICE_ALONE: &str = "restore the directory, or accept the loss: dqlite_no
 /// Advice where the lost entries may have added other voters. A recovery would split their cluster.
 const ADVICE_UNSURE: &str = "if there are other voters, replace this node; only if there are none, restore it or call dqlite_node_recover_ext()";
 
+/// Advice for an open segment whose entries the log already has. A recovery would drop the segments after it.
+const ADVICE_OUTDATED: &str = "the log has its entries already; if this directory was copied in two passes, repeat the last with rsync --delete --checksum, or move that file away; else restore the file";
+
 /// The state that a start found, without the lost entries.
 pub(super) struct Remains<'a> {
     /// The last entries of earlier losses.
@@ -57,6 +60,9 @@ pub(super) fn check<D: Disk>(
     let lack = match decide(remains, plan, earlier, options, purpose) {
         Decision::Proceed => None,
         Decision::ProceedWithout(lack) => Some(lack),
+        Decision::RefuseNew(loss, _) if loss.is_outdated_segment => {
+            return Err(LoadError::new(format_args!("{}; {ADVICE_OUTDATED}", loss.why)));
+        }
         Decision::RefuseNew(loss, advice) => return Err(LoadError::new(format_args!("{loss}; {advice}"))),
         Decision::RefuseEarlier(index) => {
             return Err(LoadError::new(format_args!("entries up to {index} are lost; {ADVICE_UNSURE}")));

@@ -84,3 +84,18 @@ fn a_missing_segment_keeps_a_member_from_starting_too() {
         "io: open-4 begins with entry 5 where entry 3 is expected; entries 3 to 6 are lost; restore";
     assert!(text.starts_with(expected), "{text}");
 }
+
+#[test]
+fn an_open_segment_whose_entries_the_log_has_is_refused_without_the_claim_of_a_loss() {
+    for (terms, is_outdated) in [(&[3, 3][..], true), (&[3; 4], true), (&[3; 5], false), (&[2, 2], false)] {
+        let mut disk = SimulatedDisk::new(1);
+        put_metadata(&disk, 3);
+        put_segment(&disk, 1, &[2; 2], &[2]);
+        put_segment(&disk, 3, terms, &[]);
+        disk.rename(&closed_name(Index(3), Index(2 + terms.len() as u64)), "open-1").unwrap();
+        put_segment(&disk, 3, &[3; 4], &[]);
+        let text = start(&mut disk, 2).unwrap_err();
+        assert_eq!(text.contains("rsync --delete"), is_outdated, "{text}");
+        assert_eq!(text.contains("lost") || text.contains("recover"), !is_outdated, "{text}");
+    }
+}
