@@ -42,8 +42,12 @@ pub fn list<D: Folders>(disk: &mut D) -> io::Result<Vec<String>> {
 
 /// What an operator should do about the copy at this path.
 pub fn remedy(path: &Path) -> String {
-    let path = shell_word(&path.to_string_lossy());
-    format!("save them with `dqlite-node export --from {path} --all FOLDER`, then delete {path}")
+    format!("{}, then delete {}", export_advice(path), shell_word(&path.to_string_lossy()))
+}
+
+/// How to save the writes in the copy or the data directory at this path.
+pub fn export_advice(path: &Path) -> String {
+    format!("save them with `dqlite-node export --from {} --all FOLDER`", shell_word(&path.to_string_lossy()))
 }
 
 fn number(name: &str) -> Option<u32> {

@@ -1,5 +1,7 @@
 //! Leader monitor: logs each change of the leader or the members. While there is no leader, it logs the state of
 //! every voter each 30 seconds. Clients get the same short failure either way.
+//!
+//! It also reports a node that stays apart, because the only leader that it hears has another history.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -34,6 +36,15 @@ pub(in crate::node) struct View<'a> {
     pub lacks: Option<Index>,
 }
 
+/// Whether this node ignores a leader with another history, and has none of its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Apart {
+    #[default]
+    No,
+    Since(Time),
+    Reported,
+}
+
 /// What was logged last, and when to log next.
 #[derive(Debug, Default)]
 pub(in crate::node) struct LeaderMonitor {
@@ -46,6 +57,7 @@ pub(in crate::node) struct LeaderMonitor {
     members: MemberLog,
     /// Whether the operator was told that lost entries block an election.
     has_alerted: bool,
+    apart: Apart,
     last_counted: Option<(Term, NodeId)>,
     leaders: u64,
     elections_won: u64,
@@ -54,6 +66,7 @@ pub(in crate::node) struct LeaderMonitor {
 impl LeaderMonitor {
     /// Logs changes of the members, and the current leader or why there is none.
     pub fn log_changes(&mut self, node: NodeStatus<'_>, outbox: &mut Outbox) {
+        self.check_apart(node, outbox);
         if node.replica.unavailable().is_some() {
             // The failure has been logged, and the leader no longer concerns this node.
             self.missing_since = None;
@@ -84,6 +97,34 @@ impl LeaderMonitor {
             }
             None => {}
         }
+    }
+
+    /// Whether this node has stayed apart for longer than an election takes. It may then have the only copy of
+    /// acknowledged writes.
+    pub fn stays_apart(&self) -> bool {
+        self.apart == Apart::Reported
+    }
+
+    /// Tells the operator once, even if logging is off. The ignored leader's heartbeats cause these calls.
+    fn check_apart(&mut self, node: NodeStatus<'_>, outbox: &mut Outbox) {
+        let other = node.consensus.other_leader(node.now);
+        let other = other
+            .filter(|_| node.consensus.active_leader().is_none() && node.replica.unavailable().is_none());
+        let timeout = 2 * node.config.consensus.election_timeout;
+        self.apart = match (other, self.apart) {
+            (None, _) => Apart::No,
+            (Some(_), Apart::No) => Apart::Since(node.now),
+            (Some(evidence), Apart::Since(since)) if node.now.since(since) >= timeout => {
+                let text = format!(
+                    "may have the only copy of acknowledged writes: {evidence}. Before you replace it, stop it and save \
+                     them with `dqlite-node export --from DIRECTORY --all FOLDER`"
+                );
+                log::error!("this node does not follow the leader, and {text}");
+                outbox.push(Effect::Alert(format!("this node does not follow the leader, and {text}")));
+                Apart::Reported
+            }
+            (Some(_), Apart::Since(_) | Apart::Reported) => self.apart,
+        };
     }
 
     fn count_leader(&mut self, term: Term, leader: Option<NodeId>) {

@@ -22,6 +22,11 @@ use crate::roles::{Manager, NodeMetadata, Targets, VoterReport};
 use crate::session::{Reply, SessionEvent};
 
 impl Core {
+    /// Whether this node keeps ignoring the only leader that it hears, and may have writes which that one lacks.
+    pub fn stays_apart(&self) -> bool {
+        self.leader_monitor.stays_apart()
+    }
+
     /// Passes in the cluster state from the data directory; call this before any connection. Without the call
     /// the node never makes an identity.
     ///

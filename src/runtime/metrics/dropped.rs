@@ -54,6 +54,12 @@ impl DroppedLogs {
         health.own.extend(lock(&self.names).iter().map(|name| self.problem(name)));
     }
 
+    /// The problem of a node that has made no copy, since it does not follow the leader.
+    pub(super) fn problem_of_own_log(&self) -> Option<Problem> {
+        let export = dropped::export_advice(self.directory.get()?);
+        Some(ProblemKind::DroppedWrites.with(format_args!("before you replace it, stop it and {export}")))
+    }
+
     fn problem(&self, name: &str) -> Problem {
         let path = self.directory.get().map_or_else(|| name.into(), |directory| directory.join(name));
         ProblemKind::DroppedWrites.with(dropped::remedy(&path))

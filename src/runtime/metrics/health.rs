@@ -61,6 +61,9 @@ impl Meters {
         health.own.extend(lock(&self.not_ready.0).as_ref().map(|reason| ProblemKind::Held.with(reason)));
         self.probes.add_to(&mut health);
         self.dropped.add_to(&mut health);
+        if core.stays_apart() {
+            health.own.extend(self.dropped.problem_of_own_log());
+        }
         health
     }
 }

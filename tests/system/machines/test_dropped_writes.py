@@ -61,11 +61,16 @@ def reports(cluster, node):
 def follow_remedy(cluster, text):
     """Returns the words in the export."""
     command, copy = REMEDY.search(text).groups()
+    words = exported_words(cluster, command)
+    shutil.rmtree(copy)
+    return words
+
+
+def exported_words(cluster, command):
     target = cluster.folder / "saved"
     cluster.program.require(*command.split(), target)
     with closing(sqlite3.connect(target / "app")) as saved:
         words = {word.strip("<>") for (word,) in saved.execute("SELECT a FROM t")}
-    shutil.rmtree(copy)
     shutil.rmtree(target)
     return words
 
@@ -141,6 +146,29 @@ def test_a_member_that_is_rolled_back_to_a_longer_log_from_before_the_recovery_c
     wait_for("alone0", two)
     (problem,) = until("a report of the copy", lambda: reports(cluster, two))
     assert follow_remedy(cluster, problem) == {"old", "majority"}
+
+
+def test_a_member_that_kept_running_and_stays_apart_says_how_to_save_its_writes(cluster, c_host):
+    one, two, three = grow(cluster, c_host, c_host, c_host)
+    cluster.transfer(two)
+    write(cluster, "old")
+    wait_for("old", one)
+    one.kill()
+    write(cluster, "majority")
+    wait_for("majority", three)
+    two.kill()
+    until("the loss of the leader", lambda: three.call("leader")["id"] == 0)
+    recover(cluster, one, {one: VOTER})
+    cluster.start(one)
+    for number in range(10):
+        write(cluster, f"alone{number}", one)
+    cluster.assign(three, "stand-by", [one])
+    # The log is off.
+    three.wait_for("may have the only copy of acknowledged writes")
+    advice = until("the advice", lambda: re.search(r"stop it and save them with `dqlite-node ([^`]+) FOLDER`", str(cluster.status(one)["problems"])))
+    three.stop()
+    assert three.output().count("the only copy") == 1 and "the only copy" not in one.output()
+    assert exported_words(cluster, advice[1]) == {"old", "majority"}
 
 
 def test_without_disk_space_for_the_copy_nothing_is_dropped(cluster, c_host):
