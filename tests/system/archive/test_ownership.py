@@ -90,6 +90,22 @@ def test_the_owner_notices_a_copy_of_its_disk(site, cluster, archive, owner):
     assert status == 3 and "masked" not in output, output
 
 
+def test_a_node_that_was_rolled_back_offers_to_restore_the_newer_data(site, cluster, archive, owner):
+    image = cluster.image(owner)
+    site.write(owner, "newer")
+    archive.wait_for_rows([[1, "newer"]])
+    cluster.roll_back(owner, image)
+    line = site.problem(cluster.start(owner), "dqlite-node confirm")
+    option = re.search(r"move the nodes' directories away .* restore with (--timeline \w+)", line)[1].split()
+    owner.stop()
+    owner.directory.rename(cluster.folder / "older")
+    archive.run("restore", "--new", owner.directory, "--address", owner.address, "--from", site.location, *option)
+    cluster.start(owner, "--archive", site.location, "--archive-interval", "20ms")
+    assert cluster.query("SELECT a FROM t") == [["newer"]]
+    site.write(owner, "later")
+    site.expect(owner, "later")
+
+
 def test_a_restore_skips_a_cluster_that_began_empty_and_made_tables(site, cluster, owner):
     owner.stop()
     empty = site.found()

@@ -97,7 +97,18 @@ impl Conflict {
                 )
             }
             Dispute::ClaimMissing => "mount the archive's volume if that is missing; else, ".to_owned(),
-            Dispute::Diverged | Dispute::ClaimedBy(_) | Dispute::Ambiguous(_) => String::new(),
+            // After a rollback of the directory, the other timeline has the newer data.
+            Dispute::Diverged => {
+                let option = match self.given_up.as_slice() {
+                    [only] => format!("--timeline {:016x}", only.timeline),
+                    _ => "their --timeline".to_owned(),
+                };
+                format!(
+                    "to get those commits back, as after a rollback, stop this cluster, move the nodes' directories away \
+                     to keep its own writes, and restore with {option}; else, "
+                )
+            }
+            Dispute::ClaimedBy(_) | Dispute::Ambiguous(_) => String::new(),
         };
         format!("{alternative}{}", commands.choice(self.timeline, THIS, &self.given_up))
     }
