@@ -29,6 +29,9 @@ use supervisor::{Supervisor, WaitCallback};
 /// The interval for polling a node that is not ready.
 const READY_POLL: Duration = Duration::from_millis(20);
 
+/// How long a ready node waits for the first check of its archive.
+const ARCHIVE_WAIT: Duration = Duration::from_secs(3);
+
 /// A node of a cluster, which runs until this is dropped. Threads share it by reference or in an `Arc`.
 #[must_use = "dropping the node stops it"]
 pub struct Node {
@@ -105,9 +108,17 @@ impl Node {
 
     /// Waits until the node has a leader, has caught up and has its role, as `/readyz` reports it.
     ///
+    /// It then waits up to 3 s for the archive's first check, so that [`health`](Self::health) has its result. A slow or
+    /// failing archive causes no error here.
+    ///
     /// A node that replaces a lost voter gets its role only after the grace period, by default 60 s.
     pub fn wait_until_ready(&self, timeout: Duration) -> Result<(), Error> {
-        let Some(reason) = self.unready_after(timeout)? else { return Ok(()) };
+        let begun = Instant::now();
+        let Some(reason) = self.unready_after(timeout)? else {
+            let ready = Instant::now();
+            while self.pause_for_archive(ready, timeout.saturating_sub(begun.elapsed())) {}
+            return Ok(());
+        };
         Err(Error::new(
             ErrorKind::TimedOut,
             format_args!("the node is not ready after {timeout:?}: {reason}"),
@@ -132,6 +143,19 @@ impl Node {
             }
             dqlite_wire::pause(READY_POLL);
         }
+    }
+
+    /// One step of the wait for the archive's first check, for a node that has been `ready` since then. `left` is the rest of
+    /// the caller's timeout. Returns whether to call this again.
+    #[doc(hidden)]
+    pub fn pause_for_archive(&self, ready: Instant, left: Duration) -> bool {
+        let left = left.min(ARCHIVE_WAIT.saturating_sub(ready.elapsed()));
+        let is_pending = !left.is_zero()
+            && self.ask(|route| status::is_archive_unchecked(route, &self.directory, left)).unwrap_or(false);
+        if is_pending {
+            dqlite_wire::pause(READY_POLL);
+        }
+        is_pending
     }
 
     /// The problems of the cluster, by the same checks as `dqlite-node status`.

@@ -106,6 +106,11 @@ fn wait_until_ready(id: i64, limit: Duration, cancellation: &Cancellation) -> Re
     let begun = Instant::now();
     while !cancellation.is_cancelled() {
         let Some(reason) = nodes::get(id)?.unready_after(READY_STEP.min(limit))? else {
+            let ready = Instant::now();
+            while !cancellation.is_cancelled()
+                && nodes::get(id)?.pause_for_archive(ready, limit.saturating_sub(begun.elapsed()))
+            {
+            }
             return Ok(true.into());
         };
         if begun.elapsed() >= limit {

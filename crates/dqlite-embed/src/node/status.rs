@@ -6,10 +6,13 @@ use std::time::Duration;
 use dqlite_archive::ownership::shell_word;
 use dqlite_formats::protocol::health::Problem;
 use dqlite_formats::protocol::report::{Report, item};
+use dqlite_formats::settings::ARCHIVE;
 use dqlite_server::health;
 use dqlite_wire::{Connection, Error, Server};
 
 use super::route::Route;
+use crate::archive::ArchiveState;
+use crate::settings::{KEPT, Settings};
 
 /// The minimum and maximum timeout for responses of the local node.
 const ANSWER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -60,6 +63,24 @@ pub enum Role {
 /// Why the node is not ready.
 pub(super) fn unready(route: &Route, limit: Duration) -> Result<Option<String>, Error> {
     Ok(unready_reason(&route.own(limit.clamp(ANSWER_TIMEOUTS.0, ANSWER_TIMEOUTS.1))?.node_report()?))
+}
+
+/// Whether the first check of an archive has no result yet.
+pub(super) fn is_archive_unchecked(route: &Route, directory: &Path, limit: Duration) -> Result<bool, Error> {
+    let stored = Settings::read(&directory.join(KEPT), true).unwrap_or_default();
+    let has_archiver = stored.options.text(&ARCHIVE).is_some_and(|it| it != "off");
+    let is_unchecked = |report: &Report| match ArchiveState::of([report]).as_slice() {
+        // A new archive is unknown until its archiver's first report.
+        [] => has_archiver,
+        archives => archives.iter().any(|it| it.transient_problem().is_some()),
+    };
+    let own = route.own(limit)?.node_report()?;
+    if !is_unchecked(&own) {
+        return Ok(false);
+    }
+    // A restarted follower learns of an earlier check only with the archiver's next report.
+    let leads = own.get(item::LEADER) == own.get(item::ID);
+    Ok(leads || is_unchecked(&route.with_dial_limit(limit).cluster().leader(limit)?.node_report()?))
 }
 
 pub(super) fn health(route: &Route, directory: &Path) -> Result<Health, Error> {
