@@ -16,6 +16,7 @@ use crate::disk::copy_on_write::Overlay;
 use crate::disk::{DirectoryLock, Disk, LockError, RealDisk};
 use crate::format::names::{LOCK, PAGES};
 use crate::format::outvoted;
+use crate::format::recovery::Listing;
 use crate::pages::{Database, PageError, StoredPage, View};
 use crate::runtime::os::clock;
 use crate::runtime::snapshot::check;
@@ -85,6 +86,18 @@ pub fn inspect(path: &Path, id: NodeId, mut report: impl FnMut(Subject, String))
 pub fn dropped_writes(path: &Path) -> Vec<(PathBuf, String)> {
     let names = RealDisk::open(path).and_then(|mut disk| dropped::list(&mut disk)).unwrap_or_default();
     names.into_iter().map(|name| (path.join(&name), dropped::remedy(&path.join(name)))).collect()
+}
+
+/// The last index in the name of a closed segment or a snapshot, and whether there is an open segment. This takes no
+/// lock, so a node may run in the directory.
+///
+/// # Errors
+/// The directory cannot be listed.
+pub fn listed_log_end(path: &Path) -> std::io::Result<(Index, bool)> {
+    let listing = Listing::new(&RealDisk::open(path)?.list()?);
+    let closed = listing.closed.iter().map(|(_, _, last)| *last);
+    let last = closed.chain(listing.snapshots.iter().map(|files| files.name.index)).max();
+    Ok((last.unwrap_or(Index(0)), !listing.open.is_empty()))
 }
 
 /// The members in the log of a stopped node, as a recovery would find them; so the log may be damaged.

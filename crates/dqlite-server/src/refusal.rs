@@ -35,6 +35,8 @@ pub enum Refusal {
         directory: String,
         inherited: Vec<(&'static str, String)>,
         is_member: bool,
+        /// The original, if it is still there and has the same archive.
+        archive_owner: Option<String>,
     },
     NoNode {
         directory: String,
@@ -182,7 +184,7 @@ impl Refusal {
                     "a change of addresses has not finished: run dqlite-node renumber {directory} {changes}"
                 )
             }
-            Self::Copy { directory, inherited, is_member } => {
+            Self::Copy { directory, inherited, is_member, archive_owner } => {
                 let list = |other: Option<&str>| {
                     let assign =
                         |(key, value): &(&str, String)| spelling.assignment(key, other.unwrap_or(value));
@@ -193,10 +195,12 @@ impl Refusal {
                 } else {
                     String::new()
                 };
+                let retire = archive_owner.as_ref().map(|it| format!("rename or delete {it}, then "));
                 format!(
                     "{directory} is a copy, and would act for its original. For an independent copy, {first}start it \
-                     with {}. If it replaces the original, start it with {}",
+                     with {}. If it replaces the original, {}start it with {}",
                     list(Some("off")),
+                    retire.unwrap_or_default(),
                     list(None)
                 )
             }

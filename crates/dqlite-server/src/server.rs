@@ -167,8 +167,8 @@ impl Plan {
         let ended_archive = archiver::ended_location(&settings, kept);
         let mut archive = ArchivePlan::new(&mut settings, directory, &start, &mut notes)?;
         if let Some(archive) = &mut archive {
-            if let Some(original) = archive_owner {
-                archive.leave_to(&original, &mut notes);
+            if let Some((original, path)) = settings.original.clone().zip(archive_owner) {
+                archive.leave_to(original, path, &mut notes);
             }
             if let Some(old) = &ended_archive {
                 archive.note_move(old, &mut notes);

@@ -23,7 +23,7 @@ use toml::{Spanned, Table, Value};
 use crate::files;
 use crate::files::text_file;
 use compatibility::LaterOptions;
-pub use home::{Home, Original};
+pub use home::{Home, LogEnd, Original};
 pub use named::NamedOptions;
 pub use options::Options;
 use origins::Origins;

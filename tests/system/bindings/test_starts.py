@@ -265,7 +265,7 @@ def test_a_copy_with_the_same_options_archives_only_once_its_original_is_gone(py
         copy = start("second")
         run(copy.database("app"), "UPDATE t SET a = 'copy'")
         until(lambda: f"is a copy of {os.getcwd()}/site/data" in str(copy.health().problems))
-        copy.stop()
+        assert "archives nothing" in str(failure(copy.stop))
         assert archived() == ["real"]
 
         os.rename("site", "old")
@@ -289,8 +289,9 @@ def test_a_copy_keeps_an_archive_of_its_own_and_an_original_takes_its_copy_back(
         os.rmdir("site/data/dqlite-node.toml")
         os.rename("options", "site/data/dqlite-node.toml")
 
-        with start("next") as node:
-            run(node.database("app"), "INSERT INTO t VALUES ('next')")
+        node = start("next")
+        run(node.database("app"), "INSERT INTO t VALUES ('next')")
+        assert "archives nothing" in str(failure(node.stop))
         subprocess.run("rm -r site/data/* && cp -a next/data/. site/data", shell=True, check=True)
         start("site").stop()
         assert archived() == ["real", "next"]

@@ -53,6 +53,7 @@ fn of_directory() -> Examples {
                 directory: directory(),
                 inherited: vec![("archive", "LOCATION".into())],
                 is_member: false,
+                archive_owner: Some("ORIGINAL".into()),
             },
             "An embedded node's directory was copied, and its archive or address is only among the stored options.",
         ),

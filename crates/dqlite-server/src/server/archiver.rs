@@ -1,6 +1,8 @@
 //! The archiver inside a server. All nodes run one: the leader's writes, and the others stand by.
 
-use std::path::Path;
+mod withheld;
+
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +19,8 @@ use crate::archive::{
 };
 use crate::files;
 use crate::messages::log;
-use crate::settings::{KEPT, Settings};
+use crate::settings::{KEPT, Original, Settings};
+use withheld::{Verdict, WithheldStore};
 
 /// The value that clears a stored option.
 const OFF: &str = "off";
@@ -42,8 +45,8 @@ enum Destination {
     Writable(String),
     /// The location is a missing directory whose name looks like a mistake.
     Mistyped,
-    /// The data directory is a copy, and the archive belongs to its original.
-    OwnedByOriginal,
+    /// The data directory is a copy, and its original had the same archive at the start.
+    Withheld(Arc<WithheldStore>),
 }
 
 impl ArchivePlan {
@@ -114,16 +117,11 @@ impl ArchivePlan {
     }
 
     /// Keeps the node of a copied directory from writing to the archive of its original.
-    pub fn leave_to(&mut self, original: &Path, notes: &mut Vec<String>) {
-        let reason = format!(
-            "its directory is a copy of {}, which has the same archive. Give the copy another archive, or turn it off. \
-             If the copy replaces the original, rename or delete that, and restart the node",
-            original.display()
-        );
-        notes.push(format!("--archive: this node archives nothing, since {reason}"));
-        let reason = format!("this node archives nothing, since {reason}");
-        self.store = Arc::new(Forbidden { location: self.options.location.clone(), reason });
-        self.destination = Destination::OwnedByOriginal;
+    pub fn leave_to(&mut self, original: Original, path: PathBuf, notes: &mut Vec<String>) {
+        let store = Arc::new(WithheldStore::new(Arc::clone(&self.store), original, path));
+        notes.push(format!("--archive: this node archives nothing, since {}", store.reason()));
+        self.destination = Destination::Withheld(Arc::clone(&store));
+        self.store = store;
     }
 
     /// A relative location changes with the current directory, which the operator may not expect.
@@ -192,14 +190,14 @@ impl Store for Forbidden {
 }
 
 /// Resolves a relative `archive` in the configuration `file` against the folder of `path`, if the node in `data`
-/// already archives there.
+/// already archives there. The stored path is only compared: it may lead through the folder of an earlier deployment.
 pub fn keep_in_place(file: &mut Settings, path: &Path, data: &Path) {
     // The start reports stored options that cannot be read.
     let kept = Settings::read(&data.join(KEPT), true).unwrap_or_default();
     let Some(stored) = kept.options.text(&ARCHIVE) else { return };
     let folder = files::parent(path);
     file.relocate(&ARCHIVE, |place| {
-        (place.is_relative() && Location::is_same(folder.join(place), stored)).then(|| stored.into())
+        Some(folder.join(place)).filter(|beside| Location::is_same(beside, stored))
     });
 }
 
@@ -228,12 +226,16 @@ pub struct HostedArchiver {
 impl HostedArchiver {
     /// Succeeds once the archive has all entries up to this index.
     pub fn finish(self, index: u64, limit: Duration) -> anyhow::Result<()> {
-        if matches!(self.destination, Destination::OwnedByOriginal) {
-            // Finishing cannot succeed. The start has warned, and programs that run on a copy do not expect their stop
-            // to fail.
-            let _ = self.archiver.finish(index, Duration::ZERO);
-            return Ok(());
+        let Destination::Withheld(store) = &self.destination else {
+            return self.archiver.finish(index, limit);
+        };
+        let verdict = store.verdict();
+        if verdict == Some(Verdict::Moved) {
+            return self.archiver.finish(index, limit);
         }
-        self.archiver.finish(index, limit)
+        // Finishing cannot succeed, so this only stops the archiver.
+        let _ = self.archiver.finish(index, Duration::ZERO);
+        // The commits of a proven copy do not belong in the archive. Those of a moved directory do.
+        if verdict == Some(Verdict::Copied) { Ok(()) } else { store.refuse() }
     }
 }

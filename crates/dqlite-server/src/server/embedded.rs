@@ -48,7 +48,11 @@ impl Options {
     /// The names of the given options for which the node that runs in `directory` has other values.
     pub fn differences(&self, directory: &Path) -> anyhow::Result<Vec<String>> {
         let kept = Settings::read(&directory.join(KEPT), true)?;
-        let wanted = absolute(self.given()?)?.or(kept.clone());
+        let mut wanted = absolute(self.given()?)?.or(kept.clone());
+        // Another path to the same archive is no difference.
+        if let Some(stored) = kept.options.text(&ARCHIVE) {
+            wanted.relocate(&ARCHIVE, |place| Location::is_same(place, stored).then(|| stored.into()));
+        }
         let nodes = |of: &Settings| -> BTreeSet<String> {
             of.join.iter().chain(&of.peers).chain(&kept.address).map(|it| canonical(it)).collect()
         };

@@ -1,10 +1,13 @@
 //! Identifies the directory in which an embedded node's options were stored, to distinguish it from its copies.
 
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
+
+use super::KEPT;
 
 /// The comments in the stored options. Earlier releases skip them, and drop those that they do not know.
 const NUMBERS: &str = "# Stored in the directory with the inode and creation time:";
@@ -17,7 +20,8 @@ pub struct Home {
     /// Nanoseconds since 1970, or 0 if the file system does not record it. The inode alone is not enough, since the
     /// roots of all volumes may have the same inode number.
     created: u128,
-    /// The directory's absolute path. Release 7 did not store it.
+    /// The directory's absolute path, without links: they may lie in a folder that a deployment deletes. Release 7
+    /// did not store it.
     path: Option<PathBuf>,
 }
 
@@ -27,13 +31,31 @@ pub struct Original {
     pub home: Home,
     pub archive: Option<String>,
     pub address: Option<String>,
+    /// The end of its log when it was copied. Release 8 did not store it.
+    pub copied_at: Option<LogEnd>,
+}
+
+/// How far a directory's log has come, by the names of its files. It grows only when a node runs there, or is recovered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// The last entry in a closed segment or a snapshot.
+    index: u64,
+    has_open_segment: bool,
+}
+
+impl LogEnd {
+    /// `None` if the directory cannot be listed.
+    pub fn of(directory: &Path) -> Option<Self> {
+        let (index, has_open_segment) = dqlite::admin::inspect::listed_log_end(directory).ok()?;
+        Some(Self { index: index.0, has_open_segment })
+    }
 }
 
 impl Home {
     pub fn of(directory: &Path) -> Option<Self> {
         let found = directory.metadata().ok()?;
         let created = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let path = std::path::absolute(directory).ok();
+        let path = directory.canonicalize().ok();
         Some(Self { inode: found.ino(), created: created.unwrap_or_default().as_nanos(), path })
     }
 
@@ -46,6 +68,15 @@ impl Home {
     pub fn find(&self) -> Option<&Path> {
         let path = self.path.as_deref()?;
         (!Self::of(path)?.differs_from(self)).then_some(path)
+    }
+
+    /// Whether its path provably leads to another directory, or to none with a node's options. A failure to read is no
+    /// proof.
+    pub fn is_gone(&self) -> bool {
+        let Some(path) = &self.path else { return false };
+        let failure = path.join(KEPT).metadata().err().map(|error| error.kind());
+        matches!(failure, Some(ErrorKind::NotFound | ErrorKind::NotADirectory))
+            || Self::of(path).is_some_and(|found| found.differs_from(self))
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
@@ -81,16 +112,21 @@ fn json_comment(prefix: &str, value: &impl Serialize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Home, Original};
+    use super::{Home, LogEnd, Original};
     use crate::settings::{KEPT, Settings};
 
     #[test]
     fn a_directory_with_any_name_is_found_again_until_it_moves() {
         let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("a \"b\"\nvoters = 9\x7f");
+        let path = place.path().canonicalize().unwrap().join("a \"b\"\nvoters = 9\x7f");
         std::fs::create_dir(&path).unwrap();
         let home = Home::of(&path).unwrap();
-        let original = Original { home: home.clone(), archive: Some("/backups".to_owned()), address: None };
+        let original = Original {
+            home: home.clone(),
+            archive: Some("/backups".to_owned()),
+            address: None,
+            copied_at: LogEnd::of(&path),
+        };
         let settings = Settings { home: Some(home.clone()), original: Some(original), ..Settings::default() };
         settings.keep(place.path()).unwrap();
         assert_eq!(Settings::read(&place.path().join(KEPT), false).unwrap(), settings);
@@ -98,5 +134,22 @@ mod tests {
         std::fs::rename(&path, place.path().join("moved")).unwrap();
         std::fs::create_dir(&path).unwrap();
         assert_eq!(home.find(), None);
+    }
+
+    #[test]
+    fn a_directory_is_found_after_the_link_to_it_is_deleted() {
+        let place = tempfile::tempdir().unwrap();
+        let link = place.path().join("link");
+        std::os::unix::fs::symlink(place.path(), &link).unwrap();
+        let home = Home::of(&link).unwrap();
+        std::fs::remove_file(link).unwrap();
+        assert!(home.find().is_some());
+    }
+
+    #[test]
+    fn the_original_that_release_8_has_stored_is_read() {
+        let text =
+            r#"# A copy of: {"home":{"inode":1,"created":2,"path":"/a"},"archive":"/b","address":null}"#;
+        assert_eq!(Original::parse(text).unwrap().copied_at, None);
     }
 }

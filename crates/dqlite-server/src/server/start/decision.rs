@@ -183,7 +183,9 @@ fn inherit(facts: &Facts) -> Result<Settings, Refusal> {
         }
         if !inherited.is_empty() {
             let is_member = directory.stored_members > 1;
-            return Err(Refusal::Copy { directory: directory.name(), inherited, is_member });
+            let owner = directory.original.as_ref().filter(|it| it.has_same_archive);
+            let archive_owner = owner.map(|it| it.path.display().to_string());
+            return Err(Refusal::Copy { directory: directory.name(), inherited, is_member, archive_owner });
         }
     }
     let is_off = matches!(given.address.as_deref(), Some(OFF | NO_ADDRESS));

@@ -15,7 +15,7 @@ use crate::files;
 use crate::server::identity::view_of;
 use crate::server::{embedded, restore_source};
 use crate::settings::addresses::NO_ADDRESS;
-use crate::settings::{Home, KEPT, Original, Settings, Sources};
+use crate::settings::{Home, KEPT, LogEnd, Original, Settings, Sources};
 
 /// The file with the first entry of a new cluster.
 pub const FIRST_SEGMENT: &str = "0000000000000001-0000000000000001";
@@ -125,7 +125,7 @@ impl Facts {
         };
         let directory = Directory {
             path: path.to_owned(),
-            original: home.as_ref().and_then(|own| find_original(own, &kept, &merged)),
+            original: home.as_ref().and_then(|own| find_original(path, own, &kept, &merged)),
             home,
             view: view_of(path, &content, &members),
             stored_members,
@@ -182,11 +182,12 @@ fn may_move(
 
 /// Finds the directory that this one was copied from. The candidates are the directory in which the options were
 /// stored, and the original that they record.
-fn find_original(own: &Home, kept: &Settings, merged: &Settings) -> Option<FoundOriginal> {
-    let record = |home: &Home, of: &Settings| Original {
+fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Settings) -> Option<FoundOriginal> {
+    let record = |home: &Home, of: &Settings, copied_at| Original {
         home: home.clone(),
         archive: restore_source::archive(&of.options).map(str::to_owned),
         address: of.address.clone(),
+        copied_at,
     };
     let has_same_archive = |other: &Original| match (&other.archive, restore_source::archive(&merged.options))
     {
@@ -198,18 +199,20 @@ fn find_original(own: &Home, kept: &Settings, merged: &Settings) -> Option<Found
         return None;
     }
     let inspect = |known: Original| {
-        let path = known.home.find()?.to_owned();
-        let options = path.join(KEPT);
-        if options.try_exists().is_ok_and(|exists| !exists) {
-            return None;
-        }
+        let path = known.home.find().filter(|_| !known.home.is_gone())?.to_owned();
+        // The copy's log may have grown before its first start, by a recovery.
+        let copied_at = known.copied_at.into_iter().chain(LogEnd::of(&path)).min();
         // Another user's options cannot be read.
-        let record =
-            Settings::read(&options, false).map(|theirs| record(&known.home, &theirs)).unwrap_or(known);
+        let record = match Settings::read(&path.join(KEPT), false) {
+            Ok(theirs) => record(&known.home, &theirs, copied_at),
+            Err(_) => Original { copied_at, ..known },
+        };
         Some(FoundOriginal { has_same_archive: has_same_archive(&record), record, path })
     };
-    let candidates = [kept.original.clone(), kept.home.as_ref().map(|home| record(home, kept))];
-    let others = candidates.into_iter().flatten().filter(|it| it.home.differs_from(own));
+    let earlier = kept.original.clone().filter(|it| it.home.differs_from(own));
+    // Before its first start, a copy has the log that its original had then.
+    let source = kept.home.as_ref().filter(|home| home.differs_from(own));
+    let others = earlier.into_iter().chain(source.map(|home| record(home, kept, LogEnd::of(directory))));
     others.filter_map(inspect).min_by_key(|it| !it.has_same_archive)
 }
 

@@ -1,0 +1,128 @@
+"""Deployments and moves of a directory: every commit reaches the archive, or the program is told."""
+
+import pytest
+from bindings.test_starts import SITE
+from harness import ROOT, require
+
+
+def test_the_archive_outlives_the_folder_of_an_earlier_release(python):
+    done = python("""
+        top = os.getcwd()
+        for release in "1", "2":
+            os.mkdir(release)
+            for name in "data", "backups":
+                os.makedirs(name, exist_ok=True)
+                os.symlink(f"{top}/{name}", f"{release}/{name}")
+            with open(f"{release}/node.toml", "w") as file:
+                file.write('archive = "backups"')
+        os.chdir("1")
+        with Node("data", config="node.toml") as node:
+            run(node.database("app"), "CREATE TABLE t AS SELECT 1")
+        os.chdir("../2")
+        with Node("data", config="node.toml") as node:
+            Node("data", config="../1/node.toml").stop()
+            shutil.rmtree("../1")
+            run(node.database("app"), "INSERT INTO t VALUES (2)")
+            until(lambda: os.path.exists("../1") or node.health().healthy)
+        assert not os.path.exists("../1")
+        assert run(Node("restored", restore_from="backups").database("app"), "SELECT * FROM t") == [1, 2]
+    """)
+    assert "other options" not in done.stderr and "archive moves" not in done.stderr
+
+
+def test_a_ready_node_has_checked_its_archive(python):
+    python("""
+        # The wait is limited, so a busy machine may need further attempts.
+        def is_healthy_at_once(name):
+            with Node(name, archive=f"{name}-backups") as node:
+                node.wait_until_ready()
+                return node.health().healthy
+
+        assert any(all(is_healthy_at_once(str(attempt)) for life in range(3)) for attempt in range(4))
+    """)
+
+
+def test_an_unusable_archive_does_not_keep_a_node_from_being_ready(python):
+    python("""
+        open("file", "w").close()
+        node = Node("data", archive="file/backups")
+        node.wait_until_ready()
+        node.wait_until_ready(0)
+        until(lambda: not node.health().healthy)
+        os.remove("file")
+    """)
+
+
+@pytest.mark.parametrize("removal", ["mv site fallback", "rm -r site/data/*"])
+def test_a_stop_after_a_move_fails_until_the_original_is_gone(python, removal):
+    program = """
+        shutil.copytree("site", "moved")
+        for word in "first", "second":
+            node = start("moved")
+            run(node.database("app"), f"INSERT INTO t VALUES ('{word}')")
+            error = str(failure(node.stop))
+            assert "another archive" in error and error.endswith("rename or delete that"), error
+        assert archived() == ["real"]
+        with start("moved") as node:
+            subprocess.run(sys.argv[1], shell=True, check=True)
+            if sys.argv[1].startswith("mv"):
+                until(lambda: node.health().healthy)
+        assert archived() == ["real", "first", "second"]
+    """
+    python(SITE + program, removal)
+
+
+@pytest.mark.parametrize("original", ["runs", "has run", "runs later", "was killed"])
+def test_a_proven_copy_stops_without_an_error_and_never_takes_the_archive(python, original):
+    program = """
+        if sys.argv[1] == "runs":
+            production = start("site")
+            production.wait_until_ready()
+        # A running node's temporary files may vanish.
+        subprocess.run(["cp", "-a", "site", "staging"], check=sys.argv[1] != "runs")
+        if sys.argv[1] == "runs later":
+            failure(start("staging").stop)
+        if sys.argv[1] == "was killed":
+            agent = Agent()
+            agent("Node('site/data').wait_until_ready()")
+            agent.kill()
+        elif sys.argv[1] != "runs":
+            with start("site") as production:
+                production.wait_until_ready()
+        with start("staging") as copy:
+            if sys.argv[1] == "runs":
+                production.stop()
+            shutil.rmtree("site")
+            run(copy.database("app"), "UPDATE t SET a = 'copy'")
+        assert archived() == ["real"]
+    """
+    assert "and restart the node" in python(SITE + program, original).stderr
+
+
+@pytest.mark.parametrize("way", ["manual", "repeat", "move the file"])
+def test_a_directory_moves_in_two_passes(python, way):
+    require("rsync")
+    section = (ROOT / "docs/operating/members.md").read_text().split("## Move a directory")[1]
+    commands = section.split("```sh\n")[1].split("```")[0].replace("/var/lib/dqlite", "site/data").replace("/mnt/new/dqlite", "new")
+    program = """
+        way, first_pass, last_pass, rename = sys.argv[1:]
+        shell = lambda command: subprocess.run(command, shell=True).returncode
+        moved = lambda: Node("new", config="site/node.toml")
+        with start("site") as node:
+            run(node.database("app"), "INSERT INTO t VALUES ('early')")
+            assert shell(first_pass) in (0, 24)
+            run(node.database("app"), "INSERT INTO t VALUES ('late')")
+        if way != "manual":
+            assert shell(first_pass) == 0
+            error = str(failure(moved))
+            assert error.endswith("else restore the file") and "lost" not in error and "recover" not in error, error
+        if way == "move the file":
+            os.rename("new/" + re.search("open-[0-9]+", error)[0], "outdated")
+        else:
+            assert shell(last_pass) == 0
+        assert shell(rename) == 0
+        with moved() as node:
+            run(node.database("app"), "INSERT INTO t VALUES ('moved')")
+        assert archived() == ["real", "early", "late", "moved"]
+    """
+    python(SITE + program, way, *commands.splitlines())
