@@ -88,13 +88,13 @@ def picture(parts: list[str], left: int, height: int) -> str:
     return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
 
 
-def write_section(name: str, text: str) -> None:
-    """Replaces what stands between the comments `name` and `end of name` in docs/reference/benchmarks.md."""
-    page = DOCS / "reference/benchmarks.md"
+def write_section(name: str, text: str, path: str = "reference/benchmarks.md") -> None:
+    """Replaces what stands between the comments `name` and `end of name` in a page of docs/."""
+    page = DOCS / path
     marks = f"(<!-- {name} -->\n).*(<!-- end of {name} -->)"
     new, count = re.subn(marks, lambda match: f"{match[1]}{text}\n{match[2]}", page.read_text(), flags=re.S)
     if not count:
-        sys.exit(f"docs/reference/benchmarks.md has no section <!-- {name} -->")
+        sys.exit(f"docs/{path} has no section <!-- {name} -->")
     page.write_text(new)
 
 

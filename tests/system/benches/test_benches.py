@@ -97,6 +97,17 @@ def test_web(command, row, installation, dist, private_network):
     check_report(run(*shlex.split(command), "--runs", "1", "--seconds", "1", installation, LD_LIBRARY_PATH=str(dist)), row)
 
 
+def test_adverse(dist, debian, private_network):
+    debian("sid")
+    require("nft")
+    done = run("adverse", dist, "sid", "--only", "1.5 s$,no fault,10% packet loss$", "--runs", "1", "--seconds", "5")
+    check_report(done, "no fault, leader killed | this library")
+    assert "No acknowledged write was missing" in done.stdout
+    # More commits would mean that a library's syncs escape the delay.
+    (commits,) = re.findall(r"^\| syncs of 1.5 s \| (\d+) / (\d+) ", done.stdout, re.MULTILINE)
+    assert max(map(int, commits)) <= 4
+
+
 def test_embedded(online):
     with online():
         check_report(run("embedded/run", "--only", "^1 writer at a follower", "--rounds", "1", "--seconds", "1"), "1 writer at a follower, 4 ms | per second")
@@ -113,7 +124,7 @@ def test_musl(dist, program_path, examples):
 
 def test_each_subcommand_has_a_scenario_and_a_link():
     names = set(re.findall(r"^  (\S+) ", run("run", "--help").stdout, re.MULTILINE))
-    assert names == {command.split()[0].removesuffix("/run") for command, _ in COMMANDS.values()} | {"web", "web-costs", "web-reads", "embedded", "musl"}
+    assert names == {command.split()[0].removesuffix("/run") for command, _ in COMMANDS.values()} | {"adverse", "web", "web-costs", "web-reads", "embedded", "musl"}
     links = [path for pattern in ("*", "*/*") for path in (ROOT / "benches").glob(pattern) if path.is_symlink()]
     assert {run(link, "--help").stdout.split()[2] for link in links} == names
 
@@ -123,6 +134,7 @@ def test_each_subcommand_has_a_scenario_and_a_link():
     [
         ("nothing", 2, "usage: benches/run NAME"),
         ("verify sid", 2, "the C library has no dqlite-node verify"),
+        ("adverse . --write", 2, "--write needs all conditions, and three builds"),
         ("idle sid sid", 2, "each build can be named once"),
         ("idle --runs 0", 2, "a positive number expected"),
         ("idle no-such-build", 1, "no-such-build is no folder"),
