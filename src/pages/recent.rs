@@ -74,6 +74,8 @@ impl Recent {
     /// The pages that differ between versions `from` and `to`, ascending. `None` means that any page may, because they
     /// are too many, or the versions are too old. `newest`: number and page count of the newest version, from which on
     /// changes are recorded after the first query.
+    ///
+    /// Clients also apply the list to the versions in between, so it includes pages that were changed back.
     pub(super) fn between(&mut self, from: u64, to: u64, newest: (u64, u32)) -> Option<Vec<PageNo>> {
         self.unasked = 0;
         let Some((base, base_pages)) = self.base else {
@@ -160,6 +162,10 @@ mod tests {
             assert!(found.is_none() || known.0 >= lost || known.0 == newest.0);
             let Some(found) = found else { continue };
             lists += 1;
+            for (between, _, content) in &versions[versions.len() - 1 - back..] {
+                let mut unlisted = (1..=newest.1).filter(|no| !found.contains(&PageNo(*no)));
+                assert!(unlisted.all(|no| content.get(&no) == newest.2.get(&no)), "version {between}");
+            }
             let mut cache = known.2.clone();
             cache.retain(|no, _| *no <= newest.1);
             for no in found {

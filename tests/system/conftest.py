@@ -21,7 +21,8 @@ from harness.tools import TARGET
 from selections import stale_filters
 
 STAGES = {"check", "shipped", "soak"}
-RELEASES = {2: "bd4d8c1", 4: "ca9bba1d", 5: "711fc406", 6: "c2a455fc", 7: "900945b4", "last": re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "mk/check.mk").read_text())[0]}
+LAST_RELEASE = re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "mk/check.mk").read_text())[0]
+RELEASES = {2: "bd4d8c1", 4: "ca9bba1d", 5: "711fc406", 6: "c2a455fc", 7: "900945b4", 8: "f7f7ab5a", "last": LAST_RELEASE}
 SQLITE_RELEASES = {"oldest": "3.34.0", "newest": "3.53.4"}
 LOG_LINES = 40
 COLLECTED, FOLDER, FAILED = pytest.StashKey(), pytest.StashKey(), pytest.StashKey()

@@ -8,7 +8,7 @@ import pytest
 from harness import free_address
 
 IMPORTS = """
-    from turns import SCHEMA, agent, enter_turn, has_unread_page, worker
+    from turns import SCHEMA, WIDE, agent, enter_turn, has_unread_page, worker
 
     def freeze(process):
         os.kill(process.pid, signal.SIGSTOP)
@@ -24,6 +24,12 @@ IMPORTS = """
         [it(f"w.start(w.append, {rounds})") for it in processes], [it("w.result()") for it in processes]
         rows = at_leader("SELECT n FROM t ORDER BY rowid")
         assert rows == list(range(len(rows)))
+
+    def count_in_wide(processes):
+        "Returns whether each has had a turn."
+        [it("w.start(w.count_in_wide, 15)") for it in processes], [it("w.result()") for it in processes]
+        assert at_leader("SELECT n FROM t ORDER BY rowid") == list(range(*at_leader("SELECT sum(n) FROM wide")))
+        return [it("w.counts()")[0] > 0 for it in processes]
 
     def totals():
         statements = json.loads(subprocess.check_output(["dqlite-node", "top", "--data", "b", "--json"]))["statements"]
@@ -74,6 +80,48 @@ def test_workers_share_commits_with_each_other_and_with_the_nodes_process(scenar
             # The processes may happen to run one after the other.
             until(lambda: commits(processes, 25) < 100 * len(processes))
         assert all(it("w.counts()")[0] for it in workers) and not leader("w.counts()")[0]
+    """
+    scenario(ALONE, program)
+
+
+def test_a_worker_keeps_pages_between_turns_until_they_change(scenario):
+    program = """
+        at_leader(WIDE)
+        first, second, successor = worker("b", connect=120), worker("b", connect=120), agent()
+        successor("(node := Node('b'))")
+
+        def requests_for_sum(expected):
+            enter_turn(first, second)
+            before = first("w.counts()")[1]
+            assert first("w.sql('SELECT sum(n) FROM wide')") == [expected] and first("w.sql('COMMIT')") == []
+            return first("w.counts()")[1] - before
+
+        def check(expected):
+            assert any(requests_for_sum(expected) == 0 for _ in range(20))
+
+        check(0)
+        for writer, other, end, total in (first, second, "COMMIT", 40), (first, second, "ROLLBACK", 40), (second, first, "COMMIT", 80):
+            enter_turn(writer, other)
+            assert writer(f"w.sql('UPDATE wide SET n = n + 1', {end!r})") == []
+            check(total)
+        at_leader("VACUUM INTO 'backup.db'", "DELETE FROM wide WHERE rowid <= 10", "VACUUM")
+        check(60)
+        leader("sqlite3.connect('backup.db').backup(sqlite3.connect(node.database('app'), 120))")
+        check(80)
+        leader.kill()
+        leader = successor
+        at_leader("UPDATE wide SET n = 3")
+        check(120)
+    """
+    scenario(ALONE, program)
+
+
+def test_workers_that_write_at_once_read_no_stale_page(scenario):
+    program = """
+        at_leader(WIDE)
+        leader("w.connect('b')")
+        processes = [leader, worker("b", provisional=False), worker("b", "env", "DQLITE_CACHE_KIB=32"), worker("b"), worker("b")]
+        until(lambda: all(count_in_wide(processes)[2:]))
     """
     scenario(ALONE, program)
 
@@ -381,6 +429,20 @@ def test_each_result_is_true_while_nodes_with_tls_are_killed(scenario):
         [it.kill() for it in nodes]
     """
     scenario(program, argument=free_address())
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("has_old_node", [False, True], ids=["new_node", "old_node"])
+def test_turns_are_shared_with_release_8(scenario, earlier_release, has_old_node):
+    program = f"""
+        old = ["env", "PYTHONPATH={earlier_release(8, "python") / "python"}"]
+        leader = agent(*old * {has_old_node})
+        leader("(node := Node('b')).wait_until_ready(120)")
+        at_leader(*SCHEMA, WIDE)
+        workers = [worker("b", *prefix) for prefix in 2 * [old, []]]
+        until(lambda: all(count_in_wide(workers)))
+    """
+    scenario(program)
 
 
 @pytest.mark.soak

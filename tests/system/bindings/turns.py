@@ -1,5 +1,6 @@
 """What the processes of `test_turns.py` run. Each has one provisional connection, `db`."""
 
+import random
 import sqlite3
 import threading
 from pathlib import Path
@@ -11,6 +12,8 @@ from prelude import Node, counter, retry, until
 APPEND = "INSERT INTO t VALUES ((SELECT count(*) FROM t))"
 TRANSACTIONS = [[APPEND], [f"{APPEND} RETURNING n"], ["BEGIN", APPEND, "COMMIT"], ["BEGIN IMMEDIATE", "SELECT max(n) FROM t", APPEND, "COMMIT"]]
 SCHEMA = ["CREATE TABLE t (n UNIQUE)", "CREATE TABLE beats AS SELECT 0 AS n"]
+# Each row has a page to itself.
+WIDE = "CREATE TABLE wide AS WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 40) SELECT 0 AS n, zeroblob(3000) FROM s"
 
 node = db = background = None
 results = []
@@ -74,6 +77,13 @@ def append_in_threads(count):
 
     threads = [threading.Thread(target=run) for _ in range(count)]
     [it.start() for it in threads], [it.join() for it in threads]
+
+
+def count_in_wide(rounds):
+    """Each commit adds 1 to a row of `wide`, and the sum before that to `t`. So a stale page repeats or skips a number."""
+    for end in rounds * ["COMMIT", "ROLLBACK", "COMMIT"]:
+        update = f"UPDATE wide SET n = n + 1 WHERE rowid = {random.randint(1, 40)}"
+        [db.execute(statement) for statement in ("BEGIN IMMEDIATE", "INSERT INTO t SELECT sum(n) FROM wide", update, end)]
 
 
 def counts():

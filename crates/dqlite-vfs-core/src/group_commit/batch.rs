@@ -8,6 +8,7 @@
 //! commit ID before its statement is sent under that ID, and no commit without the statement uses an ID that
 //! the worker was told. The worker can therefore find its outcome from the last ID that it knows.
 
+use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use dqlite_wire::CommitId;
@@ -117,6 +118,11 @@ impl<T: Transaction> Batch<T> {
         if self.pages.contains_key(&page) || self.transaction.has(page) { self.page(page).ok() } else { None }
     }
 
+    /// The pages that [`Self::page`] does not read from the transaction.
+    pub fn pending(&self) -> BTreeSet<u32> {
+        self.pages.keys().copied().collect()
+    }
+
     pub fn is_unchanged(&self) -> bool {
         self.is_unchanged
     }
@@ -211,7 +217,8 @@ impl<T: Transaction> Batch<T> {
         send_results(self.statements, &result);
     }
 
-    fn check(&self) -> Result<(), VfsError> {
+    /// Fails once nothing more can be read or committed.
+    pub fn check(&self) -> Result<(), VfsError> {
         if self.transaction.is_open() && (!self.has_failed || has_bug(SeededBug::IgnoresFailure)) {
             return Ok(());
         }

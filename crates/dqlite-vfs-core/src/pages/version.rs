@@ -58,10 +58,14 @@ impl Version {
         self.entry..=self.applied
     }
 
+    /// The database's instance, and the term and run of its leader.
+    pub fn leadership(&self) -> Option<(u64, u64, u64)> {
+        self.identity.map(|identity| (self.id.0, identity.term, identity.run))
+    }
+
     /// Whether both are of one database during one leadership.
     pub fn has_leadership_of(&self, other: &Self) -> bool {
-        self.id.0 == other.id.0
-            && self.identity.zip(other.identity).is_some_and(|(a, b)| (a.term, a.run) == (b.term, b.run))
+        self.identity.is_some() && self.leadership() == other.leadership()
     }
 
     /// Whether `other` is provably the same version. It may come from any node, and either node may be ahead.

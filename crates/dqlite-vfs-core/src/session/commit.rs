@@ -9,6 +9,7 @@ use super::connection::Early;
 use super::{Asked, EXACT, LeaderSession, Resumed, is_leader_lost};
 use crate::base::error::{VfsError, code};
 use crate::pages::Pages;
+use crate::pages::change_log::ChangeLog;
 use crate::pages::version::Version;
 
 /// How many times a commit is resent after losing the leader. There is a limit because the commit may be what
@@ -198,6 +199,11 @@ impl LeaderSession {
     /// Records a commit that was made in a turn, and the resulting version if known.
     pub fn note_commit_in_turn(&mut self, version: Option<Version>) {
         self.current.note_commit_in_turn(&self.target, version);
+    }
+
+    /// The changes that led to the current version, once the session has served groups of workers.
+    pub fn change_log(&self) -> Option<&ChangeLog> {
+        self.current.change_log()
     }
 
     /// Whether a page of the current version can be read without a request.

@@ -13,6 +13,7 @@ use crate::base::platform::Uptime;
 use crate::local::pages::LocalPages;
 use crate::pages::Pages;
 use crate::pages::cache::Cache;
+use crate::pages::change_log::{Cause, ChangeLog};
 use crate::pages::read_ahead::{Limits, ReadAhead};
 use crate::pages::version::Version;
 use crate::stubs::target::Target;
@@ -49,6 +50,8 @@ pub struct CurrentVersion {
     local: LocalPages,
     /// The session serves groups of workers, and the local node supplies pages.
     is_for_workers: bool,
+    /// Leads to `version`. Only a session that has served groups of workers has one.
+    change_log: Option<ChangeLog>,
 }
 
 impl CurrentVersion {
@@ -60,6 +63,7 @@ impl CurrentVersion {
             read_ahead: ReadAhead::default(),
             local: LocalPages::default(),
             is_for_workers: false,
+            change_log: None,
         }
     }
 
@@ -77,6 +81,11 @@ impl CurrentVersion {
 
     pub fn cache_for_workers(&mut self, target: &Target) {
         self.is_for_workers = self.local.has_usable_node(target);
+        self.change_log.get_or_insert_with(|| ChangeLog::new(self.version));
+    }
+
+    pub fn change_log(&self) -> Option<&ChangeLog> {
+        self.change_log.as_ref()
     }
 
     pub fn stop_caching_for_workers(&mut self) {
@@ -133,6 +142,11 @@ impl CurrentVersion {
         self.keep(set);
         self.version = Some(set.into());
         self.local.note_version(target, leader, set);
+        if let Some(log) = &mut self.change_log {
+            // Every commit has page 1.
+            let cause = if written.is_empty() { Cause::Begin } else { Cause::Commit };
+            log.advance(set.into(), cause, set.changed.iter().flatten().chain(written.keys()).copied());
+        }
         written.into_iter().for_each(|(page, image)| self.cache.insert(page, image));
     }
 
@@ -213,6 +227,9 @@ impl CurrentVersion {
     fn clear_cache(&mut self) {
         self.cache.clear();
         self.local.clear();
+        if let Some(log) = &mut self.change_log {
+            *log = ChangeLog::new(None);
+        }
         self.read_ahead = ReadAhead::default();
     }
 }

@@ -11,8 +11,12 @@ use std::sync::Arc;
 
 use dqlite_os::platform;
 
+use crate::pages::change_log;
+
 const HEADER_BYTES: usize = 8;
-const WORDS_MAX: usize = 1024;
+
+/// Release 8 accepts 1,024 words. Only a list of changed pages needs more, and that release gets none.
+const WORDS_MAX: usize = 1024 + change_log::NUMBERS_MAX;
 
 /// Limit for the bytes of a frame, and so for the pages of one call or answer.
 pub const BYTES_MAX: usize = 256 << 10;

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use super::link::Link;
 use super::proxy;
 use crate::base::lock;
+use crate::group_commit::KeptPages;
+use crate::pages::cache::Cache;
 use crate::stubs::target::Target;
 
 /// How long a worker keeps asking for turns after contention with another writer.
@@ -33,6 +35,10 @@ const DATABASES_MAX: usize = 64;
 
 /// Limit for the process's turns at once. Each takes a link, and a thread of the node's process.
 const TURNS_MAX: usize = IDLE_MAX;
+
+/// Limit for the idle caches of all databases. The oldest leave first. Their images count towards the limit of the
+/// process's pool.
+const CACHES_MAX: usize = 64;
 
 static PROCESS: Mutex<Option<Arc<ProcessTurns>>> = Mutex::new(None);
 
@@ -91,6 +97,8 @@ struct State {
     choices: Vec<(Target, Choice)>,
     /// Idle links with the time of their last use, oldest first.
     idle: Vec<(Link, Instant)>,
+    /// The caches that no turn uses, oldest first.
+    kept: Vec<(Target, KeptPages)>,
     /// When connecting to a node last timed out.
     silence: Option<Instant>,
 }
@@ -149,6 +157,27 @@ impl ProcessTurns {
             choices.remove(0);
         }
         choices.push(entry);
+    }
+
+    /// The newest idle cache of a database, or else an empty one. Threads do not share one, since its version must
+    /// not change while a turn is asked for.
+    pub fn take_pages(&self, target: &Target) -> KeptPages {
+        let kept = &mut lock(&self.state).kept;
+        match kept.iter().rposition(|(known, _)| known == target) {
+            Some(at) => kept.remove(at).1,
+            None => KeptPages::new(Cache::of_process()),
+        }
+    }
+
+    pub fn keep_pages(&self, target: &Target, pages: KeptPages) {
+        if !pages.has_version() {
+            return;
+        }
+        let kept = &mut lock(&self.state).kept;
+        if kept.len() == CACHES_MAX {
+            kept.remove(0);
+        }
+        kept.push((target.clone(), pages));
     }
 
     /// An idle link to the directory's node, or else a new one.

@@ -1,16 +1,24 @@
 //! The calls of a worker, and the answers of the node's process. The first word of a frame is its kind.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dqlite_wire::CommitId;
 
 use super::channel::Frame;
 use crate::base::error::VfsError;
-use crate::group_commit::Grant;
+use crate::group_commit::{Changes, Grant};
 use crate::pages::Pages;
 use crate::pages::version::Version;
 use crate::session::Leadership;
 use crate::stubs::target::Target;
+
+/// Precedes [`LockCall::kept`], which follows the expected pages in four parts of 16 bits. No page has this
+/// number. A node of release 8 takes all five for expected pages, and ignores those that do not exist.
+const KEPT_MARK: u64 = 0xffff_ffff;
+
+/// Set in each of those parts.
+const PART_BITS: u64 = 0xffff_0000;
 
 /// The part of a worker's target that is passed to the node's process. The directory and certificate are
 /// always the node's.
@@ -41,6 +49,8 @@ pub struct LockCall {
     pub wait: Duration,
     /// Pages that the statement is likely to read.
     pub pages: Vec<u32>,
+    /// The number of the version of which the worker has kept pages. `None` from a worker of release 8.
+    pub kept: Option<u64>,
 }
 
 /// A worker's request. The last three have no answer. `keeps_reading` means that SQLite may read before its
@@ -72,7 +82,8 @@ pub enum Answer {
     /// The worker has to ask the leader by itself.
     Declined,
     Failed(VfsError),
-    Granted(Grant, Pages),
+    /// Without changes, the worker can use no kept page.
+    Granted(Grant, Option<Changes>, Pages),
     Pages(Pages),
     /// `committed` has the statement's changes. `kept` can be read until [`Call::Release`].
     Done {
@@ -86,12 +97,16 @@ pub enum Answer {
 impl<'a> Call<'a> {
     pub fn encode(&self) -> Frame {
         let words = match self {
-            Self::Lock(LockCall { database, leadership, process, wait, pages }) => {
+            Self::Lock(LockCall { database, leadership, process, wait, pages, kept }) => {
                 let mut words = vec![0, leadership.0, leadership.1, leadership.2, *process];
                 words.push(database.allows_any_age.into());
                 let times = [*wait, database.stale, database.wait, database.connect];
                 words.extend(times.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)));
                 words.extend(pages.iter().copied().map(u64::from));
+                if let Some(number) = kept {
+                    words.push(KEPT_MARK);
+                    words.extend([48, 32, 16, 0].map(|shift| PART_BITS | ((*number >> shift) & 0xffff)));
+                }
                 return Frame { words, bytes: database.name.clone().into_bytes() };
             }
             Self::Read(pages) => [1].into_iter().chain(pages.iter().copied().map(u64::from)).collect(),
@@ -109,6 +124,13 @@ impl<'a> Call<'a> {
     pub fn decode(frame: &'a Frame) -> Option<Self> {
         Some(match *frame.words {
             [0, instance, term, run, process, any_age, lock_wait, stale, wait, connect, ref pages @ ..] => {
+                let (pages, kept) = match pages.split_last_chunk::<5>() {
+                    Some((pages, [KEPT_MARK, parts @ ..])) => (
+                        pages,
+                        Some(parts.iter().fold(0_u64, |number, part| (number << 16) | (part & 0xffff))),
+                    ),
+                    _ => (pages, None),
+                };
                 let database = Database {
                     name: String::from_utf8(frame.bytes.clone()).ok()?,
                     stale: Duration::from_millis(stale),
@@ -122,6 +144,7 @@ impl<'a> Call<'a> {
                     process,
                     wait: Duration::from_millis(lock_wait),
                     pages: page_numbers(pages)?,
+                    kept,
                 })
             }
             [1, ref pages @ ..] => Self::Read(page_numbers(pages)?),
@@ -146,10 +169,12 @@ impl Answer {
             Self::Failed(VfsError { code, text }) => {
                 Frame { words: vec![1, code.unsigned_abs().into()], bytes: text.clone().into_bytes() }
             }
-            Self::Granted(grant, pages) => {
-                let mut words = vec![2, grant.is_on_base.into(), grant.n_pages.into()];
+            Self::Granted(grant, changes, pages) => {
+                let kind = if changes.is_some() { 6 } else { 2 };
+                let mut words = vec![kind, grant.is_on_base.into(), grant.n_pages.into()];
                 words.extend(id_words(grant.id));
                 words.extend(grant.base.to_words());
+                words.extend(changes.iter().flat_map(changes_words));
                 with_images(words, pages.iter().map(|(page, image)| (*page, &**image)))
             }
             Self::Pages(pages) => with_images(vec![3], pages.iter().map(|(page, image)| (*page, &**image))),
@@ -178,15 +203,16 @@ impl Answer {
             [1, code @ 1..=u64::MAX] => {
                 Self::Failed(VfsError::new(code.try_into().ok()?, String::from_utf8_lossy(&frame.bytes)))
             }
-            [2, is_on_base, n_pages, low, high, ref rest @ ..] => {
-                let (base, numbers) = rest.split_first_chunk()?;
+            [kind @ (2 | 6), is_on_base, n_pages, low, high, ref rest @ ..] => {
+                let (base, mut rest) = rest.split_first_chunk()?;
+                let changes = if kind == 6 { Some(take_changes(&mut rest)?) } else { None };
                 let grant = Grant {
                     base: Version::from_words(*base)?,
                     is_on_base: is_on_base == 1,
                     n_pages: n_pages.try_into().ok()?,
                     id: id_of(low, high),
                 };
-                Self::Granted(grant, pages(numbers)?)
+                Self::Granted(grant, changes, pages(rest)?)
             }
             [3, ref numbers @ ..] => Self::Pages(pages(numbers)?),
             [4, has_committed, ref rest @ ..] => {
@@ -201,6 +227,27 @@ impl Answer {
             _ => return None,
         })
     }
+}
+
+fn changes_words(changes: &Changes) -> Vec<u64> {
+    let mut words = vec![changes.number, changes.n_pages.into(), changes.changed.is_some().into()];
+    for list in changes.changed.iter().chain([&changes.pending]) {
+        words.push(list.len() as u64);
+        words.extend(list.iter().copied().map(u64::from));
+    }
+    words
+}
+
+fn take_changes(words: &mut &[u64]) -> Option<Changes> {
+    let number = *words.split_off_first()?;
+    let n_pages = u32::try_from(*words.split_off_first()?).ok()?;
+    let changed = if *words.split_off_first()? == 1 { Some(take_list(words)?) } else { None };
+    Some(Changes { number, n_pages, changed, pending: take_list(words)? })
+}
+
+fn take_list(words: &mut &[u64]) -> Option<BTreeSet<u32>> {
+    let count = usize::try_from(*words.split_off_first()?).ok()?;
+    page_numbers(words.split_off(..count)?).map(BTreeSet::from_iter)
 }
 
 fn with_images<'a>(words: Vec<u64>, images: impl Iterator<Item = (u32, &'a [u8])> + Clone) -> Frame {

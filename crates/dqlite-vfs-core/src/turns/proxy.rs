@@ -24,6 +24,9 @@ use crate::stubs::target::{CONNECT_RANGE, Target};
 /// How long a connection may go without a turn. Closing it frees its thread and the sessions of its groups.
 pub const IDLE_MAX: Duration = Duration::from_secs(2);
 
+/// Limit for the pages that come with a grant.
+pub const PREFETCHED_MAX: usize = 16;
+
 /// Limit for one wait for the leader's write lock.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -147,7 +150,10 @@ impl Proxy {
         self.stage = Stage::Writing(Ok(Pages::new()));
         // Only calls from the worker count as activity.
         member.watch(Some(Box::new(|| false)));
-        Ok(Answer::Granted(grant, cached_pages(member, Pages::new(), &call.pages)))
+        let changes = call.kept.and_then(|kept| member.changes_since(call.leadership, kept));
+        let is_needed = |page: &u32| !changes.as_ref().is_some_and(|changes| changes.is_unchanged(*page));
+        let needed: Vec<_> = call.pages.into_iter().filter(is_needed).take(PREFETCHED_MAX).collect();
+        Ok(Answer::Granted(grant, changes, cached_pages(member, Pages::new(), &needed)))
     }
 
     /// Creates a member with the same target as this process's own connections with these options, so that

@@ -13,7 +13,7 @@ use super::link::{Broken, Link};
 use super::message::{Answer, Call, Database, LockCall};
 use super::proxy::{add, announcer, check_end};
 use crate::base::error::{VfsError, code};
-use crate::group_commit::Grant;
+use crate::group_commit::{Changes, Grant};
 use crate::pages::Pages;
 use crate::pages::version::Version;
 
@@ -31,7 +31,14 @@ fn lock_call() -> Call<'static> {
     let [stale, wait, connect] = [1, 2, 3].map(Duration::from_secs);
     let database = Database { name: "app".to_owned(), stale, allows_any_age: true, wait, connect };
     let wait = Duration::from_millis(50);
-    Call::Lock(LockCall { database, leadership: (4, 5, 6), process: 7, wait, pages: vec![1, 8] })
+    Call::Lock(LockCall {
+        database,
+        leadership: (4, 5, 6),
+        process: 7,
+        wait,
+        pages: vec![1, 8],
+        kept: Some(0xffff_0000_0001_0002),
+    })
 }
 
 /// A link, and the node's end of it.
@@ -54,10 +61,14 @@ fn calls_and_answers_are_read_back_and_no_part_of_one_panics() {
         Call::Release,
     ];
     let id = *b"0123456789abcdef";
+    let grant = Grant { base: version(2), is_on_base: true, n_pages: 10, id };
+    let changes = |changed| Some(Changes { number: 3, n_pages: 9, changed, pending: [1, 10].into() });
     let answers = [
         Answer::Declined,
         Answer::Failed(VfsError::new(code::IN_DOUBT, "why")),
-        Answer::Granted(Grant { base: version(2), is_on_base: true, n_pages: 10, id }, pages()),
+        Answer::Granted(grant, None, pages()),
+        Answer::Granted(grant, changes(None), pages()),
+        Answer::Granted(grant, changes(Some([4, 5].into())), Pages::new()),
         Answer::Pages(Pages::new()),
         Answer::Done { committed: None, kept: Some(version(2)) },
         Answer::Done { committed: Some(version(2)), kept: None },
@@ -83,6 +94,14 @@ fn calls_and_answers_are_read_back_and_no_part_of_one_panics() {
     {
         assert_eq!(Call::decode(&Frame { words, bytes: vec![0; n_bytes] }), None);
     }
+}
+
+#[test]
+fn a_lock_call_only_adds_page_numbers_to_that_of_release_8() {
+    let mut frame = lock_call().encode();
+    assert_eq!(frame.words.split_off(12), [0xffff_ffff, 0xffff_ffff, 0xffff_0000, 0xffff_0001, 0xffff_0002]);
+    assert_eq!(frame.words, [0, 4, 5, 6, 7, 1, 50, 1000, 2000, 3000, 1, 8]);
+    assert!(matches!(Call::decode(&frame), Some(Call::Lock(LockCall { kept: None, .. }))));
 }
 
 #[test]

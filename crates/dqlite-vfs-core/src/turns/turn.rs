@@ -1,6 +1,6 @@
 //! One turn of a worker: its calls, and the pages that it has received.
 //!
-//! Invariant: all those pages are of the turn's version. No page outlives the turn.
+//! Invariant: all those pages are of the turn's version. [`KeptPages`] decides which outlive it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,9 @@ use super::channel::BYTES_MAX;
 use super::choice::{AFTER_DECLINE, AFTER_FAILURE, Choice, ProcessTurns};
 use super::link::{Broken, Link};
 use super::message::{Answer, Call, Database, LockCall};
+use super::proxy::PREFETCHED_MAX;
 use crate::base::error::VfsError;
-use crate::group_commit::{Grant, PAGES_MAX};
+use crate::group_commit::{Grant, KeptPages, PAGES_MAX};
 use crate::local::node::LocalNode;
 use crate::pages::Pages;
 use crate::pages::read_ahead::{Limits, ReadAhead};
@@ -18,11 +19,15 @@ use crate::pages::version::Version;
 use crate::session::LeaderSession;
 use crate::stubs::target::Target;
 
-/// How many of the pages that a turn has read are prefetched with the next turn.
-const EXPECTED_MAX: usize = 16;
+/// How many of the pages that a turn has read are expected in the next turn, which prefetches those that have
+/// changed.
+const EXPECTED_MAX: usize = 256;
 
-/// A statement with more page misses than this would be faster on the worker's own session, which has a
-/// cache.
+/// After this many misses in a turn, a request also renews outdated pages. A small statement would need few of them.
+const MISSES_BEFORE_RENEWAL: usize = 4;
+
+/// A statement with more page misses than this would be faster on the worker's own session, which reads
+/// further ahead.
 const MISSES_MAX: usize = 64;
 
 /// Why a call has failed.
@@ -46,7 +51,9 @@ pub struct Turn {
     version: Version,
     /// How long the program looks for a leader.
     connect_timeout: Duration,
+    /// The received pages. They move to `kept` after the turn, when no other writer waits for that.
     pages: Pages,
+    kept: KeptPages,
     read_ahead: ReadAhead,
     /// The first pages that were read.
     read: Vec<u32>,
@@ -63,7 +70,7 @@ impl Turn {
         wait: Duration,
     ) -> Result<Option<Self>, VfsError> {
         let Some(leadership) = session.leadership() else { return Ok(None) };
-        let Some(pages) = process.next_turn(session.target()) else { return Ok(None) };
+        let Some(mut pages) = process.next_turn(session.target()) else { return Ok(None) };
         let Some(counted) = process.count_turn() else {
             process.handle(session.target(), |choice, now| choice.pause(AFTER_FAILURE, now));
             return Ok(None);
@@ -71,10 +78,23 @@ impl Turn {
         session.expect_turn();
         let target = session.target();
         let database = Database::of(target);
-        let call = Call::Lock(LockCall { database, leadership, process: process.number(), wait, pages });
+        let mut kept = process.take_pages(target);
+        if !kept.has_version() {
+            // A node of release 8 sends all that are expected.
+            pages.truncate(PREFETCHED_MAX);
+        }
+        let call = Call::Lock(LockCall {
+            database,
+            leadership,
+            process: process.number(),
+            wait,
+            pages,
+            kept: Some(kept.number_in(leadership)),
+        });
         let asked = take_link(process, target).and_then(|mut link| Some((link.ask(&call)?, link)));
         let pause = match asked {
-            Some((Answer::Granted(grant, pages), link)) => {
+            Some((Answer::Granted(grant, changes, pages), link)) => {
+                kept.begin_turn(leadership, changes);
                 return Ok(Some(Self {
                     process: Arc::clone(process),
                     _counted: counted,
@@ -83,6 +103,7 @@ impl Turn {
                     version: grant.base.changed_in_group(grant.n_pages),
                     connect_timeout: target.connect,
                     pages,
+                    kept,
                     read_ahead: ReadAhead::default(),
                     read: Vec::new(),
                     misses: 0,
@@ -91,6 +112,7 @@ impl Turn {
             }
             Some((Answer::Failed(error), link)) => {
                 process.put_back(link);
+                process.keep_pages(target, kept);
                 process.handle(target, Choice::handle_contention);
                 return Err(session.failed(error));
             }
@@ -100,6 +122,7 @@ impl Turn {
             }
             Some((Answer::Pages(_) | Answer::Done { .. } | Answer::Announced(_), _)) | None => AFTER_FAILURE,
         };
+        process.keep_pages(target, kept);
         process.handle(target, |choice, now| choice.pause(pause, now));
         Ok(None)
     }
@@ -117,35 +140,46 @@ impl Turn {
         self.version
     }
 
-    /// Makes a page available to [`Self::loaded`]. Returns whether that took a call.
-    pub fn load(&mut self, page: u32) -> Result<bool, Failure> {
+    /// Makes a page available to [`Self::loaded`] if that takes no call, and returns whether it has.
+    pub fn load(&mut self, page: u32) -> bool {
         if self.read.len() < EXPECTED_MAX && !self.read.contains(&page) {
             self.read.push(page);
         }
-        if self.pages.contains_key(&page) {
-            return Ok(false);
-        }
+        self.pages.contains_key(&page) || self.kept.get(page).is_some()
+    }
+
+    /// Makes a page available to [`Self::loaded`] with a call.
+    pub fn fetch(&mut self, page: u32) -> Result<(), Failure> {
         self.misses += 1;
         let page_size = self.version.page_size as usize;
+        let room = self.kept.free_bytes() / page_size;
         // A request takes up to a quarter of the capacity.
-        let limits = Limits { page_size, capacity: 4 * BYTES_MAX / page_size, room: 0 };
-        let ahead = self.read_ahead.handle_miss(page, limits).filter(|other| *other != page);
-        let call = Call::Read([page].into_iter().chain(ahead).collect());
+        let limits = Limits { page_size, capacity: 4 * BYTES_MAX / page_size, room };
+        let ahead = self.read_ahead.handle_miss(page, limits);
+        let answer_max = BYTES_MAX / page_size;
+        let rest = answer_max.saturating_sub(ahead.len());
+        let outdated = self.kept.take_outdated(if self.misses > MISSES_BEFORE_RENEWAL { rest } else { 0 });
+        let is_missing =
+            |other: &u32| *other != page && !self.pages.contains_key(other) && !self.kept.contains(*other);
+        let ahead = ahead.chain(outdated).filter(is_missing);
+        let call = Call::Read([page].into_iter().chain(ahead).take(answer_max).collect());
         match self.call(&call.encode().to_bytes())? {
             Answer::Pages(pages) if pages.contains_key(&page) => {
-                // SQLite has its own cache.
                 if self.pages.len() >= limits.capacity {
-                    self.pages.clear();
+                    self.kept.keep(std::mem::take(&mut self.pages));
                 }
                 self.pages.extend(pages);
-                Ok(true)
+                Ok(())
             }
             _ => Err(Failure::Broken(Broken::Silent)),
         }
     }
 
-    pub fn loaded(&self, page: u32) -> &[u8] {
-        self.pages.get(&page).map_or(&[], |image| image)
+    pub fn loaded(&mut self, page: u32) -> &[u8] {
+        match self.pages.get(&page) {
+            Some(image) => image,
+            None => self.kept.get(page).unwrap_or_default(),
+        }
     }
 
     /// Hands the changed pages over, and waits for their commit.
@@ -187,7 +221,12 @@ impl Turn {
     /// The turn has ended, and the node's process keeps this version for further reads.
     pub fn keep_reading(&mut self, version: Version) {
         self.version = version;
-        self.pages.clear();
+        self.keep_pages();
+    }
+
+    fn keep_pages(&mut self) {
+        self.kept.keep(std::mem::take(&mut self.pages));
+        self.kept.end_turn();
     }
 
     /// Gives up the version of [`Self::keep_reading`].
@@ -201,7 +240,9 @@ impl Turn {
 
     /// Finishes a turn that the node's process has ended without keeping a version. The link is reused for
     /// the next turn.
-    pub fn close(self, target: &Target) {
+    pub fn close(mut self, target: &Target) {
+        self.keep_pages();
+        self.process.keep_pages(target, self.kept);
         let is_large = self.misses > MISSES_MAX || self.n_written > PAGES_MAX;
         self.process.handle(target, |choice, now| {
             choice.handle_turn_end(self.read, now);

@@ -210,15 +210,17 @@ impl Writer {
 
     /// The image of a page of the current version.
     pub fn page(&mut self, page: u32) -> Result<&[u8], VfsError> {
-        if let Stage::Writing(turn) | Stage::Reading(turn) = &mut self.stage {
+        if let Stage::Writing(turn) | Stage::Reading(turn) = &mut self.stage
+            && !turn.load(page)
+        {
             self.member.session_mut()?.check_own()?;
-            match turn.load(page) {
-                Ok(has_called) => self.counts.reads += u64::from(has_called),
+            match turn.fetch(page) {
+                Ok(()) => self.counts.reads += 1,
                 Err(Failure::Refused(error)) => return Err(error),
                 Err(Failure::Broken(_)) => self.continue_alone()?,
             }
         }
-        match &self.stage {
+        match &mut self.stage {
             Stage::Own => self.member.page(page),
             Stage::Writing(turn) | Stage::Reading(turn) => Ok(turn.loaded(page)),
             Stage::Left => Err(statement_ended()),

@@ -7,7 +7,7 @@ use dqlite_wire::CommitId;
 use super::{GroupMember, Role, statement_ended};
 use crate::base::error::VfsError;
 use crate::base::lock;
-use crate::group_commit::Announce;
+use crate::group_commit::{Announce, Changes};
 use crate::pages::version::Version;
 use crate::session::{Leadership, random_id};
 
@@ -48,6 +48,14 @@ impl GroupMember {
             n_pages: batch.n_pages(),
             id: batch.promise(random, announce),
         }))
+    }
+
+    /// How the running statement's pages differ from version `kept` of `leadership`.
+    pub fn changes_since(&self, leadership: Leadership, kept: u64) -> Option<Changes> {
+        let Role::Running(statement) = &self.role else { return None };
+        let batch = lock(&statement.group.batch);
+        let batch = batch.as_ref().filter(|batch| batch.check().is_ok())?;
+        Changes::new(batch.transaction().change_log()?, leadership, kept, batch.pending())
     }
 
     /// Called when the worker's statement has its result. The worker counts as having been writing until now,

@@ -3,6 +3,8 @@
 //! The database is a list to which each statement appends its number. A worker that has lost the node asks the leader for
 //! the last commit ID that it knows, and must learn the truth.
 
+mod kept_pages;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
