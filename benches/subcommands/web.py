@@ -54,6 +54,12 @@ LOADS = {
     "transaction, 4 at a follower": Load("order", (0, 4, 0)),
     "transaction, 16 threads at a follower": Load("order", (0, 16, 0), "in_threads"),
     "transaction, 12 workers": Load("order", (4, 4, 4)),
+    "order with 1 look-up, 4 at the leader": Load("basket", (4, 0, 0)),
+    "order with 5 look-ups, 4 at the leader": Load("basket_of_5", (4, 0, 0)),
+    "order with 50 look-ups, 4 at the leader": Load("basket_of_50", (4, 0, 0)),
+    "order with 1 look-up, 12 workers": Load("basket", (4, 4, 4)),
+    "order with 5 look-ups, 12 workers": Load("basket_of_5", (4, 4, 4)),
+    "order with 50 look-ups, 12 workers": Load("basket_of_50", (4, 4, 4)),
     "a tenth writes, 8 at followers": Load("mix", (0, 4, 4)),
     "a tenth writes, 12 workers": Load("mix", (4, 4, 4)),
 }

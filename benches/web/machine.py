@@ -112,6 +112,20 @@ class Client:
         self.save()
         self.db.execute("COMMIT")
 
+    def basket(self, look_ups: int = 1) -> None:
+        """Reads items under the write lock, and changes none."""
+        self.db.execute(self._begin)
+        for _ in range(look_ups):
+            self._read()
+        self.insert()
+        self.db.execute("COMMIT")
+
+    def basket_of_5(self) -> None:
+        self.basket(5)
+
+    def basket_of_50(self) -> None:
+        self.basket(50)
+
     def mix(self) -> None:
         (self.order if random.random() < 0.1 else self.page)()
 

@@ -5,6 +5,8 @@ usage: application.py SOCKET
 
 import json
 import os
+import random
+import re
 import socket
 import sqlite3
 import sys
@@ -50,6 +52,20 @@ class Application:
     def execute(self, *statements):
         """On the connection that was last kept open."""
         return [self._open[-1].execute(sql).fetchall() for sql in statements][-1]
+
+    def open_provisional(self, database):
+        self._open.append(self._node.connect(database, isolation_level=None, timeout=60, provisional=True))
+
+    def order(self, count, look_ups, items):
+        """Adds orders of random items. Returns how many requests for pages that took."""
+        before = self._page_requests()
+        for _ in range(count):
+            basket = ",".join(map(str, random.sample(range(1, items + 1), look_ups)))
+            self.execute("BEGIN IMMEDIATE", f"INSERT INTO orders SELECT sum(price) FROM items WHERE rowid IN ({basket})", "COMMIT")
+        return self._page_requests() - before
+
+    def _page_requests(self):
+        return int(re.search(r"(\d+) reads", self.execute("PRAGMA dqlite_status")[0][0])[1])
 
     def fork(self):
         """Starts a worker, which has a socket of its own. Returns its process ID."""
