@@ -576,6 +576,11 @@ int dqlite_server_set_role_targets(struct dqlite_server *server,
                                    int standbys);
 
 /**
+ * As dqlite_node_set_snapshot_compression(), for a server. Before dqlite_server_start().
+ */
+DQLITE_API int dqlite_server_set_snapshot_compression(struct dqlite_server *server, bool enabled);
+
+/**
  * Make the server's /readyz fail with this reason, until a call with NULL withdraws it. The server keeps serving.
  *
  * Before or after dqlite_server_start(). The reason is copied; it is one line of at most 1,000 bytes.

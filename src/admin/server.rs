@@ -46,6 +46,7 @@ pub struct ManagedServer {
     auto_join: Vec<Vec<u8>>,
     connector: Connector,
     settings: SettingValues,
+    snapshot_compression: bool,
     /// Wanted numbers of voters and stand-bys, if this server manages roles.
     role_targets: Option<RoleTargets>,
     /// The ID and the cluster members of a node that another program ran in this directory.
@@ -72,6 +73,7 @@ impl ManagedServer {
             auto_join: Vec::new(),
             connector: Connector::default(),
             settings: SettingValues::default(),
+            snapshot_compression: true,
             role_targets: None,
             taken_over: None,
             not_ready: None,
@@ -108,6 +110,11 @@ impl ManagedServer {
     /// Sets values that override the corresponding environment variables.
     pub fn set_settings(&mut self, settings: SettingValues) {
         self.settings = settings;
+    }
+
+    /// Sets whether snapshots are compressed, from the next start on.
+    pub fn set_snapshot_compression(&mut self, enabled: bool) {
+        self.snapshot_compression = enabled;
     }
 
     /// Makes the server manage the roles of all servers whenever it leads, and ask for a role when it joins.
@@ -316,7 +323,10 @@ impl ManagedServer {
         if let Some(failure) = failure {
             return Err(failure.to_string());
         }
-        node.adjust(|config| config.before_serving = store_info);
+        node.adjust(|config| {
+            config.before_serving = store_info;
+            config.compression = self.snapshot_compression;
+        });
         if let Some(targets) = self.role_targets {
             node.adjust(|config| {
                 config.role_management = true;

@@ -1,5 +1,7 @@
 /* The C API under the names of cowsql, for libcowsql.so.0 and libcowsql.a: each function calls its namesake of
- * libdqlite. So a process that has both libraries has one engine, and SQLite one user that knows all its threads. */
+ * libdqlite. So a process that has both libraries has one engine, and SQLite one user that knows all its threads.
+ *
+ * Snapshots are not compressed, as in cowsql: a build of it without LZ4 could not read them. */
 #include "cowsql.h"
 #include "dqlite.h"
 
@@ -22,7 +24,10 @@ cowsql_node_id cowsql_generate_node_id(const char *address)
 
 int cowsql_node_create(cowsql_node_id id, const char *address, const char *data_dir, cowsql_node **n)
 {
-    return dqlite_node_create(id, address, data_dir, (dqlite_node **)n);
+    dqlite_node **node = (dqlite_node **)n;
+    int result = dqlite_node_create(id, address, data_dir, node);
+
+    return result != 0 ? result : dqlite_node_set_snapshot_compression(*node, false);
 }
 
 void cowsql_node_destroy(cowsql_node *n)
@@ -122,7 +127,10 @@ int cowsql_node_recover_ext(cowsql_node *n, cowsql_node_info_ext *infos, int n_i
 
 int cowsql_server_create(const char *path, cowsql_server **server)
 {
-    return dqlite_server_create(path, (dqlite_server **)server);
+    dqlite_server **created = (dqlite_server **)server;
+    int result = dqlite_server_create(path, created);
+
+    return result != 0 ? result : dqlite_server_set_snapshot_compression(*created, false);
 }
 
 int cowsql_server_set_address(cowsql_server *server, const char *address)

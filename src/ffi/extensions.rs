@@ -78,6 +78,16 @@ pub unsafe extern "C" fn dqlite_server_set_role_targets(
     unsafe { run(server, set) }
 }
 
+/// As dqlite_node_set_snapshot_compression(), for a server. Before dqlite_server_start().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn dqlite_server_set_snapshot_compression(
+    server: *mut dqlite_server,
+    enabled: bool,
+) -> c_int {
+    // SAFETY: the caller passes null or a live handle.
+    unsafe { super::server::set(server, |server| server.set_snapshot_compression(enabled)) }
+}
+
 /// Make the server's /readyz fail with this reason, until a call with NULL withdraws it. The server keeps serving.
 ///
 /// Before or after dqlite_server_start(). The reason is copied; it is one line of at most 1,000 bytes.

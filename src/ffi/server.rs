@@ -36,7 +36,7 @@ pub(super) unsafe fn run<E: Into<ServerError>>(
 ///
 /// # Safety
 /// As [`with_server`].
-unsafe fn set(s: *mut dqlite_server, body: impl FnOnce(&mut ManagedServer)) -> c_int {
+pub(super) unsafe fn set(s: *mut dqlite_server, body: impl FnOnce(&mut ManagedServer)) -> c_int {
     let body = |server: &mut ManagedServer| {
         body(server);
         OK

@@ -600,6 +600,7 @@ fn servers(table: &mut Table) {
         for (call, found) in [
             ("server_set_auto_bootstrap", dqlite_server_set_auto_bootstrap(none, true)),
             ("server_set_connect_func", dqlite_server_set_connect_func(none, None, null_mut())),
+            ("server_set_snapshot_compression", dqlite_server_set_snapshot_compression(none, false)),
             ("server_start", dqlite_server_start(none)),
             ("server_stop", dqlite_server_stop(none)),
         ] {
