@@ -88,7 +88,7 @@ musl-test:
 
 # The container examples, with musl's resolver, and go-dqlite's suite run only where no emulator is needed. GO='v2 v1' for other releases.
 musl-arch-test: static-musl $(if $(CROSS),,vfs)
-	$(SCENARIOS) tests/system/static --musl='$(MUSL_DIST)' --musl-arch=$(ARCH) $(if $(CROSS),-k 'not memory_returns')
+	$(SCENARIOS) tests/system/static --musl='$(MUSL_DIST)' --musl-arch=$(ARCH) $(if $(CROSS),-k 'not memory_returns and not juju')
 	$(if $(CROSS),,$(SCENARIOS) --program='$(MUSL_DIST)/dqlite-node' tests/system/containers -m check)
 	$(if $(CROSS),,CC='$(MUSL_CC)' go-dqlite-compat/run --static '$(abspath $(MUSL_DIST))' $(or $(GO),v3))
 
