@@ -4,6 +4,7 @@
 //! a few lines for each system. macOS and FreeBSD use it, and so does Linux with the feature `portable`, where it is
 //! tested.
 
+mod abstract_name;
 mod access_socket;
 #[cfg(feature = "heap")]
 mod allocator;

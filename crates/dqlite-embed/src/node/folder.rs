@@ -26,6 +26,8 @@ pub fn prepare(given: &Path) -> anyhow::Result<PathBuf> {
     let data = given.canonicalize().with_context(place)?;
     // Root may attach to another user's node, and must not lock that user out.
     let owner = rustix::process::geteuid().is_root().then_some(data.metadata().with_context(place)?.uid());
+    // In root's own directory nothing would change, and systemd's `~@privileged` ends a process that calls `chown`.
+    let owner = owner.filter(|user| *user != 0);
     if directory::make(&data.join(EMBED))? && owner.is_some() {
         lchown(data.join(EMBED), owner, None).with_context(place)?;
     }

@@ -12,6 +12,7 @@ use rustix::net::{
     SendFlags, sockopt,
 };
 
+use super::abstract_name::abstract_name;
 use super::implementation::sockets::{SEND_FLAGS, bind_local};
 
 const IS_PORTABLE: bool = cfg!(any(not(target_os = "linux"), feature = "portable"));
@@ -27,9 +28,7 @@ pub fn access_socket_name(digits: &str) -> String {
     if IS_PORTABLE {
         return format!("{PATH_PREFIX}{digits}");
     }
-    // AppArmor lets a snap bind no other names.
-    let snap = std::env::var("SNAP_INSTANCE_NAME").map(|name| format!("snap.{name}.")).unwrap_or_default();
-    format!("{snap}dqlite-access-{digits}")
+    abstract_name(&format!("dqlite-access-{digits}"))
 }
 
 /// Deletes the file of such a socket, if a killed process has left one.

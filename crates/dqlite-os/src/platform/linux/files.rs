@@ -6,6 +6,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{
     Advice, FallocateFlags, MemfdFlags, SealFlags, fadvise, fallocate, fcntl_add_seals, memfd_create,
@@ -14,11 +15,21 @@ use rustix::io::{Errno, ReadWriteFlags, Result, preadv2};
 
 use crate::platform::posix::{create_and_unlink, private_file};
 
-/// Whether `out` was filled from the system's cache, without waiting for the disk. `None` if the system has no such call.
+/// Whether `out` was filled from the system's cache, without waiting for the disk. `None` if the system cannot tell.
 pub fn read_cached(file: &File, offset: u64, out: &mut [u8]) -> Option<bool> {
+    /// A sandbox never lifts its filter, and may log each call that it refuses.
+    static IS_REFUSED: AtomicBool = AtomicBool::new(false);
+    if IS_REFUSED.load(Ordering::Relaxed) {
+        return None;
+    }
     let len = out.len();
     match preadv2(file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) {
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => None,
+        Err(Errno::PERM | Errno::ACCESS | Errno::NOSYS) => {
+            IS_REFUSED.store(true, Ordering::Relaxed);
+            None
+        }
+        // This concerns only the file's own file system.
+        Err(Errno::OPNOTSUPP) => None,
         read => Some(read == Ok(len)),
     }
 }

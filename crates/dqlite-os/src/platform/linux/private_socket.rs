@@ -6,17 +6,21 @@ use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr as UnixAddress;
 
+use crate::platform::abstract_name::abstract_name;
+
 /// The error of `connect` on a Unix socket with a full backlog.
 pub const BACKLOG_FULL: io::ErrorKind = io::ErrorKind::WouldBlock;
 
-/// The NAME of the library's `@NAME` for the node that listens on `public`: an abstract socket.
+/// The NAME of the library's `@NAME` for the node that listens on `public`: an abstract socket. It is random, so that no
+/// other user takes it first.
 pub fn private_name(public: SocketAddr) -> io::Result<String> {
-    Ok(format!("dqlite-node-{public}"))
+    let random = getrandom::u64().map_err(io::Error::other)?;
+    Ok(abstract_name(&format!("dqlite-node-{}-{random:016x}", public.port())))
 }
 
-/// Like `private_name`, for a node without a port. The name is random, so that no other user takes it first.
+/// Like `private_name`, for a node without a port.
 pub fn random_private_name() -> io::Result<String> {
-    Ok(format!("dqlite-node-{:016x}", getrandom::u64().map_err(io::Error::other)?))
+    private_name(([0; 4], 0).into())
 }
 
 /// The path by which `tokio` connects to the library's `@NAME`.
