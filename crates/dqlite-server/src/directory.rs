@@ -13,7 +13,7 @@ pub mod unused;
 use std::error::Error;
 use std::ffi::OsString;
 use std::fmt::{self, Display, Formatter};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -270,6 +270,19 @@ pub fn make(directory: &Path) -> anyhow::Result<bool> {
     }
 }
 
+/// Takes the library's lock, if the directory has its file. Fails if a node or a command may hold it.
+pub fn lock_if_present(directory: &Path) -> anyhow::Result<Option<File>> {
+    let path = directory.join(LOCK);
+    // NFS locks only files that are open for writing. Elsewhere, the right to read is enough.
+    let opened = File::options().read(true).write(true).open(&path).or_else(|_| File::open(&path));
+    let Ok(file) = opened else { return Ok(None) };
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => bail!("{} is in use", directory.display()),
+        Err(TryLockError::Error(error)) => bail!("cannot lock {}: {error}", path.display()),
+    }
+}
+
 /// The directory of a first start. If it was empty, dropping this removes the files created since, unless the start
 /// succeeds.
 pub struct FirstStart {
@@ -293,13 +306,15 @@ impl FirstStart {
 
 impl Drop for FirstStart {
     fn drop(&mut self) {
-        // Another process may have begun a node here at the same time, and locked the directory.
-        let lock = File::open(self.directory.join(LOCK));
-        if self.keep || lock.as_ref().is_ok_and(|lock| lock.try_lock().is_err()) {
+        if self.keep {
             return;
         }
+        // Another process may have begun a node here at the same time, and locked the directory.
+        let Ok(lock) = lock_if_present(&self.directory) else { return };
         let files = names(&self.directory).unwrap_or_default();
         let removed = files.iter().try_for_each(|name| fs::remove_file(self.directory.join(name)));
+        // NFS keeps a deleted file in its directory until it is closed.
+        drop(lock);
         let removed = removed.and_then(|()| if self.made { fs::remove_dir(&self.directory) } else { Ok(()) });
         if let Err(error) = removed {
             remark(format_args!("{} could not be emptied again: {error}", self.directory.display()));
@@ -378,6 +393,17 @@ mod tests {
         assert_eq!(Content::of(place.path()).unwrap(), taken_over);
         fs::write(place.path().join(NODE_STORE), "v1\na:1\n7\nvoter\n").unwrap();
         assert_eq!(Content::of(place.path()).unwrap(), Content::Node { id: 7, address: "a:1".to_owned() });
+    }
+
+    #[test]
+    fn a_deleted_file_that_is_still_open_does_not_fill_a_directory() {
+        let place = tempfile::tempdir().unwrap();
+        for name in [".nfs00000000000a41f300000001", ".fuse_hidden0000000200000001", ".nfs", ".nfs-notes"] {
+            fs::write(place.path().join(name), "").unwrap();
+        }
+        let mut found = names(place.path()).unwrap();
+        found.sort();
+        assert_eq!(found, [".nfs", ".nfs-notes"]);
     }
 
     #[test]

@@ -28,9 +28,14 @@ const SYSTEM_NAMES: [&str; 8] = [
     ".Trashes",
 ];
 
+/// NFS and FUSE keep a deleted file that is still open under one of these, followed by hexadecimal digits.
+const DELETED_PREFIXES: [&str; 2] = [".nfs", ".fuse_hidden"];
+
 /// Whether the system makes files of this name. A directory that has no others counts as empty.
 pub fn is_of_system(name: &OsStr) -> bool {
+    let digits = DELETED_PREFIXES.iter().find_map(|prefix| name.to_str()?.strip_prefix(prefix));
     SYSTEM_NAMES.iter().any(|known| name == *known)
+        || digits.is_some_and(|it| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// The directory that contains `path`; `.` for a bare name.
@@ -51,7 +56,7 @@ pub fn sync_names(directory: &Path) -> io::Result<()> {
     platform::sync_all(&File::open(directory)?)
 }
 
-/// Removes a directory and its contents, if it exists.
+/// Removes a directory and its contents, if it exists. On NFS this fails while one of its files is open.
 pub fn remove(directory: &Path) -> io::Result<()> {
     let mut tries = 0..REMOVE_TRIES;
     loop {

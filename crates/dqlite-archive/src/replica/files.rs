@@ -161,6 +161,8 @@ impl DatabaseFiles {
 
     /// Deletes all databases.
     pub(crate) fn clear(&mut self) -> io::Result<()> {
+        // NFS cannot delete a folder with an open file.
+        self.open.get_mut().clear();
         fs::remove_dir_all(&self.directory)?;
         *self = Self::open(&self.directory)?;
         Ok(())

@@ -165,6 +165,8 @@ fn all_from_archive(
         fs::set_permissions(&file, Permissions::from_mode(0o600))?;
         files.push(file);
     }
+    // NFS cannot delete a folder with an open file.
+    drop(replayed);
     fs::remove_dir_all(scratch)?;
     Ok((files, Written { state: format!("as of {moment}"), is_damaged: false }))
 }

@@ -60,7 +60,12 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let failed = || format!("cannot load {} into '{}'", options.file.display(), options.database);
     let bytes = Progress::during("connecting", |progress| {
         let old_encoding = encoding(target.begin(bytes).with_context(failed)?.0);
-        let (file, new_encoding) = prepare(&options.file, bytes, progress)?;
+        let private = Permissions::from_mode(0o700);
+        let place = tempfile::Builder::new().prefix("dqlite-load.").permissions(private).tempdir();
+        let place = place.context("cannot make a temporary directory: set TMPDIR")?;
+        let (file, new_encoding) = prepare(&options.file, bytes, place.path(), progress)?;
+        // So a kill leaves no copy. NFS refuses this while the file is open, and then the drop of `place` deletes it.
+        let _ = std::fs::remove_dir_all(place.path());
         let shown = progress.clone();
         let sent = until_signal(move || Ok(target.send(file, &shown)));
         let bytes = sent.map_err(|_| anyhow!("cancelled; {IN_DOUBT}"))?.with_context(failed)?;
@@ -86,14 +91,16 @@ fn encoding(mut leader: Connection) -> Option<Vec<u8>> {
     }
 }
 
-/// Makes a checked copy of `source` with the cluster's page size. Returns it as an open, unlinked file, with its text
+/// Makes a checked copy of `source` in `place`, with the cluster's page size. Returns it as an open file, with its text
 /// encoding.
-fn prepare(source: &Path, bytes: u64, progress: &Progress) -> anyhow::Result<(File, &'static str)> {
-    let place =
-        tempfile::Builder::new().prefix("dqlite-load.").permissions(Permissions::from_mode(0o700)).tempdir();
-    let place = place.context("cannot make a temporary directory: set TMPDIR")?;
+fn prepare(
+    source: &Path,
+    bytes: u64,
+    place: &Path,
+    progress: &Progress,
+) -> anyhow::Result<(File, &'static str)> {
     let source = source.to_owned();
-    let copy = place.path().join("database");
+    let copy = place.join("database");
     let progress = progress.clone();
     until_signal(move || {
         progress.stage("copying", Some(bytes));

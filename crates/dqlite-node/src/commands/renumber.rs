@@ -1,7 +1,7 @@
 //! New addresses for the members of a stopped cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -15,7 +15,7 @@ use dqlite_wire::with_port;
 use crate::directory::journal::{Journal, NewFiles};
 use crate::directory::offline::{self, Subject};
 use crate::directory::renumbering::{check_new, findings, logged_members};
-use crate::directory::{Content, LOCK, Member, check_owner};
+use crate::directory::{Content, Member, check_owner, lock_if_present};
 use crate::settings::{KEPT, Settings};
 use crate::terminal::{print, print_error};
 
@@ -40,8 +40,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         Some(earlier) => earlier.check_finished(directory).and_then(|()| plan(directory, changes))?,
         None => plan(directory, changes)?,
     };
-    let lock = File::open(directory.join(LOCK));
-    ensure!(!lock.as_ref().is_ok_and(|lock| lock.try_lock().is_err()), "{} is in use", directory.display());
+    let _lock = lock_if_present(directory)?;
     check_owner(directory)?;
     journal.carry_out(directory).context("the change of addresses has not finished: run it again")?;
     print(format_args!("the node is at {} now. Start it when all nodes are renumbered", journal.address))?;

@@ -65,6 +65,8 @@ pub fn discard(directory: &Path) -> anyhow::Result<()> {
     let rest =
         rest.iter().filter_map(|name| name.to_str()).filter(|name| is_node_file(name) && *name != LOCK);
     move_all(&rest.chain([APP[1], ACCESS, LOCK]).collect::<Vec<_>>())?;
+    // NFS cannot delete a folder with an open file.
+    drop(lock);
     Ok(files::remove(&folder)?)
 }
 

@@ -98,6 +98,7 @@ impl<'a> State<'a> {
             self.replace(RESUMED, PREVIOUS).with_context(|| self.name())?;
         }
         self.replace(PREVIOUS, REPLICA).with_context(|| self.name())?;
+        files::remove(&self.directory.join(DELETED)).with_context(|| self.name())?;
         self.lock(REPLICA).with_context(|| self.name())
     }
 
@@ -134,23 +135,22 @@ impl<'a> State<'a> {
             self.replace(REPLICA, name)?;
             replica = self.lock(REPLICA)?;
         }
-        for name in [PREVIOUS, RESUMED] {
+        for name in [PREVIOUS, RESUMED, DELETED] {
             files::remove(&self.directory.join(name))?;
         }
         fs::write(self.directory.join(REPLICA).join(RESUMED_MARK), [])?;
         Ok(replica)
     }
 
-    /// Replaces the replica `old` with `new`. `old` is renamed before it is deleted, since a half-deleted replica could
-    /// not be opened.
+    /// Replaces the replica `old` with `new`. `old` becomes [`DELETED`], since a half-deleted replica could not be opened.
+    /// The caller deletes that once it is closed, which NFS requires.
     fn replace(self, old: &str, new: &str) -> io::Result<()> {
         let [old, new, deleted] = [old, new, DELETED].map(|name| self.directory.join(name));
         files::remove(&deleted)?;
         if old.try_exists()? {
             fs::rename(&old, &deleted)?;
         }
-        fs::rename(new, old)?;
-        files::remove(&deleted)
+        fs::rename(new, old)
     }
 
     fn lock(self, name: &str) -> Result<Replica, ReplicaError> {

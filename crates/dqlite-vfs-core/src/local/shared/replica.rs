@@ -1,6 +1,6 @@
 //! One run of a node in another process, and this process's connections to it.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use dqlite_formats::cluster::names::ACCESS;
 use dqlite_os::access::file::AccessFile;
 use dqlite_os::access::replica::{
     Field, PageFileReader, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel,
@@ -60,6 +61,7 @@ pub struct SharedReplica {
     run: String,
     /// A killed node cannot close its shared memory, but each successor deletes this file before it serves.
     access_file: File,
+    access_file_at_open: Metadata,
     state: ReadState,
     page_file: SharedPageFile,
     /// At `origin`, the node's clock read at most `offset`. The node may be in a container with a different
@@ -79,6 +81,7 @@ impl SharedReplica {
     pub fn connect(directory: &Path) -> io::Result<Arc<Self>> {
         // Open this before connecting, so that it cannot belong to a later run of the node.
         let access_file = AccessFile::open(directory)?;
+        let access_file_at_open = access_file.metadata()?;
         let (mut link, run, state) = Link::connect(directory)?;
         let origin = Uptime::now();
         let (offset, _) = link.channel().call(&ReplicaCall::Wait { index: 0 })?;
@@ -86,6 +89,7 @@ impl SharedReplica {
             directory: directory.to_owned(),
             run,
             access_file,
+            access_file_at_open,
             state: ReadState::open(&state)?,
             page_file: SharedPageFile::default(),
             origin,
@@ -200,6 +204,17 @@ impl SharedReplica {
         if let ReplicaAnswer::Bytes(bytes) = answer { Some(bytes) } else { None }
     }
 
+    /// Whether the run's access file is still in its place. NFS only renames a deleted file that is open. That shows in
+    /// its change time, so the usual case needs no look-up of the path.
+    fn has_access_file(&self) -> bool {
+        let Ok(own) = self.access_file.metadata() else { return false };
+        let changed_at = |file: &Metadata| (file.ctime(), file.ctime_nsec());
+        let is_own = |found: Metadata| (found.dev(), found.ino()) == (own.dev(), own.ino());
+        own.nlink() > 0
+            && (changed_at(&own) == changed_at(&self.access_file_at_open)
+                || self.directory.join(ACCESS).metadata().is_ok_and(is_own))
+    }
+
     fn elapsed(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
@@ -215,9 +230,7 @@ impl Replica for Arc<SharedReplica> {
     }
 
     fn is_closed(&self) -> bool {
-        self.is_lost.load(SeqCst)
-            || self.state.is_closed()
-            || !self.access_file.metadata().is_ok_and(|it| it.nlink() > 0)
+        self.is_lost.load(SeqCst) || self.state.is_closed() || !self.has_access_file()
     }
 
     fn is_readable(&self) -> bool {
