@@ -33,12 +33,12 @@ def site(wheel, build_folder):
 def python(site, folder):
     """Runs code in a new Python that has the package and nothing of the checkout, and returns the ended process."""
 
-    def run(code, *arguments, status=0, **variables):
+    def run(code, *arguments, status=0, wrapper=(), **variables):
         for name in "prelude.py", "agents.py":
             shutil.copy(Path(__file__).with_name(name), folder)
         (folder / "program.py").write_text(f"from prelude import *\n{textwrap.dedent(code)}")
         environment = {"PYTHONPATH": str(site), "PATH": f"{site}/bin:/usr/bin:/bin", "PYTHONDONTWRITEBYTECODE": "1"}
-        command = [os.environ.get("DQLITE_TEST_PYTHON", sys.executable), "program.py", *arguments]
+        command = [*wrapper, os.environ.get("DQLITE_TEST_PYTHON", sys.executable), "program.py", *arguments]
         done = subprocess.run(command, cwd=folder, env=environment | variables, capture_output=True, text=True, timeout=300, check=False)
         assert done.returncode == status, done.stdout + done.stderr
         return done

@@ -1,10 +1,10 @@
 """Limited processes: address space, threads, system calls, and the memory limit of a cgroup."""
 
 import re
-import subprocess
 from pathlib import Path
 
 from harness import Failure, compile_shim, free_address, require
+from limits.confinement import hardened_calls
 from limits.mounts import private_mounts
 
 # Calls that make the node faster or better informed. A sandbox may refuse each of them.
@@ -81,15 +81,8 @@ def use_cluster(cluster, c_host, strace_options):
     return "".join((cluster.folder / f"{name}.calls").read_text(errors="replace") for name in "ab")
 
 
-def calls_of(group):
-    listing = subprocess.run(["systemd-analyze", "syscall-filter", group], capture_output=True, text=True, check=True).stdout
-    names = [line.strip() for line in listing.splitlines()[1:] if line.strip() and "#" not in line]
-    return {call for name in names for call in (calls_of(name) if name.startswith("@") else [name])}
-
-
 def test_library_makes_only_system_calls_of_a_hardened_service(cluster, c_host):
-    require("systemd-analyze")
-    allowed = calls_of("@system-service") - calls_of("@resources") - calls_of("@privileged")
+    allowed = hardened_calls()
     made = set(re.findall(r"^\d+ +(\w+)\(", use_cluster(cluster, c_host, ["--raw=all"]), re.MULTILINE))
     assert {"fdatasync", "connect", "exit_group"} - made == set(), "calls that the trace lacks"
     assert made - allowed == set(), "calls outside @system-service, or in @resources or @privileged"
@@ -98,6 +91,8 @@ def test_library_makes_only_system_calls_of_a_hardened_service(cluster, c_host):
 def test_optional_system_calls_may_be_refused(cluster, c_host):
     trace = use_cluster(cluster, c_host, [f"--trace={OPTIONAL_CALLS}", f"--inject={OPTIONAL_CALLS}:error=EPERM"])
     assert "fallocate(" in trace and "(INJECTED)" in trace, "refused calls in the trace"
+    threads = re.findall(r"^(\d+) +preadv2\(", trace, re.MULTILINE)
+    assert len(threads) == len(set(threads)), "a thread repeats preadv2, and a snap logs each refusal"
 
 
 def test_cgroup_limit_gives_the_default_memory_budget(cluster):
