@@ -360,6 +360,11 @@ impl Client {
         history.refuse(&self.transaction.unwrap_or_default())
     }
 
+    /// Whether it tries to open the database again. That fails as long as the connection has it open.
+    pub fn is_reopening(&self) -> bool {
+        !self.is_open && self.failure.is_some()
+    }
+
     /// Whether the client should start over.
     pub fn is_lost(&self) -> bool {
         !self.is_open && !self.is_waiting()

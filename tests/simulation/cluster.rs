@@ -25,6 +25,7 @@ pub mod ahead;
 mod faults;
 mod misdelivery;
 mod network;
+mod slowness;
 pub mod space;
 
 /// Events of one cluster.

@@ -34,6 +34,7 @@ mod transactions;
 const SEEDS: u64 = 300;
 const CLUSTER_SEEDS: u64 = 60;
 const AHEAD_SEEDS: u64 = 16;
+const SLOW_SEEDS: u64 = 12;
 const SPACE_SEEDS: u64 = 30;
 const CLUSTER_SPACE_SEEDS: u64 = 12;
 
@@ -370,6 +371,17 @@ fn a_leader_that_is_ahead_of_its_disk_loses_no_write_when_it_dies_or_the_disk_fa
         Ok(counts.killed.min(counts.failed).min(counts.full) > 0)
     });
     println!("{counts:?}");
+}
+
+#[test]
+fn writes_commit_while_disks_stay_slow_and_no_leader_leaves_without_a_better_one() {
+    Seeds::named("NODE", SLOW_SEEDS).try_run(|seed| Cluster::new(seed, None).run_on_slow_disks());
+}
+
+#[test]
+fn followers_that_are_silent_during_a_sync_depose_their_leader() {
+    let bug = SeededBug::SilentWhileStoring;
+    search(bug, 0, 0..60, |seed| Cluster::new(seed, None).with_bug(bug).run_on_slow_disks().is_err());
 }
 
 #[test]

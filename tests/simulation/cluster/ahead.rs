@@ -86,7 +86,7 @@ impl Cluster {
         self.serve_for(Duration::from_secs(9), 80)
     }
 
-    fn node(&mut self, place: usize) -> &mut Node {
+    pub(super) fn node(&mut self, place: usize) -> &mut Node {
         self.places[place].node.as_mut().unwrap()
     }
 }
