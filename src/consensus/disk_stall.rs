@@ -4,7 +4,7 @@
 //! - Slow disk: a leader runs only a bounded distance ahead of its own disk, and then waits for it. If the disk stays
 //!   much slower than those of a majority, leadership moves to the voter with the longest log. If the others are no
 //!   faster, nothing changes.
-//! - Hung disk: if the leader's log writes stop completing, it steps down without a successor, and starts no election
+//! - Hung disk: if the leader's log writes stop completing, it hands over or else steps down, and starts no election
 //!   until the disk responds.
 //! - Any other disk operation that does not return, such as a spill or the read of a page: leadership goes to another
 //!   voter, and this one starts no election meanwhile.
@@ -28,6 +28,8 @@ use crate::base::{Index, NodeId};
 
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
+
+const HUNG: &str = "a disk operation hangs";
 
 /// The minimum time that one disk operation may take before the leader hands over, however short the timeouts are.
 /// Deletions and snapshots take seconds on a busy disk.
@@ -258,7 +260,13 @@ impl StallDetector {
         } else {
             self.others.better_for(replica)
         };
-        if outdone_for.is_some() && self.disk.ticks > TIMEOUTS * self.election_ticks {
+        if let Some((overdue, outdone)) =
+            self.disk.ticks_beyond(TIMEOUTS * self.election_ticks).zip(outdone_for)
+        {
+            // A handover lets the waiting writes commit. The others' disks are quick, so it gets little time.
+            if overdue.min(outdone) <= self.election_ticks / 3 {
+                return (!transferring).then_some(Remedy::HandOver(HUNG));
+            }
             let why = format!("the disk has not finished a write for {TIMEOUTS} election timeouts");
             return Some(Remedy::GiveUp(why));
         }
@@ -267,7 +275,7 @@ impl StallDetector {
         }
 
         let (why, ticks) = match self.operation_overdue().zip(outdone_for) {
-            Some((overdue, outdone)) => ("a disk operation hangs", overdue.min(outdone)),
+            Some((overdue, outdone)) => (HUNG, overdue.min(outdone)),
             None => ("one statement blocks all others", self.sql_overdue()?),
         };
         // Step down if a handover has not succeeded within an election timeout.

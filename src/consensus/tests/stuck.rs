@@ -194,6 +194,16 @@ fn a_stall_of_a_majoritys_disks_deposes_nobody_even_if_it_ends_last_on_the_leade
 }
 
 #[test]
+fn a_leader_whose_stall_outlasts_that_of_the_others_hands_over_without_a_gap() {
+    let (mut cluster, old) = led(3);
+    cluster.node(old).propose(7);
+    wait_all_frozen(&mut cluster, &[1, 2, 3], 4 * ELECTION);
+    wait_frozen(&mut cluster, old, ELECTION + HEARTBEAT);
+    assert!(cluster.leader().is_some_and(|new| new != old));
+    assert_eq!(cluster.node(old).applied_numbers(), [7]);
+}
+
+#[test]
 fn a_follower_whose_disk_hangs_stays_in_contact_but_is_chosen_for_nothing() {
     let (mut cluster, leader) = led(3);
     let hung = leader % 3 + 1;
