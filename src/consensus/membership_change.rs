@@ -4,12 +4,24 @@
 //! is refused while another change is uncommitted, during a promotion or transfer, and until the leader has committed
 //! an entry of its own term. The last rule fixes Raft's known safety bug with single-server changes across terms.
 
+mod commit_time;
+
+use std::time::Duration;
+
+use self::commit_time::CommitTime;
 use super::leader::Leadership;
 use super::membership::{self, CatchUp, ChangeError, Promotion, transfer_target};
 use super::replica::RaftReplica;
 use super::{ConsensusError, Reads};
 use crate::base::{Index, NodeId, Role, Term, Time};
 use crate::codec::membership::Configuration;
+
+/// How many commit times a transfer gets beyond the election timeout. The target needs up to two syncs to catch up, two
+/// for its own vote, and two for those of the others. Giving up earlier does not stop its election, but makes it lose.
+const TRANSFER_COMMITS: u32 = 6;
+
+/// The limit of that extension, since writes wait during a transfer.
+const TRANSFER_EXTENSION_MAX: Duration = Duration::from_secs(60);
 
 /// A membership change that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +65,10 @@ pub enum Started {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Transfer {
     target: NodeId,
-    until: Time,
+    term: Term,
+    begun: Time,
+    /// The target was answering at the start. No other gets more time than an election timeout.
+    was_in_contact: bool,
     /// `TimeoutNow` waits for the voters to confirm the release of their promises, but no longer than until this time.
     releases_until: Option<Time>,
 }
@@ -63,6 +78,7 @@ struct Transfer {
 pub(super) struct PendingChanges {
     promotion: Option<Promotion>,
     transfer: Option<Transfer>,
+    commit_time: CommitTime,
 }
 
 impl PendingChanges {
@@ -129,10 +145,37 @@ impl PendingChanges {
         self.promotion.take().map(|promotion| promotion.id)
     }
 
-    pub(super) fn begin_transfer(&mut self, replica: &mut RaftReplica, target: NodeId, now: Time) {
-        let until = now.after(replica.config().election_timeout);
+    pub(super) fn tick(&mut self, replica: &RaftReplica, now: Time) {
+        self.commit_time.tick(replica.leads().then(|| replica.last_index()), replica.commit_index(), now);
+    }
+
+    /// The longest that a transfer may take at the present speed of the cluster.
+    pub(super) fn transfer_timeout(&self, replica: &RaftReplica) -> Duration {
+        let extension = self.commit_time.latest().saturating_mul(TRANSFER_COMMITS);
+        replica.config().election_timeout.saturating_add(extension.min(TRANSFER_EXTENSION_MAX))
+    }
+
+    fn transfer_deadline(&self, replica: &RaftReplica) -> Option<Time> {
+        let transfer = self.transfer?;
+        let is_reelected = replica.leads() && replica.term() != transfer.term;
+        Some(transfer.begun.after(if transfer.was_in_contact && !is_reelected {
+            self.transfer_timeout(replica)
+        } else {
+            replica.config().election_timeout
+        }))
+    }
+
+    pub(super) fn begin_transfer(
+        &mut self,
+        replica: &mut RaftReplica,
+        leadership: Option<&Leadership>,
+        target: NodeId,
+        now: Time,
+    ) {
+        let was_in_contact = leadership.is_some_and(|it| it.is_in_contact(replica, target, now));
         let releases_until = Some(now.after(replica.config().heartbeat));
-        self.transfer = Some(Transfer { target, until, releases_until });
+        self.transfer =
+            Some(Transfer { target, term: replica.term(), begun: now, was_in_contact, releases_until });
         replica.set_commit_urgent(true);
     }
 
@@ -144,8 +187,19 @@ impl PendingChanges {
         leadership: Option<&Leadership>,
         now: Time,
     ) {
-        let Some(transfer) = &mut self.transfer else { return };
-        let Transfer { target, releases_until: Some(until), .. } = *transfer else { return };
+        let Some((deadline, transfer)) = self.transfer_deadline(replica).zip(self.transfer.as_mut()) else {
+            return;
+        };
+        let target = transfer.target;
+        let Some(until) = transfer.releases_until else {
+            // raft-rs drops a transfer after an election timeout, when a slow target may still be catching up.
+            let is_dropped =
+                replica.leads() && replica.raw().is_some_and(|raw| raw.raft.lead_transferee.is_none());
+            if is_dropped && deadline.since(now) > replica.config().election_timeout {
+                replica.call("transfer", |raw| raw.transfer_leader(target.0));
+            }
+            return;
+        };
         if leadership.is_some_and(|it| !it.may_release(replica)) {
             transfer.releases_until = Some(now.after(replica.config().heartbeat));
             return;
@@ -171,8 +225,9 @@ impl PendingChanges {
         leader: Option<NodeId>,
         now: Time,
     ) -> Option<NodeId> {
+        let deadline = self.transfer_deadline(replica)?;
         let followed = leader.is_some_and(|leader| leader != replica.id());
-        let transfer = self.transfer.take_if(|it| followed || now >= it.until || !replica.is_running())?;
+        let transfer = self.transfer.take_if(|_| followed || now >= deadline || !replica.is_running())?;
         replica.set_commit_urgent(false);
         replica.call("end of transfer", |raw| raw.raft.abort_leader_transfer());
         Some(transfer.target)

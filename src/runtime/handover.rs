@@ -64,7 +64,9 @@ impl Handover {
             let (_, [budget, change]) = asked
                 .get_or_insert_with(|| (self.ask(&configuration), limits.map(|it| self.describe.budget(it))));
             let stays = |leader: &str| staying.is_empty() || staying.iter().any(|it| it.address == leader);
-            match steps.recv_timeout(self.election_timeout.saturating_add(LOOP_TIMEOUT)) {
+            // On slow disks a transfer takes longer. A node that is stopping needs that time for its own last syncs.
+            let margin = if self.role_grace.is_some() { LEADER_CHANGE_TIMEOUT } else { LOOP_TIMEOUT };
+            match steps.recv_timeout(self.election_timeout.saturating_add(margin)) {
                 Ok(HandoverStep::Ended { leader: Some(leader) })
                     if !stays(&leader) && change.left().is_some() =>
                 {
@@ -72,8 +74,7 @@ impl Handover {
                 }
                 Ok(HandoverStep::Ended { leader: Some(leader) }) => break (configuration, leader),
                 Ok(_) if budget.left().is_some_and(|left| left > RETRY) => std::thread::park_timeout(RETRY),
-                Ok(_) => return Err("another leader expected, none is known".to_owned()),
-                Err(_) => return Err("the node does not answer".to_owned()),
+                Ok(_) | Err(_) => return Err("another leader expected, none is known".to_owned()),
             }
         };
         let mut answers = asked.map(|(answers, _)| answers).unwrap_or_default();

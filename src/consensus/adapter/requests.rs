@@ -257,8 +257,8 @@ impl Consensus {
     }
 
     /// Transfers leadership to the voter `wanted`, or to the voter with the longest log if that is 0.
-    /// [`Effect::TransferEnded`] follows within an election timeout, and nothing is proposed until then. A call during
-    /// a transfer joins that transfer.
+    /// [`Effect::TransferEnded`] follows within [`Self::transfer_timeout`], and nothing is proposed until then. A call
+    /// during a transfer joins that transfer.
     ///
     /// # Errors
     /// The error for the client; nothing was begun.
@@ -276,10 +276,15 @@ impl Consensus {
         let now = self.clock.now();
         let target = choose_successor(&self.replica, self.leader.current(), wanted, &[], now)?;
         self.may_propose()?;
-        self.changes.begin_transfer(&mut self.replica, target, now);
+        self.changes.begin_transfer(&mut self.replica, self.leader.current(), target, now);
         self.release_lease();
         self.advance_transfer();
         Ok(target)
+    }
+
+    /// The longest that a transfer may take: an election timeout, and more while commits are slow.
+    pub fn transfer_timeout(&self) -> std::time::Duration {
+        self.changes.transfer_timeout(&self.replica)
     }
 
     /// The voter that [`Self::transfer`] would choose, except that those in `tried` rank last among the responsive

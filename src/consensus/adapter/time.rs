@@ -105,6 +105,7 @@ impl Consensus {
 
     /// The checks that run once after one tick or several.
     fn after_ticks(&mut self, now: Time) {
+        self.changes.tick(&self.replica, now);
         self.check_promotion();
         self.check_lag();
         self.advance_transfer();

@@ -195,7 +195,7 @@ impl Drain {
     }
 
     fn transferring(node: &Context<'_>) -> Self {
-        Self::Transferring { until: node.now.after(node.config.consensus.election_timeout) }
+        Self::Transferring { until: node.now.after(node.consensus.transfer_timeout()) }
     }
 }
 

@@ -71,9 +71,34 @@ impl Simulation {
         self.settle(leader)?;
         (0..3).try_for_each(|_| self.write_within(limit))
     }
+
+    /// All disks are slow, and a write is on its way to them.
+    fn transfer_slowly(&mut self, sync_time: u64) -> Verdict {
+        self.calm = true;
+        self.write_within(60 * SECOND)?;
+        for id in 1..=self.count() {
+            self.place(id).sync_time = sync_time;
+        }
+        (0..2).try_for_each(|_| self.write_within(60 * SECOND))?;
+        must!(self.write_within(SECOND / 4).is_err(), "a write commits without a sync");
+
+        let leader = self.leaders()[0];
+        let target = leader % self.count() + 1;
+        if let Server::Ours(it) = &mut self.place(leader).server {
+            it.transfer(target);
+        }
+        self.settle(leader)?;
+        self.write_within(60 * sync_time)?;
+        must!(self.leaders() == [target], "node {target} has not taken over");
+        Ok(())
+    }
 }
 
 fn run(seed: u64, bug: Option<SeededBug>) -> Verdict {
+    simulation(seed, bug).run_slowly()
+}
+
+fn simulation(seed: u64, bug: Option<SeededBug>) -> Simulation {
     let scenario = Scenario {
         kinds: vec![Kind::Ours],
         extra: 0,
@@ -83,7 +108,14 @@ fn run(seed: u64, bug: Option<SeededBug>) -> Verdict {
         over: true,
         ..Scenario::of(seed)
     };
-    Simulation::new(seed, bug, scenario).run_slowly()
+    Simulation::new(seed, bug, scenario)
+}
+
+#[test]
+fn a_transfer_on_slow_disks_reaches_its_target() {
+    for (seed, seconds) in (0..12).zip([2, 5].into_iter().cycle()) {
+        assert_eq!(simulation(seed, None).transfer_slowly(seconds * SECOND), Ok(()), "seed {seed}");
+    }
 }
 
 #[test]
