@@ -354,12 +354,14 @@ pub(super) struct Promotion {
     since: Time,
     /// When the node was last busy with a snapshot, and what it stored then.
     busy: (Time, Index),
+    /// The shortest and the longest round, except the first, whose length depends on the size of the databases.
+    extremes: Option<(Duration, Duration)>,
 }
 
 impl Promotion {
     /// Starts the first round, whose target is the current end of the log.
     pub(super) fn new(id: NodeId, last: Index, now: Time) -> Self {
-        Self { id, round: 1, target: last, since: now, busy: (now, Index(0)) }
+        Self { id, round: 1, target: last, since: now, busy: (now, Index(0)), extremes: None }
     }
 
     /// Notes that the node is receiving a snapshot or, if `stored` is set, the entries after one. This time does not
@@ -380,11 +382,17 @@ impl Promotion {
     ) -> CatchUp {
         let took = now.since(self.since);
         if stored >= self.target {
-            if stored >= last || took < election_timeout {
+            // A slow disk never has a quick round. If the rounds neither shrink nor grow, the node keeps up with the log,
+            // and waiting would bring it no closer.
+            let is_steady =
+                self.extremes.is_some_and(|(shortest, longest)| (shortest..=longest).contains(&took));
+            if stored >= last || took < election_timeout || is_steady {
                 return CatchUp::Ready;
             }
             if self.round < ROUNDS_MAX {
-                *self = Self { round: self.round + 1, target: last, since: now, ..*self };
+                let (shortest, longest) = self.extremes.unwrap_or((took, took));
+                let extremes = (self.round > 1).then_some((shortest.min(took), longest.max(took)));
+                *self = Self { round: self.round + 1, target: last, since: now, extremes, ..*self };
                 return CatchUp::Waiting;
             }
         }

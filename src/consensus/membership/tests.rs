@@ -96,12 +96,28 @@ fn catching_up_ends_at_the_end_of_the_log_or_after_a_quick_round() {
 }
 
 #[test]
+fn slow_rounds_end_once_they_neither_shrink_nor_grow() {
+    let ready_after = |rounds: &[u64]| {
+        let mut now = Time::default();
+        let mut promotion = Promotion::new(NodeId(2), Index(1), now);
+        (1..).zip(rounds).find_map(|(round, seconds)| {
+            now = now.after(Duration::from_secs(*seconds));
+            let next = promotion.handle_progress(Index(round), Index(round + 1), now, Duration::from_secs(3));
+            (next == CatchUp::Ready).then_some(round)
+        })
+    };
+    assert_eq!(ready_after(&[10, 10, 10, 10]), Some(3));
+    assert_eq!(ready_after(&[40, 30, 20, 10, 11, 10]), Some(5));
+    assert_eq!(ready_after(&[45, 5, 10, 20, 40]), None);
+}
+
+#[test]
 fn the_hundredth_round_is_the_last() {
     let timeout = Duration::from_secs(3);
     let mut promotion = Promotion::new(NodeId(2), Index(1), Time::default());
     let mut now = Time::default();
     for round in 1..100 {
-        now = now.after(Duration::from_secs(4));
+        now = now.after(Duration::from_millis(3800 + round));
         let last = Index(round + 1);
         assert_eq!(promotion.handle_progress(Index(round), last, now, timeout), CatchUp::Waiting, "{round}");
     }
