@@ -7,9 +7,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use dqlite_formats::protocol::code;
+
 use super::{BUDGET, Member, ServerError, ServerErrorKind};
 use crate::admin::server_files::{NODE_STORE, ServerInfo, encode_store, replace};
 use crate::base::{NodeId, Role};
+use crate::codec::client::report::item;
 use crate::runtime::cluster::client::{AskError, Budget, Client};
 use crate::runtime::cluster::describe::{DescribeClient, Known};
 use crate::runtime::metrics::health::LeaderList;
@@ -34,13 +37,16 @@ const REPLACEMENT_PERIOD: Duration = Duration::from_millis(500);
 /// Time limit for a promotion, which includes replicating all data to the server.
 const PROMOTION_BUDGET: Duration = Duration::from_secs(60);
 
+/// Time limit for a leader to add a server. That takes a commit, after those of other servers that join.
+const ADD_BUDGET: Duration = Duration::from_secs(60);
+
 /// Number of consecutive member lists without this server after which it counts as removed. One is not
 /// enough: a leader that was cut off may send an old list, until it steps down.
 const MISSED_MAX: u32 = 2;
 
 /// Connects to the leader, adds `own`, if given, to its cluster if necessary, and gets the list of servers.
-/// Transient errors are retried as long as the budget lasts. After each start there is no leader for a
-/// moment, and servers that join at the same time delay each other.
+/// Transient errors are retried as long as the budget lasts, since after each start there is no leader for a
+/// moment. A leader that was found in time gets [`ADD_BUDGET`] to add the server.
 pub fn join(
     describe: &DescribeClient,
     known: Known<'_>,
@@ -69,17 +75,34 @@ fn try_join(
     own: Option<&Member>,
     budget: &Budget,
 ) -> Result<Vec<Member>, AskError> {
-    let members = client.cluster(budget)?;
+    let members = client.cluster(&describe.budget(BUDGET))?;
     match own {
         Some(own) if members.iter().all(|member| member.id != own.id) => {
-            client.add(own.id, &own.address, budget)?;
+            let adding = describe.budget(ADD_BUDGET);
+            while let Err(error) = client.add(own.id, &own.address, &adding) {
+                // While the budget lasts, the caller tries again.
+                if budget.left().is_some_and(|left| left > RETRY) || !awaits_commit(client, &error, &adding) {
+                    return Err(error);
+                }
+                wait(&adding).ok_or(error)?;
+            }
             // A new cluster may get its identity only with this entry, and the filter reports it to the local
             // node.
-            describe.is_wanted(client, budget)?;
-            client.cluster(budget)
+            describe.is_wanted(client, &adding)?;
+            client.cluster(&adding)
         }
         _ => Ok(members),
     }
+}
+
+/// Whether the leader has refused a change only until another one is committed. A catch-up may take any time, and a C
+/// leader does not report one.
+fn awaits_commit(leader: &mut Client, error: &AskError, budget: &Budget) -> bool {
+    matches!(error, AskError::Refused { code: code::BUSY, .. })
+        && leader.node_report(budget).is_ok_and(|report| {
+            report.get(item::RELEASE).is_some()
+                && report.get(item::CATCHING_UP).unwrap_or_default().is_empty()
+        })
 }
 
 /// Waits for a moment, if there is time.

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use dqlite::admin::SettingValues;
-use dqlite_formats::settings::METRICS;
+use dqlite_formats::settings::{METRICS, NETWORK_LATENCY_MS};
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::{Founding, NOT_RESTORED};
@@ -31,8 +31,9 @@ use decision::{Answer, Candidate, Step, Survey};
 use responder::Responder;
 pub use watch::PeerWatch;
 
-/// How long a peer may take to answer.
+/// How long a peer may take to answer: at least this time, and this many times `--network-latency`.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const ANSWER_LATENCIES: u32 = 15;
 
 /// The minimum and maximum pause between rounds. Within these bounds it is the elapsed time divided by `PAUSE_DIVISOR`.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
@@ -58,12 +59,14 @@ pub fn wait(
         survey.own().clone(),
     )?;
     let connector = tls::connector(plan.identity.clone());
+    let latency = Duration::from_millis(plan.settings.options.number(&NETWORK_LATENCY_MS));
+    let timeout = ANSWER_TIMEOUT.max(latency * ANSWER_LATENCIES);
     let begun = Instant::now();
     let mut logged = (String::new(), Instant::now());
     let mut founding = Founding::new(plan);
     let mut replacement = Replacement::new(&plan.address, Duration::ZERO);
     loop {
-        let answers = ask_all(&connector, &survey.own().peers);
+        let answers = ask_all(&connector, &survey.own().peers, timeout);
         let step = survey.handle_answers(&answers);
         responder.publish(survey.own().clone());
         let reason = match step {
@@ -77,11 +80,13 @@ pub fn wait(
                 drop(responder);
                 return founding.finish(plan);
             }
-            Step::AskLeader(nodes) => match follow_leader(&mut replacement, &connector, &nodes, begun) {
-                Ok(None) => return refuse_stray_log(plan).map(|()| Start::Join),
-                Ok(Some(reason)) => reason,
-                Err(error) => Wait::NoLeader(error.to_string()),
-            },
+            Step::AskLeader(nodes) => {
+                match follow_leader(&mut replacement, &connector, &nodes, begun, timeout) {
+                    Ok(None) => return refuse_stray_log(plan).map(|()| Start::Join),
+                    Ok(Some(reason)) => reason,
+                    Err(error) => Wait::NoLeader(error.to_string()),
+                }
+            }
             Step::Wait(reason) => reason,
         };
         if matches!(reason, Wait::AddressInUse(_)) {
@@ -97,9 +102,9 @@ pub fn wait(
 }
 
 /// The answers of all peers, in their order. They are asked concurrently: a silent one must not delay the others.
-fn ask_all(connector: &Arc<dyn Connector>, peers: &[String]) -> Vec<Answer> {
+fn ask_all(connector: &Arc<dyn Connector>, peers: &[String], timeout: Duration) -> Vec<Answer> {
     thread::scope(|scope| {
-        let begin = |peer| thread::Builder::new().spawn_scoped(scope, move || ask(connector, peer));
+        let begin = |peer| thread::Builder::new().spawn_scoped(scope, move || ask(connector, peer, timeout));
         let asked: Vec<_> = peers.iter().map(String::as_str).map(begin).collect();
         let answers = asked.into_iter().map(|thread| thread.ok()?.join().ok());
         answers
@@ -109,20 +114,17 @@ fn ask_all(connector: &Arc<dyn Connector>, peers: &[String]) -> Vec<Answer> {
 }
 
 /// Begins with a request that every release answers. Only an empty node refuses it.
-fn ask(connector: &Arc<dyn Connector>, peer: &str) -> Answer {
-    let asked =
-        Connection::connect(connector, peer, Instant::now() + ANSWER_TIMEOUT).and_then(|mut connection| {
-            match connection.leader() {
-                Ok(leader) => {
-                    Ok(Answer::Node { leads: leader.is_some_and(|(_, it)| canonical(&it) == peer) })
-                }
-                Err(Error::Refused { code: code::NOT_LEADER, text }) => {
-                    Ok(Candidate::from_report(&connection.report()?)
-                        .map_or(Answer::Unusable(text), Answer::Empty))
-                }
-                Err(error) => Err(error),
+fn ask(connector: &Arc<dyn Connector>, peer: &str, timeout: Duration) -> Answer {
+    let asked = Connection::connect(connector, peer, Instant::now() + timeout).and_then(|mut connection| {
+        match connection.leader() {
+            Ok(leader) => Ok(Answer::Node { leads: leader.is_some_and(|(_, it)| canonical(&it) == peer) }),
+            Err(Error::Refused { code: code::NOT_LEADER, text }) => {
+                Ok(Candidate::from_report(&connection.report()?)
+                    .map_or(Answer::Unusable(text), Answer::Empty))
             }
-        });
+            Err(error) => Err(error),
+        }
+    });
     asked.unwrap_or_else(|error| match error {
         Error::Io { .. } if !error.is_refusal_for_good() => Answer::Silent(error.to_string()),
         _ => Answer::Unusable(error.to_string()),
@@ -135,9 +137,10 @@ fn follow_leader(
     connector: &Arc<dyn Connector>,
     nodes: &[String],
     begun: Instant,
+    timeout: Duration,
 ) -> Result<Option<Wait>, Error> {
     // A stray peer must not keep the node out. `PeerWatch` reports it.
-    let mut connection = Cluster::new(Arc::clone(connector), nodes).find_leader(ANSWER_TIMEOUT)?.connection;
+    let mut connection = Cluster::new(Arc::clone(connector), nodes).find_leader(timeout)?.connection;
     match replacement.handle_leader(&Leader::ask(&mut connection)?, begun.elapsed()) {
         Ok(Some(lost)) => {
             connection.remove(lost)?;

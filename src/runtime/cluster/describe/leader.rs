@@ -55,7 +55,10 @@ impl DescribeClient {
         let mut running = 0;
         let mut answered = false;
         let mut hanging = VecDeque::new();
-        let mut last = "a server to ask expected, none is known".to_owned();
+        let mut last = queue.front().map_or_else(
+            || "a server to ask expected, none is known".to_owned(),
+            |address| format!("'{address}': timed out"),
+        );
         let mut foreign = None;
         loop {
             while running < SERVERS_ASKED_MAX
