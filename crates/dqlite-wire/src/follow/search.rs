@@ -4,6 +4,7 @@
 //! received a snapshot has no entries before that snapshot.
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use dqlite_formats::protocol::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
@@ -18,6 +19,10 @@ const SERVERS_MAX: usize = 64;
 
 /// How long a server may take to connect and to name the members.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The same for one server of a round, after none has answered in time. If all got it, a search among silent servers
+/// would keep its caller waiting for long.
+const SLOW_GREETING_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How long to skip a server that could not read a page. It would accept the subscription again, and fail at the same
 /// page.
@@ -41,6 +46,8 @@ pub(super) struct Servers {
     dead_ends: Vec<(String, Position, String)>,
     /// Servers that could not read a page, and when.
     damaged: Vec<(String, Instant)>,
+    /// The server that gets [`SLOW_GREETING_TIMEOUT`] in the next round.
+    slow: Option<String>,
 }
 
 /// One attempt at each server.
@@ -63,6 +70,7 @@ impl Servers {
             suspect: None,
             dead_ends: Vec::new(),
             damaged: Vec::new(),
+            slow: None,
         }
     }
 
@@ -107,9 +115,9 @@ impl Servers {
                     text: "it cannot read a page from its disk".to_owned(),
                 }),
                 None => {
-                    connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
+                    connection.set_deadline(self.deadline(&address));
                     match self.cluster.foreign_to(&mut connection) {
-                        Ok(None) => open(connection, subscription),
+                        Ok(None) => open(connection, subscription, self.deadline(&address)),
                         // Report this as temporary, so that an archiver continues once the other cluster's node is
                         // stopped.
                         Ok(Some(foreign)) => return Err(FollowError::Unavailable(vec![foreign.to_string()])),
@@ -118,10 +126,14 @@ impl Servers {
                 }
             };
             match opened {
-                Ok(stream) => return Ok(stream),
+                Ok(stream) => {
+                    self.slow = None;
+                    return Ok(stream);
+                }
                 Err(error) => round.failures.push((address, error)),
             }
         }
+        self.slow = self.next_slow(&round.failures);
         let is_one_away = round
             .failures
             .iter()
@@ -131,6 +143,26 @@ impl Servers {
             self.doubted_since = doubted_since.or_else(|| Some(Instant::now()));
         }
         Err(error)
+    }
+
+    fn deadline(&self, address: &str) -> Instant {
+        Instant::now()
+            + if self.slow.as_deref() == Some(address) { SLOW_GREETING_TIMEOUT } else { GREETING_TIMEOUT }
+    }
+
+    /// Servers that need more time take turns, unless another one has answered without it.
+    fn next_slow(&self, failures: &[(String, Error)]) -> Option<String> {
+        let slow = self.slow.as_ref();
+        let mut late = Vec::new();
+        for (address, error) in failures {
+            match error {
+                Error::Refused { .. } if slow == Some(address) => late.push(address),
+                Error::Refused { .. } => return None,
+                Error::Io { error, .. } if error.kind() == ErrorKind::TimedOut => late.push(address),
+                _ => {}
+            }
+        }
+        late.into_iter().min_by_key(|address| (Some(*address) <= slow, *address)).cloned()
     }
 
     fn next_connection(&mut self, round: &mut Round) -> Option<Connection> {
@@ -162,7 +194,7 @@ impl Servers {
 
     /// Connects, and learns the members, and the leader's address if that is another server.
     fn greet(&mut self, address: &str) -> Result<(Connection, Option<String>), Error> {
-        let mut connection = self.cluster.connect_until(address, Instant::now() + GREETING_TIMEOUT)?;
+        let mut connection = self.cluster.connect_until(address, self.deadline(address))?;
         let leader = connection.leader()?;
         let members = connection.servers()?;
         if leader.is_some() {
@@ -171,14 +203,18 @@ impl Servers {
             self.members = members.into_iter().take(SERVERS_MAX).map(|server| server.address).collect();
         }
         let Some((id, leader)) = leader else { return Ok((connection, None)) };
-        connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
+        connection.set_deadline(self.deadline(address));
         let leads = connection.recognise(id, &leader)?;
         Ok((connection, (!leads).then_some(leader)))
     }
 }
 
-fn open(mut connection: Connection, subscription: &Subscription) -> Result<RecordStream, Error> {
-    connection.set_deadline(Instant::now() + GREETING_TIMEOUT);
+fn open(
+    mut connection: Connection,
+    subscription: &Subscription,
+    deadline: Instant,
+) -> Result<RecordStream, Error> {
+    connection.set_deadline(deadline);
     if !connection.has_extensions()? {
         return Err(Error::Refused {
             code: code::PARSE,
