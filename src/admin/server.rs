@@ -360,7 +360,10 @@ impl ManagedServer {
         has_list: bool,
         store: Vec<Member>,
     ) -> Result<(Option<Client>, Vec<Member>), ServerError> {
-        let budget = describe.budget(BUDGET);
+        // Only a new server needs the leader to start, so only it gets more time on a slow link.
+        let latency =
+            Settings::with_environment(&self.settings)?.network_latency_ms.filter(|_| store.is_empty());
+        let budget = describe.budget(BUDGET.max(15 * Duration::from_millis(latency.unwrap_or(0).into())));
         let own = || Member { id: info.id, address: info.address.clone().into_bytes(), role: Role::Voter };
         if new && self.auto_bootstrap {
             let client = Client::connect(&self.connector, &info.address, &budget)?;

@@ -7,11 +7,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dqlite_formats::protocol::code;
-
 use super::{BUDGET, Member, ServerError, ServerErrorKind};
 use crate::admin::server_files::{NODE_STORE, ServerInfo, encode_store, replace};
 use crate::base::{NodeId, Role};
+use crate::codec::client::code;
 use crate::codec::client::report::item;
 use crate::runtime::cluster::client::{AskError, Budget, Client};
 use crate::runtime::cluster::describe::{DescribeClient, Known};
