@@ -66,6 +66,7 @@ mod failover;
 mod history;
 mod inbound;
 mod known_peers;
+mod last_majority;
 mod leader;
 mod lease;
 mod lineage;

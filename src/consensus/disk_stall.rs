@@ -263,8 +263,9 @@ impl StallDetector {
         if let Some((overdue, outdone)) =
             self.disk.ticks_beyond(TIMEOUTS * self.election_ticks).zip(outdone_for)
         {
-            // A handover lets the waiting writes commit. The others' disks are quick, so it gets little time.
-            if overdue.min(outdone) <= self.election_ticks / 3 {
+            // If the others commit without this disk, a handover saves the waiting writes, and needs little time.
+            let others_commit = replica.commit_index() > replica.durable_commit_index();
+            if others_commit && overdue.min(outdone) <= self.election_ticks / 3 {
                 return (!transferring).then_some(Remedy::HandOver(HUNG));
             }
             let why = format!("the disk has not finished a write for {TIMEOUTS} election timeouts");

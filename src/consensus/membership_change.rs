@@ -11,6 +11,7 @@ use std::time::Duration;
 use self::commit_time::CommitTime;
 use super::leader::Leadership;
 use super::membership::{self, CatchUp, ChangeError, Promotion, transfer_target};
+use super::other_disks::is_commit_pending;
 use super::replica::RaftReplica;
 use super::{ConsensusError, Reads};
 use crate::base::{Index, NodeId, Role, Term, Time};
@@ -202,6 +203,10 @@ impl PendingChanges {
         };
         if leadership.is_some_and(|it| !it.may_release(replica)) {
             transfer.releases_until = Some(now.after(replica.config().heartbeat));
+            return;
+        }
+        // raft-rs waits only for the target, whose election would leave an uncommitted write in doubt.
+        if is_commit_pending(replica) {
             return;
         }
         // Count only responsive voters, since one that is down cannot vote for the target.

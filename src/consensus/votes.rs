@@ -22,6 +22,7 @@ use super::Effect;
 use super::addresses::Addresses;
 use super::election_wait::ElectionWait;
 use super::failover::{Failover, Probed, Reply};
+use super::last_majority::LastMajority;
 use super::membership::is_voter;
 use super::outbound::TRANSFER_CONTEXT;
 use super::promise::Promise;
@@ -49,6 +50,7 @@ pub enum LeaderLoss {
 pub(super) struct Elections {
     promise: Promise,
     wait: ElectionWait,
+    last_majority: LastMajority,
     failover: Failover,
     loss: LeaderLoss,
     recovered: RecoveredVotes,
@@ -120,6 +122,7 @@ impl Elections {
 
     /// One tick for raft-rs. `is_storing`: this node's vote is not durable yet.
     pub(super) fn tick(&mut self, replica: &mut RaftReplica, settled: bool, is_storing: bool, now: Time) {
+        self.last_majority.tick(replica);
         self.wait.tick(replica, is_storing);
         // The randomised timeout follows the wait, so that nodes which have waited equally long do not campaign together.
         if !self.wait.holds() {

@@ -6,6 +6,7 @@ use super::cluster::Cluster;
 use super::harness::*;
 use crate::base::health::ProblemKind;
 use crate::base::{EntryKind, NodeId, Prng};
+use crate::codec::peer::Message;
 use crate::consensus::log_view::barrier;
 
 /// Time passes; the disk of node `frozen` does nothing.
@@ -225,6 +226,55 @@ fn an_idle_leader_with_a_hung_operation_stays_until_the_other_disks_work() {
     assert_eq!((cluster.leader(), cluster.node(old).consensus.last_index()), (Some(old), last.next()));
     cluster.wait(ELECTION + 2 * HEARTBEAT);
     assert!(cluster.leader().is_some_and(|new| new != old));
+}
+
+#[test]
+fn a_write_waits_longer_for_the_last_majority_but_not_for_ever() {
+    for (was_degraded, timeouts, stays) in [(true, 2, true), (true, 4, false), (false, 2, false)] {
+        let (mut cluster, leader) = led(3);
+        cluster.cut.push(leader % 3 + 1);
+        if was_degraded {
+            cluster.wait(4 * ELECTION);
+        }
+        cluster.cut.push(leader);
+        cluster.node(leader).propose(7);
+        cluster.wait(timeouts * ELECTION + HEARTBEAT / 5);
+        assert_eq!(cluster.node(leader).consensus.is_leader(), stays, "{was_degraded}, {timeouts}");
+        assert_eq!(cluster.node(leader).applied_numbers(), [0; 0]);
+    }
+}
+
+#[test]
+fn lost_votes_do_not_delay_an_election_once_the_link_works() {
+    for timeouts in (40..52).step_by(3) {
+        let (mut cluster, old) = led(3);
+        cluster.cut.push(old);
+        for _ in 0..timeouts * TICKS {
+            cluster.nodes.iter_mut().for_each(|node| node.wait(HEARTBEAT / 5));
+            cluster.nodes.iter_mut().for_each(Node::persist_all);
+            cluster.collect();
+            while let Some(packet) = cluster.wire.pop_front() {
+                if !matches!(&packet.message, Message::VoteResult(it) if it.pre_vote == Some(false)) {
+                    cluster.deliver(packet);
+                }
+            }
+        }
+        assert_eq!(cluster.leader(), None);
+        cluster.wait(4 * ELECTION);
+        assert!(cluster.leader().is_some(), "after {timeouts}");
+    }
+}
+
+#[test]
+fn no_handover_leaves_a_write_in_doubt() {
+    let (mut cluster, old) = led(3);
+    let target = old % 3 + 1;
+    cluster.node(old).propose(7);
+    cluster.node(old).consensus.transfer(NodeId(target)).unwrap();
+    wait_all_frozen(&mut cluster, &[old, target % 3 + 1], ELECTION / 2);
+    assert!(cluster.node(old).consensus.is_leader());
+    cluster.wait(HEARTBEAT);
+    assert_eq!((cluster.leader(), cluster.node(old).applied_numbers()), (Some(target), vec![7]));
 }
 
 #[test]

@@ -1,0 +1,61 @@
+//! Gives the only remaining majority more time to commit the waiting writes.
+//!
+//! raft-rs deposes a leader that has heard no majority during one election timeout, which leaves its writes in doubt. That
+//! helps if the others elect a successor. But if so many voters were already silent that the rest need this one, they
+//! probably cannot. A few lost packets, or a short pause of one follower, should then only delay the writes.
+//!
+//! Safety does not depend on this: commits, leases and reads still need the answers of a majority.
+
+use std::collections::BTreeSet;
+
+use super::replica::RaftReplica;
+use crate::base::NodeId;
+
+/// The election timeouts that such a leader waits in addition.
+const EXTRA_TIMEOUTS: u32 = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct LastMajority {
+    /// The other voters that were heard in the last two periods with a majority. One period is too few, since a
+    /// partition at its start can leave a single answer in it.
+    heard: [Option<BTreeSet<NodeId>>; 2],
+    silent_periods: u32,
+}
+
+impl LastMajority {
+    /// Runs before each tick of raft-rs.
+    pub(super) fn tick(&mut self, replica: &mut RaftReplica) {
+        let Some(raft) = replica.raw().map(|raw| &raw.raft).filter(|_| replica.leads()) else {
+            *self = Self::default();
+            return;
+        };
+        if raft.election_elapsed + 1 < raft.election_timeout() {
+            return;
+        }
+
+        let is_active = |id: &NodeId| replica.progress(*id).is_some_and(|it| it.recent_active);
+        let others = replica.configuration().voters().map(|it| it.id).filter(|id| *id != replica.id());
+        let active: BTreeSet<NodeId> = others.filter(is_active).collect();
+        if replica.is_majority(|id| active.contains(&id)) {
+            self.heard = [self.heard[1].take(), Some(active)];
+            self.silent_periods = 0;
+            return;
+        }
+
+        self.silent_periods += 1;
+        let [Some(earlier), Some(last)] = &self.heard else { return };
+        let recent = &(earlier | last) | &active;
+        let may_elect = 2 * recent.len() > replica.configuration().voters().count();
+        if may_elect || self.silent_periods > EXTRA_TIMEOUTS || replica.commit_index() == replica.last_index()
+        {
+            return;
+        }
+        replica.call("last majority", |raw| {
+            for id in last {
+                if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
+                    progress.recent_active = true;
+                }
+            }
+        });
+    }
+}
