@@ -85,7 +85,7 @@ fn a_conversation_is_the_same_in_messages_in_bytes_and_in_one_piece() {
 #[test]
 fn requests_sent_far_ahead_are_all_answered_in_order() {
     let (_node, mut client) = serve();
-    client.exec("CREATE TABLE t(a, b)", &[]).ok();
+    client.exec("CREATE TABLE t(a, b)", &[]).assert_ok();
     // More than the node reads ahead, with answers of more bytes than sockets hold.
     let padding = "x".repeat(6000);
     let mut sent = Vec::new();
@@ -101,7 +101,7 @@ fn requests_sent_far_ahead_are_all_answered_in_order() {
     std::thread::scope(|scope| {
         scope.spawn(move || std::io::Write::write_all(&mut writer, &sent).unwrap());
         for number in 0..count {
-            let mut answer = client.answer().unwrap().ok();
+            let mut answer = client.answer().unwrap().assert_ok();
             // A row of more than a page is followed by an empty part.
             if let Answer::Rows { rows, more: true, .. } = answer {
                 assert_eq!(client.answer().unwrap().rows(), [[]; 0]);

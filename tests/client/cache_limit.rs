@@ -18,11 +18,11 @@ fn a_large_cache_and_no_spills_are_accepted_without_effect_for_any_schema() {
         "cache_spill=256",
         "cache_spill=1000001",
     ] {
-        client.exec(&format!("PRAGMA {pragma}"), &[]).ok();
+        client.exec(&format!("PRAGMA {pragma}"), &[]).assert_ok();
         assert_eq!(names.map(|name| client.query(&format!("PRAGMA {name}"), &[]).rows()), before, "{pragma}");
     }
     for size in [-65536, 16384, 0] {
-        client.exec(&format!("PRAGMA cache_size={size}"), &[]).ok();
+        client.exec(&format!("PRAGMA cache_size={size}"), &[]).assert_ok();
         assert_eq!(client.query("PRAGMA cache_size", &[]).rows(), [[Value::Integer(size)]]);
     }
 }

@@ -26,10 +26,10 @@ fn killed(rows: i64, bytes: i64) -> TempDir {
 fn killed_with(snapshots: SnapshotPolicy, rows: i64, bytes: i64) -> TempDir {
     let node = TestNode::start_with(|options| options.snapshots = snapshots);
     let mut client = connect(&node);
-    client.exec("CREATE TABLE t(a, b)", &[]).ok();
+    client.exec("CREATE TABLE t(a, b)", &[]).assert_ok();
     for number in 0..rows {
         let values = [Param::Integer(number), Param::Integer(bytes)];
-        client.exec("INSERT INTO t VALUES(?, randomblob(?))", &values).ok();
+        client.exec("INSERT INTO t VALUES(?, randomblob(?))", &values).assert_ok();
     }
     let names = || {
         let mut names: Vec<_> =

@@ -17,7 +17,7 @@ fn fill(client: &mut Client, rows: u64) {
     let numbers = format!("WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {rows})");
     client
         .exec(&format!("CREATE TABLE t AS {numbers} SELECT printf('%.*c', 20000, 'Z') AS a FROM n"), &[])
-        .ok();
+        .assert_ok();
     assert!(has_secret(client));
 }
 
@@ -33,9 +33,9 @@ fn deleted_and_replaced_values_are_erased_where_sqlite_is_built_that_way() {
     assert_eq!(client.query("PRAGMA secure_delete", &[]).integer(), built_in());
     for sql in ["DELETE FROM t", "DELETE FROM t WHERE rowid > 0", "UPDATE t SET a = zeroblob(5000)"] {
         fill(&mut client, 3);
-        client.exec(sql, &[]).ok();
+        client.exec(sql, &[]).assert_ok();
         assert!(built_in() != 1 || !has_secret(&mut client), "{sql}");
-        client.exec("DROP TABLE t", &[]).ok();
+        client.exec("DROP TABLE t", &[]).assert_ok();
     }
 }
 
@@ -44,9 +44,9 @@ fn pages_that_a_large_drop_leaves_unwritten_are_blank_in_a_dump_also_when_evicte
     for memory in [MemorySetting::Unlimited, MemorySetting::with_cache_pages(64)] {
         let mut node = TestNode::start_with(|options| options.settings.memory = memory);
         let mut client = connect(&node);
-        client.exec("CREATE TABLE kept AS SELECT 7 AS a", &[]).ok();
+        client.exec("CREATE TABLE kept AS SELECT 7 AS a", &[]).assert_ok();
         fill(&mut client, ERASED_BYTES_MAX * 3 / 2 / 20000);
-        client.exec("DROP TABLE t", &[]).ok();
+        client.exec("DROP TABLE t", &[]).assert_ok();
         assert!(built_in() != 1 || !has_secret(&mut client), "{memory:?}");
         node.restart();
         let mut client = connect(&node);

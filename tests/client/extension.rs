@@ -44,13 +44,13 @@ fn functions_of_automatic_extensions_work_in_statements() {
     assert_eq!(unsafe { ffi::sqlite3_auto_extension(Some(register)) }, ffi::SQLITE_OK);
     let (_node, mut client) = serve();
     assert_eq!(client.query("SELECT program_answer()", &[]).integer(), 42);
-    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(program_answer() + 1)", &[]).ok();
-    client.exec("CREATE INDEX i ON t(a + program_answer())", &[]).ok();
+    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(program_answer() + 1)", &[]).assert_ok();
+    client.exec("CREATE INDEX i ON t(a + program_answer())", &[]).assert_ok();
     assert_eq!(client.query("SELECT a FROM t WHERE a + program_answer() = 85", &[]).integer(), 43);
-    client.exec("CREATE VIEW v AS SELECT a - program_answer() AS b FROM t", &[]).ok();
+    client.exec("CREATE VIEW v AS SELECT a - program_answer() AS b FROM t", &[]).assert_ok();
     assert_eq!(client.query("SELECT b FROM v", &[]).integer(), 1);
     let table = "CREATE TABLE u(a CHECK (a < program_answer()), b AS (a + program_answer()) STORED)";
-    client.exec(table, &[]).ok();
+    client.exec(table, &[]).assert_ok();
     assert_eq!(client.exec("INSERT INTO u VALUES(42)", &[]).code(), 275);
     client
         .exec(
@@ -58,7 +58,7 @@ fn functions_of_automatic_extensions_work_in_statements() {
                  UPDATE u SET a = new.a - program_answer(); END; INSERT INTO t VALUES(44)",
             &[],
         )
-        .ok();
+        .assert_ok();
     assert_eq!(client.query("SELECT b FROM u", &[]).integer(), 44);
 }
 
@@ -70,7 +70,7 @@ fn a_function_that_is_not_deterministic_never_runs_twice_for_one_read() {
     let mut other = connect(&node);
     let schema = "CREATE TABLE t(a); CREATE TABLE u(a); INSERT INTO t VALUES(1), (2);
                   CREATE VIEW v AS SELECT Program_Effect() IS NULL FROM t WHERE rowid = 1";
-    first.exec(schema, &[]).ok();
+    first.exec(schema, &[]).assert_ok();
     let same_page = "UPDATE t SET a = a + 1 WHERE rowid = 2";
     let elsewhere = "INSERT INTO u VALUES(1)";
     for (read, change, calls, is_refused) in [
@@ -78,15 +78,15 @@ fn a_function_that_is_not_deterministic_never_runs_twice_for_one_read() {
         ("SELECT * FROM v", elsewhere, 1, false),
         ("SELECT * FROM v", same_page, 2, true),
     ] {
-        first.exec("BEGIN", &[]).ok();
+        first.exec("BEGIN", &[]).assert_ok();
         first.query(read, &[]).integer();
-        other.exec(change, &[]).ok();
+        other.exec(change, &[]).assert_ok();
         let written = first.exec("INSERT INTO u VALUES(2)", &[]);
         match is_refused {
             true => assert_eq!(written.code(), 517),
-            false => drop(written.ok()),
+            false => drop(written.assert_ok()),
         }
         assert_eq!(EFFECTS.load(Ordering::Relaxed), calls, "{read}; {change}");
-        first.exec("COMMIT", &[]).ok();
+        first.exec("COMMIT", &[]).assert_ok();
     }
 }

@@ -53,15 +53,15 @@ fn a_client_that_does_not_read_loses_its_entries_and_is_told_of_the_gap() {
     let policy = SnapshotPolicy::Exact { threshold: 16, trailing: 16, dynamic: false };
     let node = TestNode::start_with(|options| options.snapshots = policy);
     let mut writer = connect(&node);
-    writer.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();
+    writer.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).assert_ok();
     let old = Subscription { after: Some(present(&node)), ..Subscription::default() };
     assert_eq!(refusal(&node, &old), None);
     let mut stuck = subscribe(&node, &old);
     // More than the sockets hold.
-    writer.exec("INSERT INTO t VALUES(zeroblob(14000000))", &[]).ok();
+    writer.exec("INSERT INTO t VALUES(zeroblob(14000000))", &[]).assert_ok();
     wait_for("a compacted log", || {
         for _ in 0..20 {
-            writer.exec("UPDATE t SET a = a + 1 WHERE rowid = 1", &[]).ok();
+            writer.exec("UPDATE t SET a = a + 1 WHERE rowid = 1", &[]).assert_ok();
         }
         refusal(&node, &old)
     });
@@ -74,12 +74,12 @@ fn a_client_that_does_not_read_loses_its_entries_and_is_told_of_the_gap() {
 #[test]
 fn a_position_outlasts_large_commits_snapshots_and_restarts() {
     let mut node = TestNode::start();
-    connect(&node).exec("CREATE TABLE t(a)", &[]).ok();
+    connect(&node).exec("CREATE TABLE t(a)", &[]).assert_ok();
     let old = Subscription { after: Some(present(&node)), ..Subscription::default() };
     let cause_snapshot = |node: &TestNode| {
         let sql = "INSERT INTO t VALUES(zeroblob(18000000)); DELETE FROM t; VACUUM";
         let before = node.stats().snapshots.taken;
-        connect(node).exec(sql, &[]).ok();
+        connect(node).exec(sql, &[]).assert_ok();
         wait_for("a snapshot", || (node.stats().snapshots.taken > before).then_some(()));
     };
     for _ in 0..2 {

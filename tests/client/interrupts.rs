@@ -66,19 +66,19 @@ fn an_interrupt_after_any_part_of_a_result_is_answered_once_and_ends_it() {
 #[test]
 fn a_client_that_reads_one_row_of_a_returning_keeps_its_transaction() {
     let (_node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let returning = "INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 20000) \
                      SELECT i FROM n RETURNING a";
     let mut kept = 0;
     for ends in ["ROLLBACK", "COMMIT"].repeat(10) {
-        client.exec("BEGIN", &[]).ok();
-        client.exec("INSERT INTO t VALUES(0)", &[]).ok();
+        client.exec("BEGIN", &[]).assert_ok();
+        client.exec("INSERT INTO t VALUES(0)", &[]).assert_ok();
         client.begin_query(returning);
         assert!(matches!(client.answer().unwrap(), Answer::Rows { more: true, .. }));
         interrupt(&mut client);
         drain(&mut client);
-        client.exec("INSERT INTO t VALUES(0)", &[]).ok();
-        client.exec(ends, &[]).ok();
+        client.exec("INSERT INTO t VALUES(0)", &[]).assert_ok();
+        client.exec(ends, &[]).assert_ok();
         kept += if ends == "COMMIT" { 20_002 } else { 0 };
         assert_eq!(client.query("SELECT count(*) FROM t", &[]).integer(), kept);
     }
@@ -98,7 +98,7 @@ fn an_interrupt_sent_with_a_query_is_answered_after_it() {
 #[test]
 fn an_interrupt_stops_a_statement_that_computes_even_if_both_arrived_together() {
     let (_node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let interrupted = Answer::Failure { code: 9, text: "interrupted".to_owned() };
     for _ in 0..2 {
         client.begin_query(&format!("{ENDLESS} count(*) FROM n"));
@@ -115,16 +115,16 @@ fn an_interrupt_stops_a_statement_that_computes_even_if_both_arrived_together() 
 #[test]
 fn what_follows_an_interrupted_write_in_its_transaction_is_not_committed_alone() {
     let (_node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
-    client.exec("BEGIN", &[]).ok();
-    client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
+    client.exec("BEGIN", &[]).assert_ok();
+    client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     client.begin_exec(&format!("INSERT INTO t {ENDLESS} i FROM n"));
     interrupt(&mut client);
     let failure = drain(&mut client).remove(0).failure();
     assert_eq!(client.exec("INSERT INTO t VALUES(2)", &[]).failure(), failure);
     assert_eq!(failure, (9, "interrupted; the transaction was rolled back".to_owned()));
     assert_eq!(client.exec("ROLLBACK", &[]).failure().1, "cannot rollback - no transaction is active");
-    client.exec("INSERT INTO t VALUES(3)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(3)", &[]).assert_ok();
     assert_eq!(client.query("SELECT a FROM t", &[]).integer(), 3);
 }
 
@@ -132,30 +132,30 @@ fn what_follows_an_interrupted_write_in_its_transaction_is_not_committed_alone()
 fn an_interrupt_ends_the_wait_for_the_lock() {
     let node = TestNode::start_with(without_timeouts);
     let mut holder = connect(&node);
-    holder.exec("CREATE TABLE t(a)", &[]).ok();
-    holder.exec("BEGIN IMMEDIATE", &[]).ok();
+    holder.exec("CREATE TABLE t(a)", &[]).assert_ok();
+    holder.exec("BEGIN IMMEDIATE", &[]).assert_ok();
     let mut waiter = connect(&node);
     waiter.begin_exec("INSERT INTO t VALUES(1)");
     interrupt(&mut waiter);
     let before = drain(&mut waiter);
     assert_eq!(before.into_iter().map(|answer| answer.code()).collect::<Vec<_>>(), [9]);
     assert_in_step(&mut waiter);
-    holder.exec("COMMIT", &[]).ok();
-    waiter.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    holder.exec("COMMIT", &[]).assert_ok();
+    waiter.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
     assert_eq!(holder.query("SELECT a FROM t", &[]).integer(), 2);
 }
 
 #[test]
 fn a_client_that_goes_away_stops_what_it_runs() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     for abort in [false, true] {
         let mut writer = connect(&node);
         // With few rows, so that no size limit ends it.
         writer.begin_exec(&format!("INSERT INTO t {ENDLESS} i FROM n WHERE i < 10000"));
         let mut reader = connect(&node);
         reader.begin_query(&format!("{ENDLESS} i FROM n"));
-        reader.answer().unwrap().ok();
+        reader.answer().unwrap().assert_ok();
         if abort {
             writer.abort();
             reader.abort();
@@ -163,7 +163,7 @@ fn a_client_that_goes_away_stops_what_it_runs() {
             drop((writer, reader));
         }
         // It waits for the writer, whose statement would never end.
-        client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     }
     assert_eq!(client.query("SELECT count(*) FROM t", &[]).integer(), 2);
 }
@@ -172,10 +172,10 @@ fn a_client_that_goes_away_stops_what_it_runs() {
 fn a_node_stops_while_statements_run() {
     let node = TestNode::start();
     let mut clients: Vec<_> = (0..3).map(|_| connect(&node)).collect();
-    clients[0].exec("CREATE TABLE t(a)", &[]).ok();
+    clients[0].exec("CREATE TABLE t(a)", &[]).assert_ok();
     clients[0].begin_query(&format!("{ENDLESS} count(*) FROM n"));
     clients[1].begin_exec(&format!("INSERT INTO t {ENDLESS} i FROM n"));
     clients[2].begin_query(&format!("{ENDLESS} i FROM n"));
-    clients[2].answer().unwrap().ok();
+    clients[2].answer().unwrap().assert_ok();
     assert_eq!(node.stop_and_count_abandoned(), 0);
 }

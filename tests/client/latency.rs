@@ -49,7 +49,7 @@ fn write_beside(node: &TestNode, statement: &str, time: Duration) -> (u64, Durat
         // The statement never ends: a write that waited for it would time out.
         while begun.elapsed() < time || count <= 10 {
             let asked = Instant::now();
-            writer.exec("INSERT INTO t VALUES(1)", &[]).ok();
+            writer.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
             slowest = slowest.max(asked.elapsed());
             count += 1;
         }
@@ -63,7 +63,7 @@ fn write_beside(node: &TestNode, statement: &str, time: Duration) -> (u64, Durat
 fn nobody_waits_for_a_long_statement_and_the_loop_does_not_either() {
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let time = seconds();
     for (name, statement) in [("counting", ENDLESS), ("in one function", DEAF)] {
         let (count, slowest) = write_beside(&node, statement, time);
@@ -106,12 +106,12 @@ fn a_dump_leaves_the_others_their_turns() {
     const MIB: u64 = 64;
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(x)", &[]).ok();
+    client.exec("CREATE TABLE t(x)", &[]).assert_ok();
     let fill = format!(
         "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT {MIB}) \
          INSERT INTO t SELECT randomblob(1 << 20) FROM n"
     );
-    client.exec(&fill, &[]).ok();
+    client.exec(&fill, &[]).assert_ok();
     let before = node.loop_latency().count();
     client.request(&Request::Dump { filename: b"test" }).unwrap();
     let mut taken = 0;

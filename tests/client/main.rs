@@ -51,7 +51,7 @@ fn connect(node: &TestNode) -> Client {
 
 /// Opens the dump of a database with plain SQLite: the directory keeps the file.
 fn open_dump(client: &mut Client, name: &str) -> (tempfile::TempDir, rusqlite::Connection) {
-    let files = match client.dump(name).ok() {
+    let files = match client.dump(name).assert_ok() {
         support::client::Answer::Files(files) => files,
         other => panic!("files expected, found {other:?}"),
     };

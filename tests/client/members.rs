@@ -71,7 +71,7 @@ fn only_one_change_of_the_cluster_goes_on_at_a_time() {
     assert_eq!(client.remove(2).failure(), pending);
     // SQL goes on.
     let mut sql = crate::connect(&node);
-    sql.exec("CREATE TABLE t(a)", &[]).ok();
+    sql.exec("CREATE TABLE t(a)", &[]).assert_ok();
 }
 
 #[test]

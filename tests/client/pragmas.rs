@@ -48,21 +48,21 @@ fn other_pragmas_are_sqlites_own() {
     let (node, mut client) = serve();
     let mut other = connect(&node);
     assert_eq!(client.query("PRAGMA foreign_keys", &[]).integer(), 1);
-    client.exec("PRAGMA foreign_keys = 0", &[]).ok();
+    client.exec("PRAGMA foreign_keys = 0", &[]).assert_ok();
     assert_eq!(client.query("PRAGMA foreign_keys", &[]).integer(), 0);
     assert_eq!(other.query("PRAGMA foreign_keys", &[]).integer(), 1, "each connection has its own");
 
     for name in ["user_version", "application_id"] {
-        client.exec(&format!("PRAGMA {name} = 77"), &[]).ok();
+        client.exec(&format!("PRAGMA {name} = 77"), &[]).assert_ok();
         assert_eq!(other.query(&format!("PRAGMA {name}"), &[]).integer(), 77, "{name}");
     }
-    client.exec("PRAGMA query_only = 1", &[]).ok();
+    client.exec("PRAGMA query_only = 1", &[]).assert_ok();
     assert_eq!(client.exec("CREATE TABLE t(a)", &[]).code(), 8);
-    client.exec("PRAGMA query_only = 0", &[]).ok();
-    client.exec("PRAGMA cache_size = 10; CREATE TABLE t(a)", &[]).ok();
+    client.exec("PRAGMA query_only = 0", &[]).assert_ok();
+    client.exec("PRAGMA cache_size = 10; CREATE TABLE t(a)", &[]).assert_ok();
     assert_eq!(client.query("PRAGMA cache_size", &[]).integer(), 10);
     assert_eq!(client.query("PRAGMA no_such_pragma", &[]).rows(), [[]; 0]);
-    client.exec("PRAGMA no_such_pragma = 1", &[]).ok();
+    client.exec("PRAGMA no_such_pragma = 1", &[]).assert_ok();
     assert_eq!(client.query("PRAGMA integrity_check", &[]).rows(), [[Value::Text("ok".to_owned())]]);
     assert_eq!(client.query("PRAGMA table_info(t)", &[]).rows().len(), 1);
 }
@@ -70,7 +70,9 @@ fn other_pragmas_are_sqlites_own() {
 #[test]
 fn foreign_keys_are_enforced_on_every_connection() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p REFERENCES p(id))", &[]).ok();
+    client
+        .exec("CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p REFERENCES p(id))", &[])
+        .assert_ok();
     for _ in 0..3 {
         assert_eq!(connect(&node).exec("INSERT INTO c VALUES(1)", &[]).code(), 787);
     }

@@ -18,8 +18,8 @@ fn serve() -> (TestNode, Client) {
         options.settings.core.readers.bytes = 1 << 20;
     });
     let mut writer = Client::with_database(node.address(), NAME);
-    writer.exec("CREATE TABLE t(a INTEGER PRIMARY KEY, b)", &[]).ok();
-    writer.exec(FILL, &[]).ok();
+    writer.exec("CREATE TABLE t(a INTEGER PRIMARY KEY, b)", &[]).assert_ok();
+    writer.exec(FILL, &[]).assert_ok();
     (node, writer)
 }
 
@@ -37,7 +37,7 @@ fn failed(answer: &Answer) -> bool {
 /// Writes every page anew until the other client has been stopped.
 fn write_until(writer: &mut Client, mut stopped: impl FnMut() -> bool) {
     for round in 0..10_000 {
-        writer.exec("UPDATE t SET b = randomblob(3900)", &[]).ok();
+        writer.exec("UPDATE t SET b = randomblob(3900)", &[]).assert_ok();
         if stopped() {
             return;
         }
@@ -61,8 +61,8 @@ fn a_statement_that_runs_on_an_old_version_is_stopped_and_its_connection_goes_on
 fn a_transaction_that_reads_an_old_version_is_rolled_back_and_its_next_statement_says_so() {
     let (node, mut writer) = serve();
     let mut reader = Client::with_database(node.address(), NAME);
-    reader.exec("BEGIN", &[]).ok();
-    reader.query("SELECT count(*) FROM t", &[]).ok();
+    reader.exec("BEGIN", &[]).assert_ok();
+    reader.query("SELECT count(*) FROM t", &[]).assert_ok();
     write_until(&mut writer, || failed(&reader.query("SELECT 1", &[])));
     assert!(failed(&reader.query("SELECT 1", &[])), "until its client ends it");
     reader.exec("ROLLBACK", &[]);

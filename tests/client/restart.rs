@@ -11,7 +11,7 @@ use crate::{connect, open_dump};
 
 /// The bytes of a database.
 fn image(client: &mut Client, name: &str) -> Vec<u8> {
-    match client.dump(name).ok() {
+    match client.dump(name).assert_ok() {
         Answer::Files(files) => files[0].1.clone(),
         other => panic!("{other:?}"),
     }
@@ -23,13 +23,13 @@ fn everything_answered_is_there_after_a_restart() {
     let blob: Vec<u8> = (0..200_000_u32).map(|at| at.to_le_bytes()[1]).collect();
     for name in ["one", "two"] {
         let mut client = Client::with_database(node.address(), name);
-        client.exec("CREATE TABLE t(a INTEGER PRIMARY KEY, b); CREATE INDEX i ON t(b)", &[]).ok();
-        client.exec("PRAGMA user_version = 5", &[]).ok();
+        client.exec("CREATE TABLE t(a INTEGER PRIMARY KEY, b); CREATE INDEX i ON t(b)", &[]).assert_ok();
+        client.exec("PRAGMA user_version = 5", &[]).assert_ok();
         for number in 0..50 {
-            client.exec("INSERT INTO t(b) VALUES(?)", &[Param::Integer(number)]).ok();
+            client.exec("INSERT INTO t(b) VALUES(?)", &[Param::Integer(number)]).assert_ok();
         }
-        client.exec("INSERT INTO t(b) VALUES(?)", &[Param::Blob(&blob)]).ok();
-        client.exec("BEGIN; DELETE FROM t", &[]).ok();
+        client.exec("INSERT INTO t(b) VALUES(?)", &[Param::Blob(&blob)]).assert_ok();
+        client.exec("BEGIN; DELETE FROM t", &[]).assert_ok();
     }
     let mut client = Client::connect(node.address()).unwrap();
     let before = ["one", "two"].map(|name| image(&mut client, name));
@@ -50,12 +50,12 @@ fn everything_answered_is_there_after_a_restart() {
 fn a_deleted_database_stays_deleted() {
     let mut node = TestNode::start();
     let mut client = connect(&node);
-    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();
-    client.exec("BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT", &[]).ok();
+    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).assert_ok();
+    client.exec("BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT", &[]).assert_ok();
     node.restart();
     let mut client = connect(&node);
     assert_eq!(client.query("SELECT * FROM t", &[]).failure(), (1, "no such table: t".to_owned()));
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     node.restart();
     assert_eq!(connect(&node).query("SELECT count(*) FROM t", &[]).integer(), 0);
 }
@@ -69,11 +69,11 @@ fn many_writes_with_snapshots_in_between_survive_restarts() {
     });
     for round in 0..3 {
         let mut client = connect(&node);
-        client.exec("CREATE TABLE IF NOT EXISTS t(a, b)", &[]).ok();
+        client.exec("CREATE TABLE IF NOT EXISTS t(a, b)", &[]).assert_ok();
         for number in 0..200 {
-            client.exec("INSERT INTO t VALUES(?, randomblob(300))", &[Param::Integer(number)]).ok();
+            client.exec("INSERT INTO t VALUES(?, randomblob(300))", &[Param::Integer(number)]).assert_ok();
         }
-        client.exec("DELETE FROM t WHERE rowid % 3 = 0 AND a < 100", &[]).ok();
+        client.exec("DELETE FROM t WHERE rowid % 3 = 0 AND a < 100", &[]).assert_ok();
         let count = client.query("SELECT count(*) FROM t", &[]).integer();
         let before = image(&mut client, crate::NAME);
         node.restart();

@@ -22,18 +22,18 @@ fn restricted(mut client: Client, read_only: bool) -> Client {
 
 fn opened(address: &str, read_only: bool) -> Client {
     let mut client = restricted(Client::connect(address).unwrap(), read_only);
-    client.open(NAME).ok();
+    client.open(NAME).assert_ok();
     client
 }
 
 #[test]
 fn a_read_only_client_changes_nothing_and_never_waits_for_the_write_lock() {
     let (node, mut owner) = serve();
-    owner.exec(SETUP, &[]).ok();
-    let before = owner.dump(NAME).ok();
+    owner.exec(SETUP, &[]).assert_ok();
+    let before = owner.dump(NAME).assert_ok();
     let mut reader = opened(node.address(), true);
     for lock in ["BEGIN IMMEDIATE", "ROLLBACK"] {
-        owner.exec(lock, &[]).ok();
+        owner.exec(lock, &[]).assert_ok();
         for sql in [
             "INSERT INTO t VALUES(2)",
             "WITH n(i) AS (VALUES(2)) INSERT INTO t SELECT i FROM n",
@@ -60,23 +60,23 @@ fn a_read_only_client_changes_nothing_and_never_waits_for_the_write_lock() {
         assert_eq!(reader.query("INSERT INTO t VALUES(2) RETURNING a", &[]).code(), 8);
         let insert = reader.prepare("INSERT INTO t VALUES(2)");
         assert_eq!(reader.exec_prepared(insert, &[]).code(), 8);
-        reader.exec("BEGIN", &[]).ok();
+        reader.exec("BEGIN", &[]).assert_ok();
         assert_eq!(reader.query("SELECT count(*) FROM t, s WHERE s MATCH 'word'", &[]).integer(), 1);
         assert_eq!(reader.exec("UPDATE t SET a = 2", &[]).code(), 8);
         assert_eq!(reader.exec("PRAGMA delete_database", &[]).code(), 1);
-        reader.exec("COMMIT", &[]).ok();
+        reader.exec("COMMIT", &[]).assert_ok();
     }
-    assert_eq!(reader.dump(NAME).ok(), before);
-    owner.exec("ALTER TABLE t ADD b DEFAULT 5", &[]).ok();
+    assert_eq!(reader.dump(NAME).assert_ok(), before);
+    owner.exec("ALTER TABLE t ADD b DEFAULT 5", &[]).assert_ok();
     assert_eq!(reader.query("SELECT b FROM t", &[]).integer(), 5);
 }
 
 #[test]
 fn the_write_lock_is_not_reserved_for_a_read_only_client_that_reads_as_a_writer_does() {
     let (node, mut owner) = serve();
-    owner.exec(SETUP, &[]).ok();
+    owner.exec(SETUP, &[]).assert_ok();
     let read = |client: &mut Client| {
-        client.exec("BEGIN", &[]).ok();
+        client.exec("BEGIN", &[]).assert_ok();
         client.query("SELECT a FROM t", &[]).integer()
     };
     // The retry of a refused transaction gets a reservation on any connection, if it comes soon.
@@ -102,22 +102,22 @@ fn only_a_client_that_may_write_creates_a_database() {
         [true, false].map(|read_only| restricted(Client::connect(node.address()).unwrap(), read_only));
     assert_eq!(reader.open("new").code(), 14);
     assert_eq!(owner.dump("new").code(), 1002);
-    writer.open("new").ok();
-    writer.exec(SETUP, &[]).ok();
-    reader.open("new").ok();
+    writer.open("new").assert_ok();
+    writer.exec(SETUP, &[]).assert_ok();
+    reader.open("new").assert_ok();
     assert_eq!(reader.query("SELECT a FROM t", &[]).integer(), 1);
 }
 
 #[test]
 fn sql_reaches_no_other_database_or_file_and_cannot_damage_its_own() {
     let (node, mut owner) = serve();
-    owner.exec(SETUP, &[]).ok();
-    Client::with_database(node.address(), "other").exec(SETUP, &[]).ok();
+    owner.exec(SETUP, &[]).assert_ok();
+    Client::with_database(node.address(), "other").exec(SETUP, &[]).assert_ok();
     let place = tempfile::TempDir::new().unwrap();
     let copy = format!("VACUUM INTO '{}'", place.path().join("copy").display());
     for read_only in [false, true] {
         let mut client = opened(node.address(), read_only);
-        client.exec("PRAGMA writable_schema = 1", &[]).ok();
+        client.exec("PRAGMA writable_schema = 1", &[]).assert_ok();
         for sql in [
             "ATTACH 'other' AS o",
             "ATTACH 'ot' || 'her' AS o",
@@ -138,17 +138,17 @@ fn sql_reaches_no_other_database_or_file_and_cannot_damage_its_own() {
         );
     }
     assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
-    opened(node.address(), false).exec("INSERT INTO t VALUES(2); VACUUM", &[]).ok();
+    opened(node.address(), false).exec("INSERT INTO t VALUES(2); VACUUM", &[]).assert_ok();
     // Defensive mode is that connection's alone.
-    owner.exec("UPDATE s_data SET block = block", &[]).ok();
+    owner.exec("UPDATE s_data SET block = block", &[]).assert_ok();
 }
 
 #[test]
 fn follower_reads_keep_to_the_restriction() {
     let cluster = Cluster::of(2);
     let (leader, mut owner) = cluster.leader_client(NAME);
-    owner.exec(SETUP, &[]).ok();
-    cluster.leader_client("other").1.exec(SETUP, &[]).ok();
+    owner.exec(SETUP, &[]).assert_ok();
+    cluster.leader_client("other").1.exec(SETUP, &[]).assert_ok();
     let follower = cluster.running().into_iter().find(|number| *number != leader).unwrap();
     let mut reader = restricted(cluster.connect(follower), true);
     assert_eq!(reader.open_anywhere("other").code(), 23);

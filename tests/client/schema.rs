@@ -40,19 +40,19 @@ fn right_after_a_change_of_the_schema_everybody_sees_the_columns_as_they_are() {
     let mut changer = connect(&node);
     for own in [true, false] {
         for prepared in [false, true] {
-            client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();
+            client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).assert_ok();
             for (change, sql, expected) in STEPS {
                 // The connection has cached the statement; a write must not leave a trace.
                 let asks: &mut Client = if own { &mut client } else { &mut other };
-                asks.exec("BEGIN", &[]).ok();
+                asks.exec("BEGIN", &[]).assert_ok();
                 asks.query(sql, &[]);
-                asks.exec("ROLLBACK", &[]).ok();
+                asks.exec("ROLLBACK", &[]).assert_ok();
                 let kept =
                     match asks.call(&Request::Prepare { schema: Schema::V0, db: 0, sql: sql.as_bytes() }) {
                         Ok(Answer::Stmt { id, .. }) if prepared => Some(id),
                         _ => None,
                     };
-                if own { &mut client } else { &mut changer }.exec(change, &[]).ok();
+                if own { &mut client } else { &mut changer }.exec(change, &[]).assert_ok();
                 let asks = if own { &mut client } else { &mut other };
                 let answer = match kept {
                     Some(id) => asks.query_prepared(id, &[]),
@@ -69,12 +69,12 @@ fn a_statement_whose_table_is_gone_cannot_be_prepared() {
     let (node, mut client) = serve();
     let mut other = connect(&node);
     for sql in ["SELECT * FROM t", "INSERT INTO t VALUES(1)"] {
-        client.exec("CREATE TABLE t(a)", &[]).ok();
+        client.exec("CREATE TABLE t(a)", &[]).assert_ok();
         for asks in [&mut client, &mut other] {
             let stmt = asks.prepare(sql);
-            asks.finalize(stmt).ok();
+            asks.finalize(stmt).assert_ok();
         }
-        client.exec("DROP TABLE t", &[]).ok();
+        client.exec("DROP TABLE t", &[]).assert_ok();
         for asks in [&mut client, &mut other] {
             let answer =
                 asks.call(&Request::Prepare { schema: Schema::V0, db: 0, sql: sql.as_bytes() }).unwrap();
@@ -87,11 +87,11 @@ fn a_statement_whose_table_is_gone_cannot_be_prepared() {
 fn preparing_in_a_transaction_does_not_fix_what_it_reads() {
     let (node, mut client) = serve();
     let mut other = connect(&node);
-    client.exec("CREATE TABLE t(a); BEGIN", &[]).ok();
+    client.exec("CREATE TABLE t(a); BEGIN", &[]).assert_ok();
     let insert = client.prepare("INSERT INTO t VALUES(1)");
-    other.exec("INSERT INTO t VALUES(2)", &[]).ok();
-    client.exec_prepared(insert, &[]).ok();
-    client.exec("COMMIT", &[]).ok();
+    other.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
+    client.exec_prepared(insert, &[]).assert_ok();
+    client.exec("COMMIT", &[]).assert_ok();
     assert_eq!(other.query("SELECT count(*) FROM t", &[]).integer(), 2);
 }
 
@@ -99,15 +99,15 @@ fn preparing_in_a_transaction_does_not_fix_what_it_reads() {
 fn a_new_statement_fits_the_schema_that_another_client_has_just_changed() {
     let (node, mut client) = serve();
     let mut other = connect(&node);
-    client.exec("CREATE TABLE t(a)", &[]).ok();
-    other.exec("INSERT INTO t VALUES(1)", &[]).ok();
-    client.exec("ALTER TABLE t ADD COLUMN b", &[]).ok();
-    other.exec("INSERT INTO t VALUES(1, 2)", &[]).ok();
-    client.exec("ALTER TABLE t ADD COLUMN c", &[]).ok();
-    other.exec("BEGIN; INSERT INTO t VALUES(1, 2, 3); COMMIT", &[]).ok();
-    client.exec("ALTER TABLE t ADD COLUMN d", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
+    other.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
+    client.exec("ALTER TABLE t ADD COLUMN b", &[]).assert_ok();
+    other.exec("INSERT INTO t VALUES(1, 2)", &[]).assert_ok();
+    client.exec("ALTER TABLE t ADD COLUMN c", &[]).assert_ok();
+    other.exec("BEGIN; INSERT INTO t VALUES(1, 2, 3); COMMIT", &[]).assert_ok();
+    client.exec("ALTER TABLE t ADD COLUMN d", &[]).assert_ok();
     let insert = other.prepare("INSERT INTO t VALUES(1, 2, 3, 4)");
-    other.exec_prepared(insert, &[]).ok();
-    client.exec("ALTER TABLE t ADD COLUMN e", &[]).ok();
+    other.exec_prepared(insert, &[]).assert_ok();
+    client.exec("ALTER TABLE t ADD COLUMN e", &[]).assert_ok();
     assert_eq!(other.query("INSERT INTO t VALUES(1, 2, 3, 4, 5) RETURNING e", &[]).integer(), 5);
 }

@@ -174,7 +174,7 @@ impl Session {
 
     fn prepare(&mut self, number: usize, statement: &Statement) -> (Did, Did) {
         if let Some((stmt, _)) = self.kept[number].take() {
-            self.ours.finalize(stmt).ok();
+            self.ours.finalize(stmt).assert_ok();
         }
         let (Statement::Exec(sql) | Statement::Query(sql)) = statement;
         let expected =

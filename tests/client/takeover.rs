@@ -46,7 +46,7 @@ fn is_not_answered(client: &mut Client) {
 /// The other client is served; with SQL too, unless the long statement holds the one lock for all of SQLite.
 fn is_served(client: &mut Client) {
     for _ in 0..10 {
-        client.leader().ok();
+        client.leader().assert_ok();
     }
     if std::env::var_os("LIBDQLITE_SQLITE_THREADS").is_none_or(|mode| mode != "lock") {
         write_and_read(client);
@@ -55,10 +55,10 @@ fn is_served(client: &mut Client) {
 
 /// The client's writes and reads are answered.
 fn write_and_read(client: &mut Client) {
-    client.exec("CREATE TABLE IF NOT EXISTS t(a)", &[]).ok();
+    client.exec("CREATE TABLE IF NOT EXISTS t(a)", &[]).assert_ok();
     let before = client.query("SELECT count(*) FROM t", &[]).integer();
     for _ in 0..10 {
-        client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     }
     assert_eq!(client.query("SELECT count(*) FROM t", &[]).integer(), before + 10);
 }
@@ -104,7 +104,7 @@ fn a_long_write_is_answered_and_whoever_waits_for_it_goes_on() {
     let mut reader = Client::with_database(node.address(), "test");
     let mut writer = Client::with_database(node.address(), "test");
     let mut waiting = Client::with_database(node.address(), "test");
-    writer.exec("CREATE TABLE t(a)", &[]).ok();
+    writer.exec("CREATE TABLE t(a)", &[]).assert_ok();
     // Each text is new, and with more than one statement, so the node does not know its cost.
     for round in 1..=3 {
         let sql = format!(
@@ -116,9 +116,9 @@ fn a_long_write_is_answered_and_whoever_waits_for_it_goes_on() {
         writer.request(&Request::ExecSql { schema: Schema::V0, db: 0, sql, params }).unwrap();
         let sql = b"INSERT INTO t VALUES(0)";
         waiting.request(&Request::ExecSql { schema: Schema::V0, db: 0, sql, params }).unwrap();
-        reader.query("SELECT count(*) FROM t", &[]).ok();
-        writer.answer().unwrap().ok();
-        waiting.answer().unwrap().ok();
+        reader.query("SELECT count(*) FROM t", &[]).assert_ok();
+        writer.answer().unwrap().assert_ok();
+        waiting.answer().unwrap().assert_ok();
         assert_eq!(reader.query("SELECT count(*) FROM t", &[]).integer(), round * 200_001);
     }
 }

@@ -27,33 +27,33 @@ fn highest_parameter() -> usize {
 #[test]
 fn every_parameter_arrives_also_beyond_8_and_15_bits() {
     let (_node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let counts = [1, 3, 4, 7, 8, 255, 256, 257, 32766, 32767];
     for count in counts.into_iter().filter(|count| *count <= highest_parameter()) {
         let (params, sum, places) = integers(count);
-        client.exec("DELETE FROM t", &[]).ok();
+        client.exec("DELETE FROM t", &[]).assert_ok();
         let rows = u64::try_from(count).unwrap();
-        let inserted = client.exec(&format!("INSERT INTO t VALUES{places}"), &params).ok();
+        let inserted = client.exec(&format!("INSERT INTO t VALUES{places}"), &params).assert_ok();
         assert!(matches!(inserted, Answer::Result { rows_affected, .. } if rows_affected == rows), "{count}");
         assert_eq!(client.query("SELECT sum(a) FROM t", &[]).integer(), sum, "{count}");
 
         let stmt = client.prepare(&format!("INSERT INTO t VALUES{places}"));
-        client.exec_prepared(stmt, &params).ok();
+        client.exec_prepared(stmt, &params).assert_ok();
         assert_eq!(client.query("SELECT sum(a) FROM t", &[]).integer(), 2 * sum, "{count} prepared");
-        client.finalize(stmt).ok();
+        client.finalize(stmt).assert_ok();
 
         let query = format!("WITH v(a) AS (VALUES{places}) SELECT sum(a) FROM v");
         assert_eq!(client.query(&query, &params).integer(), sum, "{count} queried");
         let stmt = client.prepare(&query);
         assert_eq!(client.query_prepared(stmt, &params).integer(), sum, "{count} queried, prepared");
-        client.finalize(stmt).ok();
+        client.finalize(stmt).assert_ok();
     }
 }
 
 #[test]
 fn one_parameter_more_than_there_are_is_an_error_or_ignored_and_never_a_wrong_row() {
     let (_node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let highest = highest_parameter();
     let (params, ..) = integers(highest + 1);
     let text = format!("variable number must be between ?1 and ?{highest}");
@@ -65,7 +65,7 @@ fn one_parameter_more_than_there_are_is_an_error_or_ignored_and_never_a_wrong_ro
     let last = client.query(&format!("SELECT ?{highest}"), &params[..highest]).integer();
     assert_eq!(last, i64::try_from(highest).unwrap());
     // Values beyond those of the statement: no error of an exec, one of a query.
-    client.exec("INSERT INTO t VALUES(?1)", &params).ok();
+    client.exec("INSERT INTO t VALUES(?1)", &params).assert_ok();
     assert_eq!(client.query("SELECT a FROM t", &[]).integer(), 1);
     assert_eq!(client.query("SELECT ?1", &params).failure(), (10, "leader exec failed".to_owned()));
 }
@@ -73,10 +73,12 @@ fn one_parameter_more_than_there_are_is_an_error_or_ignored_and_never_a_wrong_ro
 #[test]
 fn a_row_of_20_megabytes_comes_back_as_it_went() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE t(b BLOB, c TEXT)", &[]).ok();
+    client.exec("CREATE TABLE t(b BLOB, c TEXT)", &[]).assert_ok();
     let blob: Vec<u8> = (0..20_000_003_u32).map(|at| at.to_le_bytes()[usize::from(at % 251 == 0)]).collect();
     let text = "x".repeat(5_000_000);
-    client.exec("INSERT INTO t VALUES(?, ?)", &[Param::Blob(&blob), Param::Text(text.as_bytes())]).ok();
+    client
+        .exec("INSERT INTO t VALUES(?, ?)", &[Param::Blob(&blob), Param::Text(text.as_bytes())])
+        .assert_ok();
     let rows = connect(&node).query("SELECT b, c FROM t", &[]).rows();
     // Not compared by a macro that would print them.
     assert!(rows == [[Value::Blob(blob), Value::Text(text)]]);
@@ -121,13 +123,13 @@ fn values_of_every_type_come_back_at_their_limits() {
 #[test]
 fn null_is_null_in_columns_of_dates_and_booleans_for_those_who_ask_for_it() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE t(d DATETIME, b BOOLEAN, a); INSERT INTO t DEFAULT VALUES", &[]).ok();
+    client.exec("CREATE TABLE t(d DATETIME, b BOOLEAN, a); INSERT INTO t DEFAULT VALUES", &[]).assert_ok();
     let as_in_c = [[Value::Iso8601(String::new()), Value::Boolean(0), Value::Null]];
     assert_eq!(client.query("SELECT * FROM t", &[]).rows(), as_in_c.clone());
     // 6 are SQLite's own flags, which old releases sent.
     for (flags, expected) in [(2, [[Value::Null, Value::Null, Value::Null]]), (6, as_in_c)] {
         let mut other = Client::connect(node.address()).unwrap();
-        other.call(&Request::Open { filename: b"test", flags, vfs: b"" }).unwrap().ok();
+        other.call(&Request::Open { filename: b"test", flags, vfs: b"" }).unwrap().assert_ok();
         assert_eq!(other.query("SELECT * FROM t", &[]).rows(), expected, "{flags}");
         let kept = other.prepare("SELECT * FROM t");
         assert_eq!(other.query_prepared(kept, &[]).rows(), expected, "{flags}");

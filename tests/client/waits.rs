@@ -22,10 +22,10 @@ fn a_wait_ends_with_a_commit_to_its_database_or_with_its_time() {
     let mut waiters: Vec<Client> = (0..140).map(|_| connect(&node)).collect();
     for (sql, tables) in [("CREATE TABLE t(a)", 1), ("CREATE TABLE u(a)", 2)] {
         waiters.iter_mut().for_each(|waiter| begin_wait(waiter, known));
-        other.exec(sql, &[]).ok();
+        other.exec(sql, &[]).assert_ok();
         let timed = writer.prepare(&format!("PRAGMA dqlite_wait('{known} 20')"));
         assert_eq!(writer.query_prepared(timed, &[]).integer(), known);
-        writer.exec(sql, &[]).ok();
+        writer.exec(sql, &[]).assert_ok();
         let before = std::mem::replace(&mut known, position(&mut writer));
         assert_ne!(known, before);
         for waiter in &mut waiters {
@@ -50,19 +50,19 @@ fn a_wait_is_interrupted_and_gets_no_second_reply() {
         assert_eq!(client.answer().unwrap().code(), 9);
         assert_eq!(client.answer().unwrap(), Answer::Empty);
     }
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     assert_eq!(client.query("SELECT 7", &[]).integer(), 7);
 }
 
 #[test]
 fn a_wait_in_a_transaction_or_with_a_bad_argument_fails_and_changes_nothing() {
     let (_node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     for begin in ["BEGIN", "BEGIN IMMEDIATE", "SAVEPOINT s"] {
-        client.exec(begin, &[]).ok();
+        client.exec(begin, &[]).assert_ok();
         let (code, text) = client.query("PRAGMA dqlite_wait('0 0')", &[]).failure();
         assert!(code == 1 && text.contains("within a transaction"), "{text}");
-        client.exec("COMMIT", &[]).ok();
+        client.exec("COMMIT", &[]).assert_ok();
     }
     assert!(
         client.query("PRAGMA dqlite_wait(5)", &[]).failure().1.contains("'POSITION MILLISECONDS' expected")
@@ -79,10 +79,10 @@ fn a_wait_in_a_transaction_or_with_a_bad_argument_fails_and_changes_nothing() {
 fn a_handover_ends_the_leaders_waits_and_no_commit_is_missed_on_the_next() {
     let cluster = Cluster::of(3);
     let (leader, mut waiter) = cluster.leader_client(NAME);
-    waiter.exec("CREATE TABLE t(a)", &[]).ok();
+    waiter.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let known = position(&mut waiter);
     begin_wait(&mut waiter, known);
-    cluster.connect(leader).transfer(0).ok();
+    cluster.connect(leader).transfer(0).assert_ok();
     assert_eq!(waiter.answer().unwrap().code(), 10250);
 
     let mut reader = wait_for("follower reads", || {
@@ -91,7 +91,7 @@ fn a_handover_ends_the_leaders_waits_and_no_commit_is_missed_on_the_next() {
     });
     begin_wait(&mut reader, known);
     let (_, mut writer) = cluster.leader_client(NAME);
-    writer.exec("INSERT INTO t VALUES(1)", &[]).ok();
+    writer.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     assert_eq!(reader.answer().unwrap().integer(), position(&mut writer));
     assert_ne!(position(&mut writer), known);
 }
@@ -100,7 +100,7 @@ fn a_handover_ends_the_leaders_waits_and_no_commit_is_missed_on_the_next() {
 fn a_wait_on_a_follower_that_has_lost_its_leader_fails() {
     let mut cluster = Cluster::of(2);
     let (leader, mut writer) = cluster.leader_client(NAME);
-    writer.exec("CREATE TABLE t(a)", &[]).ok();
+    writer.exec("CREATE TABLE t(a)", &[]).assert_ok();
     cluster.equal_dumps(NAME);
     let mut reader = wait_for("follower reads", || {
         let mut reader = cluster.connect(3 - leader);

@@ -12,8 +12,8 @@ use crate::{connect, open_dump, serve};
 /// Lets `writers` clients increment a counter until it is `total`. Returns the increments of each.
 fn count_up(node: &TestNode, writers: usize, total: u64) -> Vec<u64> {
     let mut client = connect(node);
-    client.exec("CREATE TABLE counter(n); INSERT INTO counter VALUES(0)", &[]).ok();
-    client.exec("CREATE TABLE log(who, at)", &[]).ok();
+    client.exec("CREATE TABLE counter(n); INSERT INTO counter VALUES(0)", &[]).assert_ok();
+    client.exec("CREATE TABLE log(who, at)", &[]).assert_ok();
     let begun = AtomicU64::new(0);
     let all_there = Barrier::new(writers);
     let done = Mutex::new(vec![0; writers]);
@@ -29,9 +29,9 @@ fn count_up(node: &TestNode, writers: usize, total: u64) -> Vec<u64> {
                 let mut mine = 0;
                 while begun.fetch_add(1, Ordering::Relaxed) < total {
                     // No failure is accepted: not even a busy database.
-                    client.exec("UPDATE counter SET n = n + 1", &[]).ok();
+                    client.exec("UPDATE counter SET n = n + 1", &[]).assert_ok();
                     let who = dqlite::codec::client::Param::Integer(i64::try_from(who).unwrap());
-                    client.exec_prepared(insert, &[who]).ok();
+                    client.exec_prepared(insert, &[who]).assert_ok();
                     mine += 1;
                 }
                 done.lock().unwrap()[who] = mine;
@@ -63,8 +63,8 @@ fn autocommit_writers_are_never_refused_and_share_fairly() {
 #[test]
 fn transactions_of_many_clients_lose_nothing() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE account(id INTEGER PRIMARY KEY, amount)", &[]).ok();
-    client.exec("INSERT INTO account VALUES(1, 1000), (2, 1000), (3, 1000)", &[]).ok();
+    client.exec("CREATE TABLE account(id INTEGER PRIMARY KEY, amount)", &[]).assert_ok();
+    client.exec("INSERT INTO account VALUES(1, 1000), (2, 1000), (3, 1000)", &[]).assert_ok();
     let over = AtomicBool::new(false);
     let read = AtomicU64::new(0);
     thread::scope(|scope| {
@@ -76,14 +76,14 @@ fn transactions_of_many_clients_lose_nothing() {
                     for round in 0..25 {
                         let from = 1 + (who + round) % 3;
                         let to = 1 + (who + round + 1) % 3;
-                        client.exec("BEGIN IMMEDIATE", &[]).ok();
+                        client.exec("BEGIN IMMEDIATE", &[]).assert_ok();
                         client
                             .exec(&format!("UPDATE account SET amount = amount - 7 WHERE id = {from}"), &[])
-                            .ok();
+                            .assert_ok();
                         client
                             .exec(&format!("UPDATE account SET amount = amount + 7 WHERE id = {to}"), &[])
-                            .ok();
-                        client.exec(if round % 5 == 4 { "ROLLBACK" } else { "COMMIT" }, &[]).ok();
+                            .assert_ok();
+                        client.exec(if round % 5 == 4 { "ROLLBACK" } else { "COMMIT" }, &[]).assert_ok();
                     }
                 })
             })
@@ -112,7 +112,7 @@ pub const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i +
 #[test]
 fn endless_selects_do_not_delay_others() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let mut endless: Vec<_> = (0..6).map(|_| connect(&node)).collect();
     for other in &mut endless {
         other.begin_query(&format!("{ENDLESS} count(*) FROM n"));
@@ -120,9 +120,9 @@ fn endless_selects_do_not_delay_others() {
     let mut worst = Duration::ZERO;
     for _ in 0..20 {
         let begun = Instant::now();
-        client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
         client.query("SELECT count(*) FROM t", &[]).rows();
-        connect(&node).leader().ok();
+        connect(&node).leader().assert_ok();
         worst = worst.max(begun.elapsed());
     }
     // Far more than it takes, far less than those statements run.
@@ -138,7 +138,7 @@ fn endless_selects_do_not_delay_others() {
 #[test]
 fn dumps_taken_during_writes_are_whole() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE t(a, b); CREATE INDEX i ON t(b)", &[]).ok();
+    client.exec("CREATE TABLE t(a, b); CREATE INDEX i ON t(b)", &[]).assert_ok();
     let over = AtomicBool::new(false);
     let written = AtomicU64::new(0);
     thread::scope(|scope| {
@@ -147,7 +147,9 @@ fn dumps_taken_during_writes_are_whole() {
                 let mut client = connect(&node);
                 while !over.load(Ordering::Relaxed) {
                     // Both rows or none are in a dump.
-                    client.exec("INSERT INTO t VALUES(1, randomblob(900)), (-1, randomblob(900))", &[]).ok();
+                    client
+                        .exec("INSERT INTO t VALUES(1, randomblob(900)), (-1, randomblob(900))", &[])
+                        .assert_ok();
                     written.fetch_add(1, Ordering::Relaxed);
                 }
             });
@@ -175,18 +177,18 @@ fn dumps_taken_during_writes_are_whole() {
 #[test]
 fn a_reader_keeps_its_rows_while_others_write() {
     let (node, mut client) = serve();
-    client.exec("CREATE TABLE t(a, b)", &[]).ok();
+    client.exec("CREATE TABLE t(a, b)", &[]).assert_ok();
     let fill = "INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) \
                 SELECT i, hex(zeroblob(200)) FROM n";
-    client.exec(fill, &[]).ok();
+    client.exec(fill, &[]).assert_ok();
     let mut reader = connect(&node);
     reader.begin_query("SELECT a FROM t ORDER BY rowid");
-    client.exec("UPDATE t SET a = -a", &[]).ok();
-    client.exec("DELETE FROM t WHERE a % 2 = 0", &[]).ok();
-    client.exec("VACUUM", &[]).ok();
+    client.exec("UPDATE t SET a = -a", &[]).assert_ok();
+    client.exec("DELETE FROM t WHERE a % 2 = 0", &[]).assert_ok();
+    client.exec("VACUUM", &[]).assert_ok();
     let mut values = Vec::new();
     loop {
-        match reader.answer().unwrap().ok() {
+        match reader.answer().unwrap().assert_ok() {
             crate::support::client::Answer::Rows { rows, more, .. } => {
                 values.extend(rows.into_iter().map(|row| row[0].clone()));
                 if !more {

@@ -15,17 +15,17 @@ use crate::support::cluster::{Cluster, declared, wait_for};
 fn a_member_that_moved_is_found_where_it_was_added_again() {
     let mut cluster = Cluster::of(3);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     cluster.move_node(3, "127.0.0.1:29782");
-    client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     assert_eq!(client.remove(3), Answer::Empty);
     assert_eq!(client.add(3, "127.0.0.1:29782"), Answer::Empty);
     assert_eq!(client.assign(3, Role::Voter), Answer::Empty);
     cluster.equal_dumps(NAME);
     // It is needed for a majority now.
     cluster.node(2).stop();
-    client.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
     cluster.equal_dumps(NAME);
     let found = wait_for("the servers", || match cluster.connect(3).cluster() {
         Answer::Servers(servers) => Some(servers),
@@ -53,11 +53,11 @@ fn a_connect_function_that_hangs_holds_up_neither_the_node_nor_its_stop() {
         });
     });
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
+    client.open(NAME).assert_ok();
     assert_eq!(client.add(2, "nowhere"), Answer::Empty);
     assert_eq!(client.assign(2, Role::StandBy), Answer::Empty);
     wait_for("the connect function", || called.load(Ordering::Acquire).then_some(()));
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     cluster.node(1).stop();
     free.store(true, Ordering::Release);
 }

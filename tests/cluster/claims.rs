@@ -31,8 +31,8 @@ fn send_snapshot(address: &str, from: u64, head: InstallSnapshot, data: &[u8]) -
 fn snapshots_of_the_present_term_that_make_no_sense_change_nothing() {
     let mut cluster = Cluster::of(3);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     let term = Term(stored_term(&mut cluster, 1));
     let addresses = cluster.addresses();
     let all = members(&[1, 2, 3]);
@@ -71,14 +71,14 @@ fn snapshots_of_the_present_term_that_make_no_sense_change_nothing() {
         open.push(send_snapshot(&addresses[to - 1], from, head, data));
         // The connection is usable only as long as the node leads.
         for _ in 0..5 {
-            client.exec(&format!("INSERT INTO t VALUES({written})"), &[]).ok();
+            client.exec(&format!("INSERT INTO t VALUES({written})"), &[]).assert_ok();
             written += 1;
         }
         cluster.equal_dumps(NAME);
     }
     // Node 3 counts: there is no majority without it.
     cluster.node(2).stop();
-    client.exec("INSERT INTO t VALUES(-1)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(-1)", &[]).assert_ok();
     assert_eq!(integers(&mut client, "SELECT count(*) FROM t"), [written + 1]);
     cluster.node(3).restart();
     cluster.equal_dumps(NAME);

@@ -12,9 +12,9 @@ use crate::support::cluster::{Cluster, wait_for};
 fn a_member_with_a_damaged_log_gets_everything_again_from_the_others() {
     let mut cluster = Cluster::of(3);
     let (_, mut client) = cluster.leader_client(NAME);
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     for n in 0..30 {
-        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).assert_ok();
     }
     cluster.equal_dumps(NAME);
     let other = (1..=3).find(|number| *number != cluster.leader()).unwrap();
@@ -35,7 +35,7 @@ fn a_member_with_a_damaged_log_gets_everything_again_from_the_others() {
     };
     node.start_again();
     assert!(lacks(node.directory()));
-    client.exec("INSERT INTO t VALUES(30)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(30)", &[]).assert_ok();
     wait_for("all rows", || {
         let mut follower = cluster.connect(other);
         follower.open_anywhere(NAME);
@@ -51,8 +51,8 @@ fn the_first_node_does_not_lead_alone_when_it_has_lost_the_entries_that_added_th
     for damaged in 0..2 {
         let mut cluster = Cluster::of(3);
         let (_, mut client) = cluster.leader_client(NAME);
-        client.exec("CREATE TABLE t(n)", &[]).ok();
-        client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        client.exec("CREATE TABLE t(n)", &[]).assert_ok();
+        client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
         let dump = cluster.equal_dumps(NAME);
         (1..=3).for_each(|number| cluster.node(number).stop());
         let files = fs::read_dir(cluster.node(1).directory()).unwrap().map(|item| item.unwrap().path());

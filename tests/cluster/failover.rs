@@ -8,14 +8,14 @@ use crate::writers::Writers;
 fn another_node_leads_when_the_leader_dies_and_the_dead_one_comes_back_as_a_follower() {
     let mut cluster = Cluster::of(3);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     for round in 0..3 {
         let (leader, mut client) = cluster.leader_client(NAME);
         let before: Vec<i64> = (0..round * 10).collect();
         assert_eq!(integers(&mut client, "SELECT n FROM t ORDER BY n"), before);
         for n in round * 10..round * 10 + 10 {
-            client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).ok();
+            client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).assert_ok();
         }
         cluster.node(leader).stop();
         let (next, mut client) = cluster.leader_client(NAME);
@@ -31,7 +31,7 @@ fn another_node_leads_when_the_leader_dies_and_the_dead_one_comes_back_as_a_foll
 fn no_acknowledged_row_is_lost_however_often_leaders_die() {
     let mut cluster = Cluster::of(3);
     let (_, mut client) = cluster.leader_client(NAME);
-    client.exec("CREATE TABLE t(client, n, PRIMARY KEY(client, n))", &[]).ok();
+    client.exec("CREATE TABLE t(client, n, PRIMARY KEY(client, n))", &[]).assert_ok();
     let writers = Writers::new(&cluster, 4);
     let acknowledged = writers.run(|progress| {
         for _ in 0..4 {
@@ -49,16 +49,16 @@ fn no_acknowledged_row_is_lost_however_often_leaders_die() {
 fn a_node_that_was_away_for_long_catches_up() {
     let mut cluster = Cluster::of(3);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n, data)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n, data)", &[]).assert_ok();
     cluster.node(3).stop();
     for n in 0..300 {
-        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(5000))"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(5000))"), &[]).assert_ok();
     }
     cluster.node(3).start_again();
     cluster.equal_dumps(NAME);
     // Its vote counts from then on.
     cluster.node(2).stop();
-    client.exec("INSERT INTO t VALUES(300, NULL)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(300, NULL)", &[]).assert_ok();
     cluster.equal_dumps(NAME);
 }

@@ -24,9 +24,9 @@ fn reader(cluster: &Cluster, number: usize) -> Client {
 fn with_a_row() -> (Cluster, Client) {
     let cluster = Cluster::of(3);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n INTEGER PRIMARY KEY)", &[]).ok();
-    client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n INTEGER PRIMARY KEY)", &[]).assert_ok();
+    client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     cluster.equal_dumps(NAME);
     (cluster, client)
 }
@@ -46,13 +46,13 @@ fn a_follower_serves_reads_to_whoever_asked_for_it_and_nothing_else_to_anybody()
     }
     // A transaction sees one state from its first statement to its last.
     let stmt = client.prepare("SELECT max(n) FROM t");
-    client.exec("BEGIN", &[]).ok();
+    client.exec("BEGIN", &[]).assert_ok();
     assert_eq!(client.query_prepared(stmt, &[]).integer(), 1);
-    leader.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    leader.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
     cluster.equal_dumps(NAME);
     assert_eq!(client.query_prepared(stmt, &[]).integer(), 1);
     refused(client.exec("INSERT INTO t VALUES(3)", &[]), NOT_LEADER);
-    client.exec("COMMIT", &[]).ok();
+    client.exec("COMMIT", &[]).assert_ok();
     assert_eq!(client.query_prepared(stmt, &[]).integer(), 2);
     // A stand-by has all data, too.
     assert_eq!(leader.assign(3, Role::StandBy), Answer::Empty);
@@ -118,7 +118,7 @@ fn what_followers_answer_is_what_was_committed_up_to_some_moment_and_only_grows(
         }
         for n in 2..=ROWS {
             asked_for.store(n, Ordering::SeqCst);
-            leader.exec(&format!("INSERT INTO t VALUES({n})"), &[]).ok();
+            leader.exec(&format!("INSERT INTO t VALUES({n})"), &[]).assert_ok();
         }
     });
 }
@@ -131,13 +131,13 @@ fn a_follower_that_is_cut_off_stops_answering_and_goes_on_when_it_has_caught_up(
         options.election_timeout = ELECTION;
     });
     let mut leader = cluster.connect(1);
-    leader.open(NAME).ok();
-    leader.exec("CREATE TABLE t(n INTEGER PRIMARY KEY); INSERT INTO t VALUES(1)", &[]).ok();
+    leader.open(NAME).assert_ok();
+    leader.exec("CREATE TABLE t(n INTEGER PRIMARY KEY); INSERT INTO t VALUES(1)", &[]).assert_ok();
     cluster.equal_dumps(NAME);
     let mut client = reader(&cluster, 3);
     assert_eq!(integers(&mut client, "SELECT n FROM t"), [1]);
     links.cut(&declared(3));
-    leader.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    leader.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
     let text = wait_for("a refusal", || match client.query("SELECT n FROM t", &[]) {
         Answer::Failure { code: 10250, text } => Some(text),
         other => {

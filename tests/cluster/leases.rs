@@ -19,7 +19,7 @@ fn patient(options: &mut NodeOptions) {
 
 fn client_with_rows(cluster: &Cluster) -> Client {
     let (_, mut client) = cluster.leader_client(NAME);
-    client.exec("CREATE TABLE t(n); INSERT INTO t VALUES(1)", &[]).ok();
+    client.exec("CREATE TABLE t(n); INSERT INTO t VALUES(1)", &[]).assert_ok();
     client
 }
 
@@ -56,12 +56,12 @@ fn a_transaction_is_confirmed_once() {
         "WITH RECURSIVE k(i) AS (SELECT n FROM t UNION ALL SELECT i + 1 FROM k LIMIT 20000) SELECT i FROM k";
     let before = cluster.node(1).stats().reads_by_quorum;
     for (done, first) in (1..).zip(["SELECT n FROM t", many, "SELECT n FROM t"]) {
-        client.exec("BEGIN", &[]).ok();
+        client.exec("BEGIN", &[]).assert_ok();
         for sql in [first, "SELECT count(*) FROM t", many] {
             let stmt = client.prepare(sql);
             client.query_prepared(stmt, &[]).rows();
         }
-        client.exec("COMMIT", &[]).ok();
+        client.exec("COMMIT", &[]).assert_ok();
         assert_eq!(cluster.node(1).stats().reads_by_quorum, before + done);
     }
 }
@@ -77,7 +77,7 @@ fn a_leader_that_stops_is_replaced_without_an_election_timeout_even_if_it_comes_
             true => cluster.node(leader).restart(),
             false => cluster.node(leader).stop(),
         }
-        cluster.leader_client(NAME).1.exec("INSERT INTO t VALUES(2)", &[]).ok();
+        cluster.leader_client(NAME).1.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
         if !comes_back_at_once {
             cluster.node(leader).start_again();
         }
@@ -107,7 +107,7 @@ fn neither_broken_connections_nor_a_follower_that_is_refused_depose_a_leader() {
         cluster.node(3).stats().received.get(&dqlite::base::NodeId(2)).map_or(0, |it| it.messages)
     };
     wait_for("two answers to pre-votes", || (answers(&mut cluster) >= 2).then_some(()));
-    client.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
     assert_eq!([1, 2, 3].map(|number| cluster.node(number).stats().term), [term; 3]);
 }
 
@@ -131,7 +131,7 @@ fn a_follower_that_cannot_reach_its_leader_stops_only_when_its_promise_is_over()
     });
     let mut client = client_with_rows(&cluster);
     let before_the_promise = Instant::now();
-    client.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
     links.cut(&declared(1));
     cluster.node(2).stop();
     assert!(before_the_promise.elapsed() >= PROMISE_MAX);

@@ -43,14 +43,14 @@ fn refuses_when_cut_off(reads: Reads) {
     // Each in a database of its own, as they would wait for each other.
     let client = |(number, (begin, end)): (usize, &(&str, &'static str))| {
         let mut client = cluster.connect(1);
-        client.open(&format!("lease{number}")).ok();
-        client.exec("CREATE TABLE lease(id INTEGER PRIMARY KEY, holder)", &[]).ok();
-        client.exec("INSERT INTO lease VALUES(1, 'A')", &[]).ok();
+        client.open(&format!("lease{number}")).assert_ok();
+        client.exec("CREATE TABLE lease(id INTEGER PRIMARY KEY, holder)", &[]).assert_ok();
+        client.exec("INSERT INTO lease VALUES(1, 'A')", &[]).assert_ok();
         // With the others reachable it is confirmed.
-        client.exec(begin, &[]).ok();
-        client.exec(end, &[]).ok();
+        client.exec(begin, &[]).assert_ok();
+        client.exec(end, &[]).assert_ok();
         client.exec("ROLLBACK", &[]);
-        client.exec(begin, &[]).ok();
+        client.exec(begin, &[]).assert_ok();
         (client, *end)
     };
     let mut clients: Vec<(Client, &str)> = ENDS.iter().enumerate().map(client).collect();

@@ -27,8 +27,8 @@ fn a_leader_that_nothing_reaches_any_more_is_replaced_and_answers_nothing_that_i
     let links = Links::default();
     let cluster = Cluster::with(3, |options| linked(&links, options));
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n INTEGER PRIMARY KEY)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n INTEGER PRIMARY KEY)", &[]).assert_ok();
     let mut waited = Vec::new();
     for n in 0..tries(2) {
         cluster.equal_dumps(NAME);
@@ -60,14 +60,14 @@ fn a_follower_that_nothing_reaches_comes_back_without_an_election() {
     let links = Links::default();
     let cluster = Cluster::with(3, |options| linked(&links, options));
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     links.cut(&declared(3));
     let begun = Instant::now();
     let mut n = 0;
     // Long enough for it to start an election.
     while begun.elapsed() < 3 * ELECTION {
-        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).assert_ok();
         n += 1;
     }
     links.heal();
@@ -82,12 +82,12 @@ fn a_follower_gets_about_the_bytes_that_a_write_changes_also_after_connections_e
     let links = Links::default();
     let cluster = Cluster::with(3, |options| linked(&links, options));
     let (_, mut client) = cluster.leader_client(NAME);
-    client.exec("CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, name, value)", &[]).ok();
-    client.exec("CREATE INDEX i ON t(name, id)", &[]).ok();
+    client.exec("CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, name, value)", &[]).assert_ok();
+    client.exec("CREATE INDEX i ON t(name, id)", &[]).assert_ok();
     for _ in 0..2 {
         let before = links.bytes_to(&declared(2));
         for _ in 0..WRITES {
-            client.exec("INSERT INTO t VALUES(NULL, random(), randomblob(1500))", &[]).ok();
+            client.exec("INSERT INTO t VALUES(NULL, random(), randomblob(1500))", &[]).assert_ok();
         }
         let dumps = cluster.equal_dumps(NAME);
         // Whole pages would be 16 KB, and a connection begins with some.
@@ -103,10 +103,10 @@ fn a_transaction_that_takes_several_election_timeouts_to_send_commits_under_the_
     let links = Links::default();
     let cluster = Cluster::with(3, |options| linked(&links, options));
     let (_, mut client) = cluster.leader_client(NAME);
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     links.slow_down(SPEED);
     let bytes = 3 * ELECTION.as_millis() * u128::from(SPEED) / 1000;
-    client.exec(&format!("INSERT INTO t VALUES(randomblob({bytes}))"), &[]).ok();
+    client.exec(&format!("INSERT INTO t VALUES(randomblob({bytes}))"), &[]).assert_ok();
     // The connection is usable only as long as the node leads.
     assert_eq!(integers(&mut client, "SELECT count(*) FROM t"), [1]);
     cluster.equal_dumps(NAME);
@@ -118,7 +118,7 @@ fn write_on(address: &str, stop: &AtomicBool, written: &AtomicU64) {
     let begun = Instant::now();
     while !stop.load(Ordering::Relaxed) {
         let n = written.fetch_add(1, Ordering::Relaxed);
-        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(500))"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(500))"), &[]).assert_ok();
         let due = Duration::from_millis(2 * n);
         thread::sleep(due.saturating_sub(begun.elapsed()));
     }
@@ -142,14 +142,14 @@ fn a_node_behind_a_slow_link_joins_by_one_snapshot_while_writes_go_on() {
         options.snapshots = SnapshotPolicy::Exact { threshold: 64, trailing: 16, dynamic: false };
     });
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n, b)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n, b)", &[]).assert_ok();
     for n in 0..megabytes {
-        client.exec(&format!("INSERT INTO t VALUES(-{n}, randomblob(1000000))"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES(-{n}, randomblob(1000000))"), &[]).assert_ok();
     }
     // So that the log does not reach back to its beginning.
     (0..200).for_each(|_| {
-        client.exec("INSERT INTO t VALUES(-1, NULL)", &[]).ok();
+        client.exec("INSERT INTO t VALUES(-1, NULL)", &[]).assert_ok();
     });
     let address = cluster.addresses()[0].clone();
     let stop = AtomicBool::new(false);

@@ -45,13 +45,13 @@ pub fn write_to(cluster: &Cluster, numbers: &[usize], n: usize) -> Option<usize>
 fn prepared() -> Cluster {
     let cluster = Cluster::with(3, |options| options.election_timeout = ELECTION);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n INTEGER PRIMARY KEY)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n INTEGER PRIMARY KEY)", &[]).assert_ok();
     cluster
 }
 
 #[test]
-fn a_write_is_served_again_soon_after_the_leader_has_died() {
+fn another_node_serves_writes_after_each_stop_of_the_leader() {
     let mut cluster = prepared();
     let mut waited = Vec::new();
     for n in 0..tries(3) {
@@ -93,13 +93,13 @@ pub fn stored_term(cluster: &mut Cluster, number: usize) -> u64 {
 fn nodes_that_restart_raise_no_term() {
     let mut cluster = prepared();
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
+    client.open(NAME).assert_ok();
     let before = stored_term(&mut cluster, 1);
     for n in 0..tries(4) {
         let follower = 2 + n % 2;
         cluster.node(follower).restart();
         // The connection is usable only as long as the node leads.
-        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).assert_ok();
         // Both are needed for the next.
         cluster.equal_dumps(NAME);
     }

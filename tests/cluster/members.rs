@@ -24,18 +24,18 @@ fn voters_and_stand_bys_hold_what_the_leader_writes_and_spares_hold_nothing() {
     use Role::{Spare, StandBy, Voter};
     let cluster = Cluster::apart(4, |_| {});
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     for id in 2..=4 {
         assert_eq!(client.add(id, &declared(usize::try_from(id).unwrap())), Answer::Empty);
     }
     assert_eq!(client.assign(2, Voter), Answer::Empty);
     assert_eq!(client.assign(3, StandBy), Answer::Empty);
     for n in 0..20 {
-        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n})"), &[]).assert_ok();
     }
     let all = servers(&[(1, Voter), (2, Voter), (3, StandBy), (4, Spare)]);
-    let leader = client.dump(NAME).ok();
+    let leader = client.dump(NAME).assert_ok();
     for number in [2, 3] {
         wait_for("what the leader has", || {
             let mut follower = cluster.connect(number);
@@ -48,8 +48,8 @@ fn voters_and_stand_bys_hold_what_the_leader_writes_and_spares_hold_nothing() {
     assert_eq!(client.assign(4, StandBy), Answer::Empty);
     assert_eq!(client.assign(3, Voter), Answer::Empty);
     assert_eq!(client.assign(2, Spare), Answer::Empty);
-    client.exec("INSERT INTO t VALUES(20)", &[]).ok();
-    let leader = client.dump(NAME).ok();
+    client.exec("INSERT INTO t VALUES(20)", &[]).assert_ok();
+    let leader = client.dump(NAME).assert_ok();
     for number in [3, 4] {
         wait_for("what the leader has", || (cluster.connect(number).dump(NAME) == leader).then_some(()));
     }
@@ -60,18 +60,18 @@ fn voters_and_stand_bys_hold_what_the_leader_writes_and_spares_hold_nothing() {
 fn a_member_that_is_removed_leaves_a_cluster_that_goes_on() {
     let mut cluster = Cluster::of(3);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     assert_eq!(client.remove(3), Answer::Empty);
     cluster.node(3).stop();
-    client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     assert_eq!(client.cluster(), servers(&[(1, Role::Voter), (2, Role::Voter)]));
     cluster.equal_dumps(NAME);
     // It is added again, with its old data.
     cluster.node(3).start_again();
     assert_eq!(client.add(3, &declared(3)), Answer::Empty);
     assert_eq!(client.assign(3, Role::Voter), Answer::Empty);
-    client.exec("INSERT INTO t VALUES(2)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
     cluster.equal_dumps(NAME);
 }
 
@@ -101,9 +101,9 @@ fn nobody_dials_a_removed_member_that_is_gone_for_ever() {
 fn a_leader_that_removes_itself_is_followed_by_another() {
     let cluster = Cluster::of(3);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
-    client.exec("INSERT INTO t VALUES(7)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
+    client.exec("INSERT INTO t VALUES(7)", &[]).assert_ok();
     assert_eq!(client.remove(1), Answer::Empty);
     let (leader, mut client) = wait_for("another leader", || {
         let leader = [2, 3].into_iter().find(|number| {
@@ -114,7 +114,7 @@ fn a_leader_that_removes_itself_is_followed_by_another() {
         (!matches!(client.open(NAME), Answer::Failure { .. })).then_some((leader, client))
     });
     assert_eq!(integers(&mut client, "SELECT n FROM t"), [7]);
-    client.exec("INSERT INTO t VALUES(8)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(8)", &[]).assert_ok();
     assert_eq!(client.cluster(), servers(&[(2, Role::Voter), (3, Role::Voter)]));
     assert_ne!(leader, 1);
     refused(cluster.connect(1).open(NAME), NOT_LEADER);
@@ -176,8 +176,8 @@ fn requests_that_cannot_be_done_are_refused_in_words_and_change_nothing() {
     }
     // The client that requested it has disconnected; the promotion goes on, and so does everything else.
     drop(promoting);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     refused(client.remove(4), pending);
     // It ends with the leadership at the latest, and leaves no trace.
     assert_eq!(client.transfer(2), Answer::Empty);
@@ -197,8 +197,8 @@ fn the_last_voter_remains_one() {
         refused(client.assign(1, role), (1, "server role is not valid"));
     }
     refused(client.remove(1), (1, "server ID is not valid"));
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     use Role::{Spare, StandBy, Voter};
     assert_eq!(client.cluster(), servers(&[(1, Voter), (2, StandBy), (3, Spare)]));
 }
@@ -207,8 +207,8 @@ fn the_last_voter_remains_one() {
 fn a_removed_node_that_comes_back_disturbs_nobody_and_an_empty_one_takes_its_place() {
     let mut cluster = Cluster::with(3, |options| options.election_timeout = ELECTION);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     // It gets no message about its removal.
     cluster.node(3).stop();
     assert_eq!(client.remove(3), Answer::Empty);
@@ -217,7 +217,7 @@ fn a_removed_node_that_comes_back_disturbs_nobody_and_an_empty_one_takes_its_pla
     let mut rows = 0;
     while begun.elapsed() < 4 * ELECTION {
         // The connection is usable only as long as the node leads.
-        client.exec(&format!("INSERT INTO t VALUES({rows})"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({rows})"), &[]).assert_ok();
         rows += 1;
     }
     // The same id and address, without any of its data.

@@ -31,12 +31,14 @@ fn set(options: &mut NodeOptions, memory: MemorySetting) {
 }
 
 fn fill(client: &mut Client) {
-    client.exec("CREATE TABLE t(a INTEGER PRIMARY KEY, b, c)", &[]).ok();
-    client.exec("CREATE INDEX i ON t(b)", &[]).ok();
+    client.exec("CREATE TABLE t(a INTEGER PRIMARY KEY, b, c)", &[]).assert_ok();
+    client.exec("CREATE INDEX i ON t(b)", &[]).assert_ok();
     for first in (0..ROWS).step_by(100) {
         let rows = format!("WITH RECURSIVE n(i) AS (SELECT {first} UNION ALL SELECT i + 1 FROM n LIMIT 100)");
-        client.exec(&format!("{rows} INSERT INTO t SELECT i, i * 7 % 1009, zeroblob(3000) FROM n"), &[]).ok();
-        client.exec("UPDATE t SET c = randomblob(length(c)) WHERE a % 97 = 5", &[]).ok();
+        client
+            .exec(&format!("{rows} INSERT INTO t SELECT i, i * 7 % 1009, zeroblob(3000) FROM n"), &[])
+            .assert_ok();
+        client.exec("UPDATE t SET c = randomblob(length(c)) WHERE a % 97 = 5", &[]).assert_ok();
     }
 }
 
@@ -61,7 +63,7 @@ fn write_until_snapshot(node: &TestNode, client: &mut Client) {
     for _ in 0..2 {
         let before = newest();
         wait_for("a snapshot", || {
-            client.exec("CREATE TABLE IF NOT EXISTS other(a); INSERT INTO other VALUES(1)", &[]).ok();
+            client.exec("CREATE TABLE IF NOT EXISTS other(a); INSERT INTO other VALUES(1)", &[]).assert_ok();
             (newest() > before).then_some(())
         });
     }
@@ -98,7 +100,7 @@ fn nodes_get_all_pages_from_each_other_whatever_their_budgets() {
         let mut cluster =
             Cluster::apart(3, |options| set(options, memory[usize::try_from(options.id.0).unwrap() - 1]));
         let mut client = cluster.connect(1);
-        client.open("test").ok();
+        client.open("test").assert_ok();
         fill(&mut client);
         write_until_snapshot(cluster.node(1), &mut client);
         for (id, number) in [(2, 2), (3, 3)] {
@@ -107,8 +109,8 @@ fn nodes_get_all_pages_from_each_other_whatever_their_budgets() {
             assert_eq!(has_tables(cluster.node(number)), memory[number - 1] == LARGE);
         }
         let mut client = cluster.leader_client("test").1;
-        client.exec("DELETE FROM t WHERE a % 5 = 1", &[]).ok();
-        client.exec("UPDATE t SET b = b + 1", &[]).ok();
+        client.exec("DELETE FROM t WHERE a % 5 = 1", &[]).assert_ok();
+        client.exec("UPDATE t SET b = b + 1", &[]).assert_ok();
         assert!(cluster.equal_dumps("test").len() > 6_000_000);
     }
 }
@@ -117,7 +119,7 @@ const MARKED: &str = "SELECT count(*) FROM marked WHERE a = 'the page to damage'
 
 /// Fills the database, with a table of one page that nobody uses afterwards.
 fn fill_with_marked(client: &mut Client) {
-    client.exec("CREATE TABLE marked(a); INSERT INTO marked VALUES('the page to damage')", &[]).ok();
+    client.exec("CREATE TABLE marked(a); INSERT INTO marked VALUES('the page to damage')", &[]).assert_ok();
     fill(client);
 }
 
@@ -180,7 +182,7 @@ fn an_only_node_repairs_the_page_that_a_statement_could_not_read() {
     let succeeds = |answer| (!matches!(answer, Answer::Failure { code: 266, .. })).then_some(answer);
     // The failure may overtake the quarantine, so a successful write would not prove the repair.
     assert_eq!(wait_for("the repair", || succeeds(client.query(MARKED, &[]))).integer(), 1);
-    wait_for("a write", || succeeds(client.exec("CREATE TABLE other(a)", &[]))).ok();
+    wait_for("a write", || succeeds(client.exec("CREATE TABLE other(a)", &[]))).assert_ok();
 }
 
 #[test]

@@ -45,12 +45,12 @@ fn nodes_that_began_with_a_snapshot_know_that_a_database_is_the_same_on_the_next
         options.settings.core.pages = PagesAccess::Write;
     });
     let (_, mut client) = cluster.leader_client(NAME);
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     // Later entries change another database.
     let (_, mut other) = cluster.leader_client("other");
-    other.exec("CREATE TABLE t(a)", &[]).ok();
+    other.exec("CREATE TABLE t(a)", &[]).assert_ok();
     for _ in 0..40 {
-        other.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        other.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     }
     cluster.equal_dumps("other");
     for number in 1..=3 {

@@ -77,7 +77,7 @@ fn leader(machines: &[&Machine]) -> (u64, Client) {
 }
 
 fn join(machine: &Machine, others: &[&Machine]) {
-    leader(others).1.add(machine.id, &machine.address).ok();
+    leader(others).1.add(machine.id, &machine.address).assert_ok();
     wait_for("a new voter", || match leader(others).1.assign(machine.id, Role::Voter) {
         Answer::Empty => Ok(()),
         other => Err(format!("{other:?}")),
@@ -85,7 +85,7 @@ fn join(machine: &Machine, others: &[&Machine]) {
 }
 
 fn insert(machines: &[&Machine], n: i64) {
-    leader(machines).1.exec(&format!("INSERT INTO t VALUES({n})"), &[]).ok();
+    leader(machines).1.exec(&format!("INSERT INTO t VALUES({n})"), &[]).assert_ok();
 }
 
 fn count(machines: &[&Machine]) -> i64 {
@@ -101,7 +101,7 @@ fn stopped_cluster() -> [Machine; 3] {
     join(&b, &[&a]);
     join(&c, &[&a, &b]);
     let all = [&a, &b, &c];
-    leader(&all).1.exec("CREATE TABLE t(n)", &[]).ok();
+    leader(&all).1.exec("CREATE TABLE t(n)", &[]).assert_ok();
     (1..=5).for_each(|n| insert(&all, n));
     a.stop();
     b.stop();

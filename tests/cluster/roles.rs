@@ -47,7 +47,7 @@ impl Cluster {
             cluster.start(id, &change);
             if id > 1 {
                 let address = cluster.members.last().unwrap().address.clone();
-                cluster.at(1).add(id, &address).ok();
+                cluster.at(1).add(id, &address).assert_ok();
             }
         }
         cluster
@@ -198,7 +198,7 @@ fn a_voter_that_is_gone_is_replaced_by_a_spare() {
     cluster.wait_for_roles(&[V, V, V]);
     cluster.start(4, |_, options| options.role_management = true);
     let address = cluster.member(4).address.clone();
-    cluster.at(cluster.leader()).add(4, &address).ok();
+    cluster.at(cluster.leader()).add(4, &address).assert_ok();
     let gone = if cluster.leader() == 2 { 3 } else { 2 };
     cluster.member(gone).stop();
     wait_for("the spare to vote", || {
@@ -208,7 +208,7 @@ fn a_voter_that_is_gone_is_replaced_by_a_spare() {
     // The cluster works on.
     let leader = cluster.members.iter().find(|member| member.id == cluster.leader()).unwrap();
     let mut client = Client::with_database(&leader.address, "test");
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn targets_may_change_while_nodes_run_and_light_nodes_come_first() {
         options.role_management = true;
         options.target_voters = 1;
     });
-    cluster.at(2).weight(7).ok();
+    cluster.at(2).weight(7).assert_ok();
     for member in &cluster.members {
         member.node().set_role_targets(1, 1);
     }
@@ -246,7 +246,7 @@ fn a_connect_function_that_hangs_for_one_node_holds_up_neither_roles_nor_the_sto
         (options.target_voters, options.target_standbys) = (1, 1);
         options.connector = hanging.clone();
     });
-    cluster.at(1).add(9, &stuck).ok();
+    cluster.at(1).add(9, &stuck).assert_ok();
     cluster.wait_for_roles(&[V, S, P]);
     cluster.member(1).stop();
     assert!(calls.load(Ordering::SeqCst) <= 4, "{calls:?}");
@@ -272,7 +272,7 @@ fn a_leader_and_a_voter_hand_over_and_spares_take_their_votes() {
     // A node that handed over can stop, and no client notices.
     cluster.member(first).stop();
     let leader = cluster.members.iter().find(|member| member.id == second).unwrap();
-    Client::with_database(&leader.address, "test").exec("CREATE TABLE t(n)", &[]).ok();
+    Client::with_database(&leader.address, "test").exec("CREATE TABLE t(n)", &[]).assert_ok();
 }
 
 #[test]
@@ -354,7 +354,7 @@ fn a_hand_over_and_stop_of_the_leader_costs_each_client_one_error_at_most_and_no
     let mut cluster = Cluster::new(3, 1, |_, _| {});
     let first = cluster.leader();
     let addresses: Vec<String> = cluster.members.iter().map(|member| member.address.clone()).collect();
-    open_leader(&cluster.member(first).address).unwrap().exec("CREATE TABLE t(n)", &[]).ok();
+    open_leader(&cluster.member(first).address).unwrap().exec("CREATE TABLE t(n)", &[]).assert_ok();
     let stop = AtomicBool::new(false);
     let written: Vec<Written> = std::thread::scope(|scope| {
         let writers: Vec<_> = (0..4).map(|_| scope.spawn(|| write(&addresses, &stop))).collect();

@@ -284,7 +284,7 @@ fn servers_that_were_all_stopped_come_back_one_after_another() {
     let all: Vec<&Managed> = servers.iter().collect();
     let led = wait_for("a leader", || leader(&all));
     let mut client = Client::with_database(&led.address, "test");
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
 }
 
 #[test]
@@ -386,7 +386,7 @@ fn member(managed: &Managed, id: u64, role: Role) -> Member {
 fn a_node_of_another_program_goes_on_as_a_server() {
     let mut first = Managed::started(&[]);
     let second = Managed::started(&[&first.address]);
-    Client::with_database(&first.address, "test").exec("CREATE TABLE t(n)", &[]).ok();
+    Client::with_database(&first.address, "test").exec("CREATE TABLE t(n)", &[]).assert_ok();
     first.server.stop().unwrap();
     for name in ["server-info", "node-store"] {
         std::fs::remove_file(first.directory.path().join(name)).unwrap();
@@ -397,7 +397,7 @@ fn a_node_of_another_program_goes_on_as_a_server() {
     first.server.take_over(NodeId(FIRST), members).unwrap();
     first.server.start().unwrap();
     assert_eq!((first.id(), listed(&first.address).len()), (FIRST, 2));
-    Client::with_database(&first.address, "test").exec("INSERT INTO t VALUES(1)", &[]).ok();
+    Client::with_database(&first.address, "test").exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
 }
 
 #[test]

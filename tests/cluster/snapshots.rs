@@ -22,7 +22,7 @@ fn often(options: &mut NodeOptions) {
 
 fn insert(client: &mut Client, numbers: std::ops::Range<i64>) {
     for n in numbers {
-        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(3000))"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(3000))"), &[]).assert_ok();
     }
 }
 
@@ -42,8 +42,8 @@ fn write_while_away(cluster: &mut Cluster, number: usize, client: &mut Client, m
 fn with_ten_rows() -> (Cluster, Client) {
     let cluster = Cluster::with(3, often);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n, b)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n, b)", &[]).assert_ok();
     insert(&mut client, 0..10);
     cluster.equal_dumps(NAME);
     (cluster, client)
@@ -75,8 +75,8 @@ fn a_node_that_was_away_for_longer_than_the_log_reaches_back_gets_a_snapshot_com
             assert_eq!(client.add(number as u64, &declared(number)), Answer::Empty);
             assert_eq!(client.assign(number as u64, Role::Voter), Answer::Empty);
         }
-        client.open(NAME).ok();
-        client.exec("CREATE TABLE t(n, b)", &[]).ok();
+        client.open(NAME).assert_ok();
+        client.exec("CREATE TABLE t(n, b)", &[]).assert_ok();
         insert(&mut client, 0..10);
         cluster.equal_dumps(NAME);
         let next = write_while_away(&mut cluster, 3, &mut client, 10);
@@ -98,8 +98,8 @@ fn a_node_that_was_away_for_longer_than_the_log_reaches_back_gets_a_snapshot_com
 fn a_fresh_node_is_promoted_by_way_of_a_snapshot_while_writes_go_on() {
     let mut cluster = Cluster::apart(2, often);
     let mut client = cluster.connect(1);
-    client.open(NAME).ok();
-    client.exec("CREATE TABLE t(n, b)", &[]).ok();
+    client.open(NAME).assert_ok();
+    client.exec("CREATE TABLE t(n, b)", &[]).assert_ok();
     insert(&mut client, 0..300);
     let stop = AtomicBool::new(false);
     let address = cluster.node(1).address().to_owned();
@@ -129,7 +129,7 @@ fn a_database_of_many_megabytes_arrives_in_a_directory_with_an_older_one() {
     let away = 2;
     let next = write_while_away(&mut cluster, away, &mut client, 10);
     for n in 0..6 {
-        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(4000000))"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(4000000))"), &[]).assert_ok();
     }
     cluster.node(away).start_again();
     cluster.equal_dumps(NAME);
@@ -145,7 +145,7 @@ fn a_receiver_that_is_stopped_in_the_middle_starts_again_and_is_brought_up_to_da
     let (mut cluster, mut client) = with_ten_rows();
     write_while_away(&mut cluster, 3, &mut client, 10);
     for n in 0..8 {
-        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(4000000))"), &[]).ok();
+        client.exec(&format!("INSERT INTO t VALUES({n}, randomblob(4000000))"), &[]).assert_ok();
     }
     // It may be in any state by then: connecting, receiving, checking, or done.
     for pause in [1, 10, 30, 60, 100, 150, 250] {

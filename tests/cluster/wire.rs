@@ -16,15 +16,15 @@ fn nodes_keep_the_rules_of_the_wire_while_leaders_die_and_come_back() {
         options.connector = tap.around(options.connector.clone(), name);
     });
     let (_, mut client) = cluster.leader_client(NAME);
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     for _ in 0..2 {
         let (leader, mut client) = cluster.leader_client(NAME);
         for _ in 0..10 {
-            client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+            client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
         }
         cluster.node(leader).stop();
         let (_, mut client) = cluster.leader_client(NAME);
-        client.exec("INSERT INTO t VALUES(2)", &[]).ok();
+        client.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
         cluster.node(leader).restart();
         cluster.equal_dumps(NAME);
     }

@@ -92,8 +92,8 @@ replayed! {
 fn three_voters() -> Cluster {
     let cluster = Cluster::with(3, |options| options.busy_timeout = Some(Duration::from_millis(300)));
     let mut client = cluster.connect(1);
-    client.open("test").ok();
-    client.exec("CREATE TABLE t(n)", &[]).ok();
+    client.open("test").assert_ok();
+    client.exec("CREATE TABLE t(n)", &[]).assert_ok();
     cluster.equal_dumps("test");
     cluster
 }

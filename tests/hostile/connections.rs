@@ -13,7 +13,7 @@ use crate::{Alone, await_that};
 fn crowd(host: &Host) -> Vec<Client> {
     let connect = |_| {
         let mut client = Client::connect(host.address()).unwrap();
-        client.leader().ok();
+        client.leader().assert_ok();
         client
     };
     (0..280).map(connect).collect()
@@ -25,7 +25,7 @@ fn idle_connections_leave_the_log_its_descriptors_and_one_too_many_is_told_why()
     let host = Host::start();
     host.limit_descriptors(256);
     let mut early = host.client("test");
-    early.exec("CREATE TABLE t(a)", &[]).ok();
+    early.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let idle = crowd(&host);
 
     let (code, text) = Client::connect(host.address()).unwrap().open("test").failure();
@@ -33,7 +33,7 @@ fn idle_connections_leave_the_log_its_descriptors_and_one_too_many_is_told_why()
     assert!(text.starts_with("too many connections: the process may have 256 file descriptors"), "{text}");
     // More than the prepared segments hold.
     for _ in 0..16 {
-        early.exec("INSERT INTO t VALUES(zeroblob(2000000))", &[]).ok();
+        early.exec("INSERT INTO t VALUES(zeroblob(2000000))", &[]).assert_ok();
     }
 
     drop(idle);
@@ -56,7 +56,7 @@ fn another_node_connects_beside_too_many_clients_and_is_not_replaced_by_them() {
     let _idle = crowd(&host);
     let [mut peer, mut client] = [(); 2].map(|()| Client::connect(host.address()).unwrap());
     peer.request(&Request::Connect { id: dqlite::base::NodeId(2), address: b"@dqlite-test-peer" }).unwrap();
-    client.cluster().ok();
+    client.cluster().assert_ok();
 
     let _later = crowd(&host);
     assert_eq!(client.read(&mut [0]).unwrap(), 0, "a newer connection has replaced it");

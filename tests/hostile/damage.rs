@@ -45,7 +45,7 @@ const USES: [&str; 11] = [
 ];
 
 fn damage(client: &mut Client, edit: &str, uses: &[&str]) {
-    client.exec(&format!("{SETUP}; {edit}"), &[]).ok();
+    client.exec(&format!("{SETUP}; {edit}"), &[]).assert_ok();
     for sql in uses {
         let _rows_or_a_failure =
             if sql.contains(';') { client.exec(sql, &[]) } else { client.query(sql, &[]) };
@@ -58,8 +58,8 @@ fn a_damaged_database_does_not_end_the_process_and_can_be_deleted() {
     for (name, edit) in EDITS {
         damage(&mut host.client(name), edit, &USES);
         host.assert_unharmed(name);
-        host.client(name).exec("BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT", &[]).ok();
-        host.client(name).exec("CREATE TABLE t(a)", &[]).ok();
+        host.client(name).exec("BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT", &[]).assert_ok();
+        host.client(name).exec("CREATE TABLE t(a)", &[]).assert_ok();
     }
     host.end();
 }
@@ -82,17 +82,17 @@ fn nodes_join_and_start_with_damaged_databases() {
     }
     cluster.node(1).restart();
     let (_, mut leader) = cluster.leader_client("good");
-    leader.exec("CREATE TABLE t(a)", &[]).ok();
+    leader.exec("CREATE TABLE t(a)", &[]).assert_ok();
     // The restart has closed the first segment. Until a snapshot deletes it, a new node would get the log instead.
     let mut rows = 0;
     wait_for("the deletion of the first segment", || {
-        leader.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        leader.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
         rows += 1;
         let mut files = std::fs::read_dir(cluster.node(1).directory()).unwrap().flatten();
         files.all(|file| !file.file_name().to_string_lossy().starts_with("0000000000000001-")).then_some(())
     });
-    leader.add(2, &declared(2)).ok();
-    leader.assign(2, Role::StandBy).ok();
+    leader.add(2, &declared(2)).assert_ok();
+    leader.assign(2, Role::StandBy).assert_ok();
     wait_for("a snapshot", || (cluster.node(2).snapshots_sent_and_received().1 > 0).then_some(()));
     cluster.equal_dumps("good");
     cluster.node(2).restart();
@@ -114,13 +114,13 @@ fn a_full_text_index_that_is_a_long_chain_does_not_overflow_the_stack() {
         [varint(height), varint(height - 1)].concat()
     };
     let nodes: Vec<u8> = (1..=600_001).flat_map(node).collect();
-    client.exec("CREATE VIRTUAL TABLE f USING fts4(a); INSERT INTO f VALUES('a'); BEGIN", &[]).ok();
+    client.exec("CREATE VIRTUAL TABLE f USING fts4(a); INSERT INTO f VALUES('a'); BEGIN", &[]).assert_ok();
     let fill = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 600000) \
                 INSERT INTO f_segments SELECT i, substr(?, 6 * i - 5, 6) FROM n";
-    client.exec(fill, &[Param::Blob(&nodes)]).ok();
+    client.exec(fill, &[Param::Blob(&nodes)]).assert_ok();
     let root =
         "UPDATE f_segdir SET start_block = 1, leaves_end_block = 1, end_block = 600000, root = substr(?, -6)";
-    client.exec(root, &[Param::Blob(&nodes)]).ok();
+    client.exec(root, &[Param::Blob(&nodes)]).assert_ok();
     let (code, text) = client.query("SELECT * FROM f WHERE f MATCH 'a'", &[]).failure();
     // Newer releases of SQLite limit the height themselves, and report corruption.
     let is_corrupt = code & 0xff == 11 && rusqlite::version_number() > 3_046_001;

@@ -24,7 +24,7 @@ fn connections_that_say_nothing_are_in_nobodys_way() {
         });
         let _halves: Vec<_> = halves.collect();
         let mut last = Client::with_database(node.address(), "last");
-        last.exec("CREATE TABLE t(a)", &[]).ok();
+        last.exec("CREATE TABLE t(a)", &[]).assert_ok();
         drop(silent);
     });
     alone.assert_no_panic();
@@ -41,7 +41,7 @@ fn thousands_of_short_connections_leave_nothing_behind() {
                 0 => drop(client),
                 1 => client.abort(),
                 2 => {
-                    client.leader().ok();
+                    client.leader().assert_ok();
                 }
                 _ => {
                     client.open("short");
@@ -59,7 +59,7 @@ fn a_client_is_accepted_once_there_are_descriptors_again() {
     let _no_hosts = exclude_hosts();
     let node = TestNode::start();
     let mut first = Client::connect(node.address()).unwrap();
-    first.leader().ok();
+    first.leader().assert_ok();
     let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
     // Not even a descriptor that the node closes is available again.
     set_descriptors(0);
@@ -67,12 +67,12 @@ fn a_client_is_accepted_once_there_are_descriptors_again() {
     late.request(&Request::Leader).unwrap();
     late.set_patience(Duration::from_millis(100)).unwrap();
     assert_eq!(late.answer().unwrap_err().kind(), ErrorKind::WouldBlock, "accepted without a descriptor");
-    first.leader().ok();
+    first.leader().assert_ok();
     // No new client arrives that would wake the node.
     set_descriptors(u64::MAX);
     late.set_patience(crate::support::client::TIMEOUT).unwrap();
-    late.answer().unwrap().ok();
-    first.leader().ok();
+    late.answer().unwrap().assert_ok();
+    first.leader().assert_ok();
     alone.assert_no_panic();
 }
 
@@ -82,7 +82,7 @@ fn a_node_without_descriptors_refuses_writes_at_worst_and_takes_them_again() {
     let _no_hosts = exclude_hosts();
     let mut node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(b)", &[]).ok();
+    client.exec("CREATE TABLE t(b)", &[]).assert_ok();
     // Not even a descriptor that the node closes is available again.
     set_descriptors(0);
     // More than its prepared segments hold.
@@ -133,14 +133,14 @@ fn a_client_that_sends_and_does_not_read_is_read_no_further_and_gets_all_its_ans
         assert!(sent < 256 << 20, "the node reads for ever");
     }
     // Other clients are served meanwhile.
-    Client::connect(node.address()).unwrap().leader().ok();
+    Client::connect(node.address()).unwrap().leader().assert_ok();
     std::thread::scope(|scope| {
         scope.spawn(move || {
             writer.set_write_timeout(None).unwrap();
             writer.write_all(&rest).unwrap();
         });
         for _ in 0..sent / message.len() {
-            client.answer().unwrap().ok();
+            client.answer().unwrap().assert_ok();
         }
     });
     alone.assert_no_panic();
@@ -151,17 +151,17 @@ fn requests_that_lay_in_the_socket_while_another_ran_are_all_answered() {
     let alone = Alone::new();
     let node = TestNode::start();
     let mut holder = Client::with_database(node.address(), "test");
-    holder.exec("BEGIN IMMEDIATE", &[]).ok();
+    holder.exec("BEGIN IMMEDIATE", &[]).assert_ok();
     let mut client = Client::with_database(node.address(), "test");
     client.begin_exec("BEGIN IMMEDIATE");
     // More than the node reads ahead, less than sockets hold: all of it has arrived before the node goes on,
     // so that no later bytes would wake it.
     let count = 100_000;
     client.send(&Request::Leader.encode().unwrap().repeat(count)).unwrap();
-    holder.leader().ok();
-    holder.exec("COMMIT", &[]).ok();
+    holder.leader().assert_ok();
+    holder.exec("COMMIT", &[]).assert_ok();
     for _ in 0..=count {
-        client.answer().unwrap().ok();
+        client.answer().unwrap().assert_ok();
     }
     alone.assert_no_panic();
 }

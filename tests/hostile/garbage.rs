@@ -126,7 +126,7 @@ fn a_line_that_breaks_at_any_byte_leaves_nothing_behind() {
     });
     // The database is not locked: a waiting client would get its error only after ten seconds.
     let mut other = Client::with_database(node.address(), "bad");
-    other.exec("CREATE TABLE IF NOT EXISTS t(a, b, c, d); INSERT INTO t(a) VALUES(1)", &[]).ok();
+    other.exec("CREATE TABLE IF NOT EXISTS t(a, b, c, d); INSERT INTO t(a) VALUES(1)", &[]).assert_ok();
     // No transaction of the hostile clients was committed.
     assert_eq!(other.query("SELECT count(*) FROM t", &[]).integer(), 1);
     alone.assert_no_panic();

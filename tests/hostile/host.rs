@@ -84,7 +84,7 @@ impl Host {
     pub fn assert_unharmed(&mut self, by: &str) {
         assert_eq!(self.process.try_wait().unwrap(), None, "{by}: the process ended");
         let mut other = self.client("other");
-        other.exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1)", &[]).ok();
+        other.exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1)", &[]).assert_ok();
         for directory in ["here", "elsewhere"] {
             let found: Vec<_> = std::fs::read_dir(self.place.path().join(directory)).unwrap().collect();
             assert!(found.is_empty(), "{by}: {found:?}");

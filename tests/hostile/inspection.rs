@@ -72,7 +72,7 @@ fn snapshot(node: &mut TestNode, compression: bool, memory: MemorySetting) -> St
     // Earlier ones may be made while the log is applied.
     let last = node.stats().last;
     wait_for("a snapshot", || {
-        client.exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1)", &[]).ok();
+        client.exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1)", &[]).assert_ok();
         newest().filter(|name| name.index > last)
     });
     node.stop();
@@ -82,7 +82,9 @@ fn snapshot(node: &mut TestNode, compression: bool, memory: MemorySetting) -> St
 fn write(node: &TestNode, mib: u64) {
     let mut client = Client::with_database(node.address(), "test");
     for _ in 0..mib / 2 {
-        client.exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(zeroblob(2 << 20))", &[]).ok();
+        client
+            .exec("CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(zeroblob(2 << 20))", &[])
+            .assert_ok();
     }
 }
 

@@ -100,7 +100,7 @@ fn await_that(what: &str, mut holds: impl FnMut() -> bool) {
 /// all sockets must be closed.
 fn while_others_are_served(node: &TestNode, attack: impl FnOnce()) {
     let mut client = Client::with_database(node.address(), "good");
-    client.exec("CREATE TABLE IF NOT EXISTS t(a); DELETE FROM t", &[]).ok();
+    client.exec("CREATE TABLE IF NOT EXISTS t(a); DELETE FROM t", &[]).assert_ok();
     let sockets_before = sockets();
     let over = AtomicBool::new(false);
     let written = thread::scope(|scope| {
@@ -108,7 +108,7 @@ fn while_others_are_served(node: &TestNode, attack: impl FnOnce()) {
             let mut written = 0;
             loop {
                 let begun = Instant::now();
-                client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+                client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
                 written += 1;
                 assert_eq!(client.query("SELECT count(*) FROM t", &[]).integer(), written);
                 assert!(begun.elapsed().as_secs() < 3, "{:?}", begun.elapsed());
@@ -131,5 +131,5 @@ fn while_others_are_served(node: &TestNode, attack: impl FnOnce()) {
     });
     assert!(written > 0);
     await_that("sockets are closed", || sockets() <= sockets_before);
-    Client::connect(node.address()).unwrap().leader().ok();
+    Client::connect(node.address()).unwrap().leader().assert_ok();
 }

@@ -28,7 +28,7 @@ fn half_messages_take_no_more_memory_than_their_bytes() {
             clients.push(client);
         }
         // Each of them was read by the time a later one is answered.
-        Client::connect(node.address()).unwrap().leader().ok();
+        Client::connect(node.address()).unwrap().leader().assert_ok();
         let grown = resident_mib().saturating_sub(before);
         assert!(grown < SLACK_MIB, "{grown} MiB for 1,000 half messages");
     });
@@ -53,7 +53,7 @@ fn count_rows(client: &mut Client) -> (usize, usize) {
     let mut rows = 0;
     let mut messages = 0;
     loop {
-        match client.answer().unwrap().ok() {
+        match client.answer().unwrap().assert_ok() {
             Answer::Rows { rows: part, more, .. } => {
                 rows += part.len();
                 messages += 1;
@@ -96,10 +96,10 @@ fn connections_that_read_a_whole_database_once_cost_little() {
     let alone = Alone::new();
     let node = TestNode::start();
     let mut first = Client::with_database(node.address(), "large");
-    first.exec("CREATE TABLE t(a, b)", &[]).ok();
+    first.exec("CREATE TABLE t(a, b)", &[]).assert_ok();
     let fill = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500) \
                 INSERT INTO t SELECT i, zeroblob(3900) FROM n";
-    first.exec(fill, &[]).ok();
+    first.exec(fill, &[]).assert_ok();
     let scan = |client: &mut Client| client.query("SELECT sum(length(b)) FROM t", &[]).integer();
     scan(&mut first);
     let before = resident_mib();

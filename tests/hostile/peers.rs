@@ -274,7 +274,7 @@ fn half_messages_of_servers_take_no_more_memory_than_their_bytes() {
             })
             .collect();
         // Each of them was read by the time a later one is answered.
-        Client::connect(node.address()).unwrap().leader().ok();
+        Client::connect(node.address()).unwrap().leader().assert_ok();
         let grown = resident_mib().saturating_sub(before);
         assert!(grown < SLACK_MIB, "{grown} MiB for 1,000 half messages");
         drop(clients);
@@ -352,14 +352,14 @@ fn a_client_of_any_standing_may_turn_out_to_be_a_server() {
     let connect = opening(2)[8..].to_vec();
     while_others_are_served(&node, || {
         let mut holder = Client::with_database(node.address(), "test");
-        holder.exec("CREATE TABLE t(a)", &[]).ok();
-        holder.exec("BEGIN IMMEDIATE", &[]).ok();
-        holder.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        holder.exec("CREATE TABLE t(a)", &[]).assert_ok();
+        holder.exec("BEGIN IMMEDIATE", &[]).assert_ok();
+        holder.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
         holder.send(&[connect.as_slice(), &stale_messages().concat()].concat()).unwrap();
         // Its transaction is rolled back at once: a waiting client would get its error only after ten
         // seconds.
         let mut other = Client::with_database(node.address(), "test");
-        other.exec("INSERT INTO t VALUES(2)", &[]).ok();
+        other.exec("INSERT INTO t VALUES(2)", &[]).assert_ok();
         assert_eq!(other.query("SELECT sum(a) FROM t", &[]).integer(), 2);
         holder.send(&words(&[99, 24])).unwrap();
         assert_closed(&mut holder, "type 99");

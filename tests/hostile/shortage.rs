@@ -50,7 +50,7 @@ fn what_finds_no_memory_fails_and_the_node_serves_others() {
     // The client's data is in this process, too, whose memory other tests measure.
     let _alone = Alone::new();
     let mut host = Host::start();
-    host.client("test").exec(&format!("CREATE TABLE t(a); {}", many_rows("large", 2000)), &[]).ok();
+    host.client("test").exec(&format!("CREATE TABLE t(a); {}", many_rows("large", 2000)), &[]).assert_ok();
     let mut done = 0;
     let mut failed = 0;
     for room in [4, 40, 90] {
@@ -63,7 +63,9 @@ fn what_finds_no_memory_fails_and_the_node_serves_others() {
             *if is_done(&what, &mut client) { &mut done } else { &mut failed } += 1;
             host.assert_unharmed(&what);
             host.limit_memory(None);
-            client.exec("DELETE FROM t; DROP TABLE IF EXISTS temp.c; DROP INDEX IF EXISTS i", &[]).ok();
+            client
+                .exec("DELETE FROM t; DROP TABLE IF EXISTS temp.c; DROP INDEX IF EXISTS i", &[])
+                .assert_ok();
         }
     }
     assert!(done > 0 && failed > 0, "{done} done, {failed} failed");
@@ -74,7 +76,7 @@ fn what_finds_no_memory_fails_and_the_node_serves_others() {
 fn a_message_that_finds_no_memory_is_answered_so() {
     let _alone = Alone::new();
     let mut host = Host::start();
-    host.client("test").exec("CREATE TABLE t(a)", &[]).ok();
+    host.client("test").exec("CREATE TABLE t(a)", &[]).assert_ok();
     let value = vec![7; 20_000_000];
     // Its column has the same name.
     let text = format!("SELECT length('{}')", "x".repeat(20_000_000));
@@ -97,7 +99,7 @@ fn a_message_that_finds_no_memory_is_answered_so() {
                 _ => done += 1,
             }
             // It is usable as before.
-            client.exec("DELETE FROM t", &[]).ok();
+            client.exec("DELETE FROM t", &[]).assert_ok();
             host.assert_unharmed(&what);
             host.limit_memory(None);
         }

@@ -82,7 +82,7 @@ fn nothing_that_sqlite_does_recursively_ends_the_process() {
     let mut host = Host::start();
     for (name, before, sql) in recursions() {
         let mut client = host.client(name);
-        client.exec(&before, &[]).ok();
+        client.exec(&before, &[]).assert_ok();
         // Rows, a result or a refusal.
         client.begin_exec(&sql);
         let answer = client.answer();
@@ -111,14 +111,14 @@ fn clients_can_neither_give_nor_learn_addresses_in_the_process() {
     let hidden = "CREATE TEMP TABLE t(a, b); PRAGMA writable_schema = ON; \
                   UPDATE sqlite_temp_master SET sql = 'CREATE TABLE t(a, b, CHECK(fts3_tokenizer(a, b) NOTNULL))'; \
                   PRAGMA writable_schema = RESET";
-    client.exec(hidden, &[]).ok();
+    client.exec(hidden, &[]).assert_ok();
     let (_, text) = client.exec("INSERT INTO t VALUES(?, ?)", &[name, address]).failure();
     assert_eq!(text, "not authorized to use function: fts3_tokenizer");
     assert!(matches!(
         client.exec("CREATE VIRTUAL TABLE v1 USING fts4(a, tokenize=mine)", &[]),
         Answer::Failure { .. }
     ));
-    client.exec("CREATE VIRTUAL TABLE v2 USING fts4(a, tokenize=porter)", &[]).ok();
+    client.exec("CREATE VIRTUAL TABLE v2 USING fts4(a, tokenize=porter)", &[]).assert_ok();
     host.assert_unharmed("fts3_tokenizer");
     host.end();
 }
@@ -134,7 +134,7 @@ fn clients_cannot_change_what_the_whole_process_shares() {
         "PRAGMA temp_store_directory = '/'",
         "PRAGMA threads = 8; PRAGMA temp_store = 2",
     ] {
-        client.exec(sql, &[]).ok();
+        client.exec(sql, &[]).assert_ok();
         host.assert_unharmed(sql);
     }
     assert_eq!(client.query("SELECT sqlite_log(1, 'said by a client')", &[]).rows(), [[Value::Null]]);
@@ -159,7 +159,7 @@ fn clients_cannot_change_what_the_whole_process_shares() {
 fn clients_reach_no_file_and_not_the_header_of_their_own() {
     let mut host = Host::start();
     let mut client = host.client("test");
-    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).ok();
+    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(1)", &[]).assert_ok();
     let path = host.elsewhere("file");
     for sql in [
         format!("ATTACH '{path}' AS other"),
@@ -176,7 +176,7 @@ fn clients_reach_no_file_and_not_the_header_of_their_own() {
         assert!(matches!(answer, Answer::Failure { .. }), "{sql}: {answer:?}");
         host.assert_unharmed(&sql);
     }
-    client.exec("VACUUM", &[]).ok();
+    client.exec("VACUUM", &[]).assert_ok();
     assert_eq!(client.query("PRAGMA integrity_check", &[]).rows(), [[Value::Text("ok".to_owned())]]);
     host.end();
 }

@@ -72,9 +72,9 @@ fn settles_below(limit: f64, name: &str, nodes: u32) {
 fn idle_nodes_sleep() {
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     for _ in 0..50 {
-        client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+        client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     }
     settles_below(2.0, "one node", 1);
     drop((client, node));
@@ -84,6 +84,6 @@ fn idle_nodes_sleep() {
         options.election_timeout = Duration::from_millis(3000);
     });
     let (_, mut client) = cluster.leader_client("test");
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     settles_below(20.0, "each of three nodes", 3);
 }

@@ -65,10 +65,10 @@ fn figures_move_with_what_a_node_does_as_they_must() {
     const WRITES: u32 = 20;
     let node = node(&own_address());
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let before = scrape(&node);
     for _ in 0..WRITES {
-        client.exec("INSERT INTO t VALUES(randomblob(5000))", &[]).ok();
+        client.exec("INSERT INTO t VALUES(randomblob(5000))", &[]).assert_ok();
     }
     assert_eq!(client.exec("INSERT INTO nothing VALUES(1)", &[]).code(), 1);
     let after = scrape(&node);
@@ -134,8 +134,8 @@ fn the_names_of_earlier_releases_have_the_same_values() {
         options.settings.idle_transaction_timeout = Some(std::time::Duration::from_millis(1));
     });
     let [mut idle, mut writer] = [(); 2].map(|()| Client::with_database(node.address(), "test"));
-    idle.exec("BEGIN IMMEDIATE", &[]).ok();
-    writer.exec("CREATE TABLE t(a)", &[]).ok();
+    idle.exec("BEGIN IMMEDIATE", &[]).assert_ok();
+    writer.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let found = wait_for("a preallocated segment", || {
         let found = scrape(&node);
         (found["dqlite_sync_seconds_count{node=\"1\",use=\"preallocate\"}"] > 0.0).then_some(found)
@@ -159,7 +159,7 @@ fn a_node_with_a_memory_budget_tells_where_its_pages_are() {
         options.settings.memory = MemorySetting::Budget(MemoryBudget::new(1 << 20));
     });
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(randomblob(4000000))", &[]).ok();
+    client.exec("CREATE TABLE t(a); INSERT INTO t VALUES(randomblob(4000000))", &[]).assert_ok();
     wait_for("a spill", || (scrape(&node)["dqlite_page_file_bytes{node=\"1\"}"] > 4e6).then_some(()));
     assert_eq!(client.query("SELECT length(hex(a)) FROM t", &[]).integer(), 8_000_000);
     let found = scrape(&node);
@@ -184,10 +184,10 @@ fn who_waits_to_write_and_who_is_turned_away_is_counted() {
         options.busy_timeout = Some(std::time::Duration::from_millis(20));
     });
     let mut clients = [(); 2].map(|()| Client::with_database(node.address(), "test"));
-    clients[0].exec("CREATE TABLE t(a)", &[]).ok();
-    clients[0].exec("BEGIN IMMEDIATE", &[]).ok();
+    clients[0].exec("CREATE TABLE t(a)", &[]).assert_ok();
+    clients[0].exec("BEGIN IMMEDIATE", &[]).assert_ok();
     assert_eq!(clients[1].exec("INSERT INTO t VALUES(1)", &[]).code(), 5);
-    clients[0].exec("COMMIT", &[]).ok();
+    clients[0].exec("COMMIT", &[]).assert_ok();
     clients[1].prepare("INSERT INTO t VALUES(1)");
     let found = scrape(&node);
     assert_eq!(found["dqlite_failures_total{node=\"1\",code=\"5\"}"], 1.0);
@@ -206,9 +206,9 @@ fn a_snapshot_shows_in_the_figures() {
         };
     });
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     for _ in 0..15 {
-        client.exec("INSERT INTO t VALUES(randomblob(1000))", &[]).ok();
+        client.exec("INSERT INTO t VALUES(randomblob(1000))", &[]).assert_ok();
     }
     let found = wait_for("a snapshot", || {
         let found = scrape(&node);
@@ -230,7 +230,7 @@ fn a_snapshot_shows_in_the_figures() {
 fn the_checksum_of_a_database_changes_with_it_and_only_then() {
     let node = node(&own_address());
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let sums = || {
         let found = samples(&ask(TcpStream::connect(address(&node)).unwrap(), "/checksums"));
         let sum = found["dqlite_database_checksum{node=\"1\",database=\"test\"}"];
@@ -238,10 +238,10 @@ fn the_checksum_of_a_database_changes_with_it_and_only_then() {
     };
     let first = sums();
     assert_eq!(sums(), first);
-    client.exec("INSERT INTO t VALUES(1)", &[]).ok();
+    client.exec("INSERT INTO t VALUES(1)", &[]).assert_ok();
     let second = sums();
     assert!(second.0 != first.0 && second.1 > first.1, "{first:?}, {second:?}");
-    client.exec("DELETE FROM t", &[]).ok();
+    client.exec("DELETE FROM t", &[]).assert_ok();
     assert_ne!(sums().0, second.0);
 }
 
@@ -249,7 +249,9 @@ fn the_checksum_of_a_database_changes_with_it_and_only_then() {
 fn each_of_many_databases_has_its_checksum() {
     let node = node(&own_address());
     for number in 0..300 {
-        Client::with_database(node.address(), &format!("model-{number}")).exec("CREATE TABLE t(a)", &[]).ok();
+        Client::with_database(node.address(), &format!("model-{number}"))
+            .exec("CREATE TABLE t(a)", &[])
+            .assert_ok();
     }
     let count = |path: &str, metric: &str| {
         let page = ask(TcpStream::connect(address(&node)).unwrap(), path);
@@ -266,8 +268,8 @@ fn the_checksum_of_one_node_is_never_told_for_another_of_the_same_id() {
     let nodes = [1, 2].map(|value| {
         let node = node(&format!("@{name}"));
         let mut client = Client::with_database(node.address(), "test");
-        client.exec("CREATE TABLE t(a)", &[]).ok();
-        client.exec(&format!("INSERT INTO t VALUES({value})"), &[]).ok();
+        client.exec("CREATE TABLE t(a)", &[]).assert_ok();
+        client.exec(&format!("INSERT INTO t VALUES({value})"), &[]).assert_ok();
         node
     });
     let stream = UnixStream::connect_addr(&local_address(name.as_bytes()).unwrap()).unwrap();
@@ -305,7 +307,7 @@ fn a_node_serves_also_when_its_figures_have_no_address() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = node(&taken.local_addr().unwrap().to_string());
     assert_eq!(node.metrics_address(), None);
-    Client::with_database(node.address(), "test").exec("CREATE TABLE t(a)", &[]).ok();
+    Client::with_database(node.address(), "test").exec("CREATE TABLE t(a)", &[]).assert_ok();
 }
 
 #[test]
@@ -323,7 +325,7 @@ fn whatever_comes_to_the_address_does_no_harm() {
         let _ = stream.read_to_end(&mut answer);
         assert!(answer.is_empty() || answer.starts_with(b"HTTP/1.0 4"), "{garbage:?}");
     }
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     assert_eq!(scrape(&node)["dqlite_up{node=\"1\"}"], 1.0);
     drop(idle);
 }
@@ -333,9 +335,9 @@ fn replicas_have_equal_checksums_at_equal_entries_and_count_what_they_say_to_eac
     let place = own_address();
     let mut cluster = Cluster::with(3, |options| options.settings.metrics = Some(place.clone()));
     let (_, mut client) = cluster.leader_client("test");
-    client.exec("CREATE TABLE t(a)", &[]).ok();
+    client.exec("CREATE TABLE t(a)", &[]).assert_ok();
     for _ in 0..10 {
-        client.exec("INSERT INTO t VALUES(randomblob(2000))", &[]).ok();
+        client.exec("INSERT INTO t VALUES(randomblob(2000))", &[]).assert_ok();
     }
     let place = address(cluster.node(1));
     let page = |path: &str| samples(&ask(TcpStream::connect(place).unwrap(), path));
@@ -368,7 +370,7 @@ fn the_leader_shows_a_follower_that_is_down_and_behind() {
     let mut cluster = Cluster::with(3, |options| options.settings.metrics = Some(own_address()));
     let down = cluster.leader() % 3 + 1;
     cluster.node(down).stop();
-    cluster.leader_client("test").1.exec("CREATE TABLE t(a)", &[]).ok();
+    cluster.leader_client("test").1.exec("CREATE TABLE t(a)", &[]).assert_ok();
     wait_for("one follower that is current and one that is not", || {
         let leader = cluster.leader();
         let up = 6 - leader - down;

@@ -33,7 +33,7 @@ fn close_many_connections(node: &TestNode) {
     let before = resident_mib();
     let open = |_| {
         let mut client = Client::with_database(node.address(), "test");
-        client.exec("SELECT * FROM small", &[]).ok();
+        client.exec("SELECT * FROM small", &[]).assert_ok();
         client
     };
     let mut clients: Vec<Client> = (0..350).map(open).collect();
@@ -51,14 +51,16 @@ fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     const MIB: u64 = 128;
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
-    client.exec("CREATE TABLE small(a)", &[]).ok();
-    client.exec("CREATE TABLE large(a)", &[]).ok();
+    client.exec("CREATE TABLE small(a)", &[]).assert_ok();
+    client.exec("CREATE TABLE large(a)", &[]).assert_ok();
     close_many_connections(&node);
     for _ in 0..MIB / 8 {
         for (table, rows) in [("small", 512), ("large", 1536)] {
             let rows =
                 format!("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows})");
-            client.exec(&format!("{rows} INSERT INTO {table} SELECT randomblob(3600) FROM n"), &[]).ok();
+            client
+                .exec(&format!("{rows} INSERT INTO {table} SELECT randomblob(3600) FROM n"), &[])
+                .assert_ok();
         }
     }
     let full = resident_mib();
@@ -66,7 +68,7 @@ fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     for statement in
         ["UPDATE small SET a = randomblob(3600)", "DROP TABLE large", "VACUUM", "DELETE FROM small", "VACUUM"]
     {
-        client.exec(statement, &[]).ok();
+        client.exec(statement, &[]).assert_ok();
     }
     // The database has two pages now. The log's cache and the free page buffers stay in memory, with up to 48 MiB.
     wait_until_below(56);

@@ -77,7 +77,7 @@ fn a_node_starts_again_whatever_sqlite_finds_odd_about_what_clients_store() {
         options.snapshots = SnapshotPolicy::Exact { threshold: 8, trailing: 8, dynamic: false };
     });
     let mut client = Client::connect(node.address()).unwrap();
-    client.open("test").ok();
+    client.open("test").assert_ok();
     // SQLite 3.40 complains of the column's type, 3.53 of the table for searching.
     for sql in [
         "CREATE TABLE t(a)",
@@ -86,10 +86,10 @@ fn a_node_starts_again_whatever_sqlite_finds_odd_about_what_clients_store() {
         "CREATE VIRTUAL TABLE f USING fts4(content='', a)",
         "INSERT INTO f(docid, a) VALUES(1, 'some words')",
     ] {
-        client.exec(sql, &[]).ok();
+        client.exec(sql, &[]).assert_ok();
     }
     for _ in 0..30 {
-        client.exec("INSERT INTO t(a) VALUES(randomblob(9000))", &[]).ok();
+        client.exec("INSERT INTO t(a) VALUES(randomblob(9000))", &[]).assert_ok();
     }
     node.restart();
     let names = fs::read_dir(node.directory()).unwrap().map(|item| item.unwrap().file_name());

@@ -1,7 +1,7 @@
 //! A blocking client of the client protocol, for tests.
 //!
 //! Addresses are `host:port`, `@name` for an abstract unix socket, `/path` for a unix socket. The short
-//! helpers use database 0, which [`Client::open`] opened, and return any answer of the node; [`Answer::ok`]
+//! helpers use database 0, which [`Client::open`] opened, and return any answer of the node; [`Answer::assert_ok`]
 //! turns a failure into a panic that shows it.
 
 use std::io::{self, Read, Write};
@@ -50,9 +50,9 @@ pub enum Value {
 }
 
 impl Answer {
-    /// The answer, if it is no failure.
+    /// Panics if the answer is a failure, and otherwise returns it.
     #[track_caller]
-    pub fn ok(self) -> Self {
+    pub fn assert_ok(self) -> Self {
         if let Self::Failure { code, text } = &self {
             panic!("failure {code}: {text}");
         }
@@ -71,7 +71,7 @@ impl Answer {
     /// The rows of an answer to a query.
     #[track_caller]
     pub fn rows(self) -> Vec<Vec<Value>> {
-        match self.ok() {
+        match self.assert_ok() {
             Self::Rows { rows, .. } => rows,
             other => panic!("rows expected, found {other:?}"),
         }
@@ -251,7 +251,7 @@ impl Client {
     #[track_caller]
     pub fn with_database(address: &str, name: &str) -> Self {
         let mut client = Self::connect(address).unwrap();
-        client.open(name).ok();
+        client.open(name).assert_ok();
         client
     }
 
@@ -307,7 +307,7 @@ impl Client {
     /// Prepares a statement and gives its id.
     #[track_caller]
     pub fn prepare(&mut self, sql: &str) -> u32 {
-        match self.must(Request::Prepare { schema: Schema::V0, db: 0, sql: sql.as_bytes() }).ok() {
+        match self.must(Request::Prepare { schema: Schema::V0, db: 0, sql: sql.as_bytes() }).assert_ok() {
             Answer::Stmt { id, .. } => id,
             other => panic!("a statement expected, found {other:?}"),
         }
