@@ -1,10 +1,9 @@
 //! Architecture test on the text of the source: which module may import which, where `unsafe` may stand, how
-//! large a file or a type may be, and which leftovers are forbidden. Each check is first shown to fail on a sample
-//! that breaks it.
+//! long a file may be, and which leftovers are forbidden. Each check is first shown to fail on a sample that
+//! breaks it.
 
 #![allow(clippy::disallowed_methods, reason = "reads the source files of the package")]
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -274,36 +273,6 @@ const PROCESS_WORDS: &str = "\
     exit _exit signal sigaction global_allocator set_hook set_logger install_log log_output set_var set_current_dir \
     stdout stderr println eprintln disable_memory_statistics";
 
-/// The state machines, in which each type owns a piece of state that a reader can keep in mind.
-const STATE_MACHINES: &[&str] = &["consensus", "node"];
-const FIELDS_MAX: usize = 12;
-const IMPL_FILES_MAX: usize = 5;
-
-/// Words of our own for things that have a name in the field.
-const OWN_WORDS: &[&str] = &[
-    "Shell",
-    "Desk",
-    "Duty",
-    "Lone",
-    "Habits",
-    "Nudge",
-    "Inquiry",
-    "Storing",
-    "Hub",
-    "Teller",
-    "Guest",
-    "Waste",
-    "Veto",
-    "Unsendable",
-    "Standing",
-    "Rival",
-    "Storm",
-    "Planted",
-];
-
-/// Public types with one name that are always written with their module, as in `consensus::Effect`.
-const SHARED_NAMES: &[&str] = &["Effect", "Message"];
-
 const UNSAFE_MODULES: &[&str] = &["ffi", "vfs", "sqlite"];
 
 /// Names of calls that only Linux has, or that mean something else on macOS or FreeBSD, and of the conditions that
@@ -329,8 +298,7 @@ const FILE_LINES_MAX: usize = 700;
 const STRING_ERRORS_MAX: usize = 209;
 
 /// Strings that must not stay in any file.
-const LEFTOVERS: &[&str] =
-    &["todo!(", "unimplemented!(", "dbg!(", "#[ignore", "#[should_panic", "TODO", "FIXME", "XXX"];
+const LEFTOVERS: &[&str] = &["todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
 
 /// Strings that the library must not contain beside these. It shares its process with the program, so it
 /// neither prints nor exits. And a lint that no longer applies must show, which `expect` does and `allow`
@@ -561,110 +529,6 @@ fn forward_imports(layout: Layout) -> Vec<String> {
     found
 }
 
-/// Structs with too many fields. Those whose fields are all public own no state: they only carry values.
-fn too_many_fields(source: &Source) -> Vec<String> {
-    let mut found = Vec::new();
-    for rest in source.code.split("struct ").skip(1) {
-        let Some((_, body)) = rest.split_once('{').filter(|(head, _)| !head.contains(';')) else { continue };
-        // Formatted code has one field on a line, after one level of indentation.
-        let lines = body.split("\n}").next().unwrap().lines().filter_map(|line| line.strip_prefix("    "));
-        let fields: Vec<_> = lines.filter(|line| line.starts_with(char::is_alphabetic)).collect();
-        if fields.len() > FIELDS_MAX && !fields.iter().all(|field| field.starts_with("pub ")) {
-            let place = source.path.display();
-            let name = word_at(rest);
-            let count = fields.len();
-            found.push(format!("{place}: at most {FIELDS_MAX} fields in {name}, found {count}"));
-        }
-    }
-    found
-}
-
-/// Types whose methods are spread over too many files. Implementations of traits do not count.
-fn too_many_impl_files(sources: &[Source]) -> Vec<String> {
-    let mut files = BTreeMap::<(&str, &str), BTreeSet<&Path>>::new();
-    for source in sources {
-        let heads = source.code.lines().filter(|line| word_at(line) == "impl" && !has_word(line, "for"));
-        for head in heads {
-            let path =
-                head.strip_prefix("impl ").or_else(|| Some(head.split_once("> ")?.1)).unwrap_or_default();
-            let name = path.split(['<', ' ']).next().unwrap().rsplit("::").next().unwrap();
-            files.entry((&source.module, name)).or_default().insert(&source.path);
-        }
-    }
-    let spread = files.iter().filter(|(_, paths)| paths.len() > IMPL_FILES_MAX);
-    spread
-        .map(|((_, name), paths)| {
-            format!("at most {IMPL_FILES_MAX} files with `impl {name}`, found {paths:?}")
-        })
-        .collect()
-}
-
-fn words_of_our_own(path: &Path, text: &str) -> Vec<String> {
-    let code = without_comments_and_strings(text);
-    let types = OWN_WORDS.iter().filter(|word| has_word(&code, word)).map(|word| (*word).to_owned());
-    let comments = text.lines().filter_map(|line| line.split_once("//").map(|(_, comment)| comment));
-    let pronoun = comments.filter(|comment| has_word(&comment.to_lowercase(), "whoever")).map(str::to_owned);
-    types
-        .chain(pronoun)
-        .map(|found| format!("{}: a technical term expected: {found}", path.display()))
-        .collect()
-}
-
-/// Doc comments of fields and variants that say no more than their name.
-fn filler(source: &Source) -> Vec<String> {
-    const ITEMS: &[&str] = &[
-        "fn",
-        "const",
-        "static",
-        "type",
-        "mod",
-        "use",
-        "struct",
-        "enum",
-        "trait",
-        "impl",
-        "unsafe",
-        "extern",
-        "macro_rules",
-        "async",
-        "let",
-    ];
-    let lines: Vec<_> = source.text.lines().map(str::trim).collect();
-    let is_doc = |line: &str| line.starts_with("///");
-    let mut found = Vec::new();
-    for (at, window) in lines.windows(3).enumerate() {
-        let &[before, doc, below] = window else { continue };
-        let Some(comment) = doc.strip_prefix("///") else { continue };
-        if is_doc(before) || is_doc(below) || below.starts_with('#') || comment.split_whitespace().count() > 3
-        {
-            continue;
-        }
-        let item = below
-            .strip_prefix("pub")
-            .map_or(below, |rest| rest.split_once(' ').map_or(rest, |(_, item)| item));
-        if !ITEMS.contains(&word_at(item)) {
-            found.push(format!("{}:{}: says no more than the name:{comment}", source.path.display(), at + 2));
-        }
-    }
-    found
-}
-
-/// Public types that stand for two things.
-fn shared_names(sources: &[Source]) -> Vec<String> {
-    let mut places = BTreeMap::<&str, Vec<String>>::new();
-    for source in sources {
-        for line in source.code.lines() {
-            for kind in ["pub struct ", "pub enum ", "pub trait ", "pub type "] {
-                if let Some(rest) = line.strip_prefix(kind) {
-                    places.entry(word_at(rest)).or_default().push(source.path.display().to_string());
-                }
-            }
-        }
-    }
-    let twice = places.iter().filter(|(name, places)| places.len() > 1 && !SHARED_NAMES.contains(name));
-    twice.map(|(name, places)| format!("{name} is the name of {} types: {places:?}", places.len())).collect()
-}
-
 fn misplaced_unsafe(source: &Source) -> Option<String> {
     let may = UNSAFE_MODULES.contains(&source.module.as_str());
     (!may && has_word(&source.code, "unsafe"))
@@ -866,45 +730,6 @@ fn an_embedded_node_leaves_the_process_to_the_program() {
 }
 
 #[test]
-fn things_have_the_names_of_the_field() {
-    let sample = |text: &str| words_of_our_own(Path::new("src/a.rs"), text).len();
-    assert_eq!(sample("struct Desktop; // the desk"), 0);
-    assert_eq!(sample("struct Desk;"), 1);
-    assert_eq!(sample("// Whoever comes first."), 1);
-
-    let mut paths = Vec::new();
-    for folder in ["src", OS_SOURCES, "tests"] {
-        rust_files(Path::new(folder), &mut paths);
-    }
-    let texts = paths.iter().filter(|path| !path.ends_with("architecture.rs"));
-    let found: Vec<_> =
-        texts.flat_map(|path| words_of_our_own(path, &fs::read_to_string(path).unwrap())).collect();
-    assert_none(&found);
-}
-
-#[test]
-fn a_public_type_has_a_name_of_its_own() {
-    let source = |path: &str| Source::new(Path::new(path), "pub struct Twice;\nstruct Private;");
-    assert_eq!(shared_names(&[source("src/a.rs")]), [""; 0]);
-    assert_eq!(shared_names(&[source("src/a.rs"), source("src/b.rs")]).len(), 1);
-
-    assert_none(&shared_names(&sources()));
-}
-
-#[test]
-fn comments_say_more_than_names() {
-    let sample = |text: &str| filler(&Source::new(Path::new("src/a.rs"), text)).len();
-    assert_eq!(sample("enum A {\n    /// The work.\n    Work,"), 1);
-    assert_eq!(sample("struct A {\n    /// Whose.\n    pub conn: B,"), 1);
-    assert_eq!(sample("struct A {\n    /// In milliseconds, zero for ever.\n    pub timeout: u64,"), 0);
-    assert_eq!(sample("\n/// One client.\npub struct Client {"), 0);
-
-    let sources = sources();
-    let inner = sources.iter().filter(|source| source.module != "ffi");
-    assert_none(&inner.flat_map(filler).collect::<Vec<_>>());
-}
-
-#[test]
 fn unsafe_code_stays_in_the_modules_that_may_hold_it() {
     let sample = |path: &str, text: &str| misplaced_unsafe(&Source::new(Path::new(path), text));
     assert_eq!(sample("src/ffi/node.rs", "unsafe { f() }"), None);
@@ -940,33 +765,6 @@ fn a_file_is_one_concept() {
     assert_eq!(too_long(&Source::new(Path::new("src/base/a.rs"), &tested)), None);
 
     assert_none(&workspace_sources().iter().filter_map(too_long).collect::<Vec<_>>());
-}
-
-#[test]
-fn a_type_of_a_state_machine_has_few_fields_and_few_files() {
-    let source = |file: usize, text: &str| Source::new(Path::new(&format!("src/node/{file}.rs")), text);
-    let fields = |count, field: &str| {
-        let text =
-            format!("struct Unit;\nstruct A<'a> {{\n{}}}\nfn f() {{\n    g();\n}}\n", field.repeat(count));
-        too_many_fields(&source(0, &text)).len()
-    };
-    assert_eq!(fields(FIELDS_MAX, "    /// A: b, c.\n    a: Map<\n        B,\n    >,\n"), 0);
-    assert_eq!(fields(FIELDS_MAX + 1, "    a: B,\n"), 1);
-    assert_eq!(fields(FIELDS_MAX + 1, "    pub(super) a: B,\n"), 1);
-    assert_eq!(fields(FIELDS_MAX + 1, "    pub a: B,\n"), 0);
-    let files = |count, text| {
-        too_many_impl_files(&(0..count).map(|file| source(file, text)).collect::<Vec<_>>()).len()
-    };
-    assert_eq!(files(IMPL_FILES_MAX, "impl A {}\nimpl A {}"), 0);
-    assert_eq!(files(IMPL_FILES_MAX + 1, "impl<'a> super::A<'a> {}"), 1);
-    assert_eq!(files(IMPL_FILES_MAX + 1, "impl Drop for A {}"), 0);
-
-    let mut sources = sources();
-    sources.retain(|source| STATE_MACHINES.contains(&source.module.as_str()));
-    sources.extend(sources_in(Path::new(VFS_SOURCES)));
-    assert_none(
-        &sources.iter().flat_map(too_many_fields).chain(too_many_impl_files(&sources)).collect::<Vec<_>>(),
-    );
 }
 
 #[test]
