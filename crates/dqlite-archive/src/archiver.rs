@@ -31,7 +31,7 @@ use std::time::Duration;
 
 pub use self::report::forget_archive;
 pub use self::threads::Archiver;
-use crate::{Decrypt, Encrypt, Lineage};
+use crate::{Decrypt, Encrypt, RestoreOrigin};
 
 /// Where an archiver runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct ArchiverOptions {
     pub secret_keys: Option<Arc<dyn Decrypt>>,
     /// The file that contains `secret_keys`. It appears in the commands that health reports suggest.
     pub identity: Option<String>,
-    pub lineage: Option<Lineage>,
+    pub lineage: Option<RestoreOrigin>,
     /// The file that records which upkeep is due, so that a restart does not reset the schedule.
     pub journal: Option<PathBuf>,
     /// Whether to periodically read back the objects that a restore of the newest state needs.

@@ -26,7 +26,7 @@ mod write;
 pub use archiver::{Archiver, ArchiverOptions, RunsIn, forget_archive};
 pub use decisions::health::Notice;
 pub use format::{Decrypt, Encrypt, Moment};
-pub use lineage::Lineage;
+pub use lineage::RestoreOrigin;
 pub use log::{Damage, is_archive};
 pub use read::{Archive, DamagedReplay, NotKept, Place, Replay, Span, Target, Timeline};
 pub use store::Store;

@@ -12,8 +12,9 @@ use crate::Store;
 /// Limit for the length of a stored lineage.
 const BYTES_MAX: usize = 8192;
 
+/// The archived state from which a cluster was restored. Files and objects call it the *lineage*.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lineage {
+pub struct RestoreOrigin {
     /// The identity of the restored cluster.
     pub cluster: u64,
     /// The timeline that was restored, and the position that the restore reached in it.
@@ -23,7 +24,7 @@ pub struct Lineage {
     pub location: String,
 }
 
-impl Lineage {
+impl RestoreOrigin {
     /// The name of the lineage file in the restored node's directory.
     pub const FILE: &str = "archive-lineage";
 
@@ -72,7 +73,7 @@ impl Lineage {
 }
 
 /// The text of its file. Later releases may add lines.
-impl fmt::Display for Lineage {
+impl fmt::Display for RestoreOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:016x}\n{:016x}\n{}\n{}", self.cluster, self.source, self.position, self.location)
     }

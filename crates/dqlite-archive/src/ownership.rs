@@ -27,7 +27,7 @@ pub use crate::decisions::remedy::{Commands, Conflict, Export};
 use crate::format::body::OBJECT_BYTES_MAX;
 use crate::format::claim::Claim;
 use crate::log::{self, Log};
-use crate::{Archive, Decrypt, Lineage, Store, Target};
+use crate::{Archive, Decrypt, RestoreOrigin, Store, Target};
 pub use dqlite_formats::protocol::health::shell_word;
 
 const CLAIMS: &str = "claims";
@@ -48,6 +48,7 @@ pub fn confirm(
     let place = store.describe("");
     let ownership = survey(store)?;
     ensure!(ownership.timelines().len() > 0, "{place}: an archive expected, found none");
+
     let mut waiting = ownership.awaiting_confirmation();
     // Never choose a clone's branch by default: the operator may not know that the clone exists.
     waiting.retain(|id| !ownership.is_unconfirmed_branch(*id));
@@ -62,11 +63,15 @@ pub fn confirm(
         ownership.timelines().any(|it| it == id),
         "{place} has no such timeline: dqlite-node history lists them"
     );
+
+    // Announce first. The new claim accounts for these commits, so a later survey no longer finds that they
+    // need an export.
     given_up(store, &ownership, id).into_iter().for_each(announce);
     // A retried request may have conflicted with its own first attempt.
     let is_owner = store_claim(store, &ownership, &ownership.claim_for(id, true))?
         || survey(store)?.dispute(id, id).is_none();
     ensure!(is_owner, "another cluster has claimed {place} just now: see dqlite-node history");
+
     if ownership.is_unconfirmed(id) {
         // For release 5, which reads no claims.
         store.create(&format!("{id:016x}/{CONFIRMED}"), &[])?;
@@ -118,7 +123,7 @@ fn without_tables(
     if others.is_empty() {
         return Ok(None);
     }
-    let is_intended = ownership.is_confirmed(owner) || Lineage::fetch(store.as_ref(), owner)?.is_some();
+    let is_intended = ownership.is_confirmed(owner) || RestoreOrigin::fetch(store.as_ref(), owner)?.is_some();
     let waiting = ownership.awaiting_confirmation();
     for other in others.into_iter().filter(|id| !is_intended || waiting.contains(id)) {
         let has_tables = open_with_tables(store, keys, other, scratch)?.is_some();
@@ -165,6 +170,8 @@ pub(crate) fn mark_unconfirmed(store: &dyn Store, timeline: u64) -> anyhow::Resu
 
 /// Returns false if another claim was made since `known` was read.
 fn store_claim(store: &Arc<dyn Store>, known: &Ownership, claim: &Claim) -> anyhow::Result<bool> {
+    debug_assert!(claim.end_of(claim.timeline).is_some(), "a claimant without an end would claim again");
+    debug_assert_ne!(claim.previous, Some(claim.timeline), "a timeline does not succeed itself");
     if !claim.is_confirmed {
         survey::mark_overtaken_claimant(store.as_ref(), known)?;
     }

@@ -10,17 +10,17 @@ use dqlite_wire::follow::{CopyReason, FollowEvent, Position};
 use super::context::{CommitStream, Context};
 use crate::format::header::RecordHeader;
 use crate::ownership::{Ancestry, Claimant, Ownership};
-use crate::{Decrypt, Lineage};
+use crate::{Decrypt, RestoreOrigin};
 
 /// Limit for consecutive polls without an event. A stream may wait 15 s for an unreachable member.
 const SILENT_POLLS_MAX: usize = 120;
 
 /// The lineage of the cluster `history`, if that was restored from this location, or from one with the same timeline.
-pub fn lineage(context: &Context, history: u64, found: &Ownership) -> anyhow::Result<Option<Lineage>> {
+pub fn lineage(context: &Context, history: u64, found: &Ownership) -> anyhow::Result<Option<RestoreOrigin>> {
     let lineage = match &context.options.lineage {
         Some(own) if own.cluster == history => Some(own.clone()),
         _ if found.written().next().is_none() => None,
-        _ => Lineage::fetch(context.store.as_ref(), history)?,
+        _ => RestoreOrigin::fetch(context.store.as_ref(), history)?,
     };
     Ok(lineage.filter(|it| found.knows(it.source) || it.location == context.options.location))
 }
@@ -41,7 +41,7 @@ impl Claimant for Context {
             Ok(Ancestry::Continues { source, end: lacked.unwrap_or(next) })
         };
         let restored =
-            |from: &Lineage| continues(from.source, &|record| Ok(from.includes(record.to.position)));
+            |from: &RestoreOrigin| continues(from.source, &|record| Ok(from.includes(record.to.position)));
         if let Some(lineage) = lineage(self, own.history, found)? {
             return restored(&lineage);
         }

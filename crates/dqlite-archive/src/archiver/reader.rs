@@ -14,7 +14,7 @@ use dqlite_wire::follow::FollowEvent;
 
 pub use self::check::SourceCheck;
 use super::context::{CommitStream, Context};
-use crate::Lineage;
+use crate::RestoreOrigin;
 use crate::decisions::health::{Activity, Phase};
 use crate::decisions::resume::ArchiverFault;
 use crate::ownership::Ownership;
@@ -67,7 +67,7 @@ impl Drop for Reading {
 
 pub struct Reader {
     context: Arc<Context>,
-    lineage: Lineage,
+    lineage: RestoreOrigin,
     stream: Box<dyn CommitStream>,
     /// No entry up to this index has changed data.
     unchanged: u64,
@@ -79,24 +79,30 @@ impl Reader {
     /// `None` if the cluster needs a timeline already. `found` is a fresh survey.
     pub fn begin(
         context: &Arc<Context>,
-        lineage: Lineage,
+        lineage: RestoreOrigin,
         found: &Ownership,
         copy_bytes: u64,
     ) -> Result<Option<(Self, SourceCheck)>, ArchiverFault> {
+        // Follow from the restored snapshot, not from now: a change before this archiver started would
+        // otherwise never be stored.
         let mut stream = context.world.follow(Some(lineage.start()));
         let unchanged = match context.first_event(stream.as_mut(), lineage.start().index)? {
             None => lineage.start().index,
             Some(FollowEvent::Heartbeat { position, .. }) => position.index,
             Some(_) => return Ok(None),
         };
+
         let reading = Reading::default();
         let Some(check) = SourceCheck::begin(context, lineage.clone(), found, &reading)? else {
             return Ok(None);
         };
+        // An outdated cluster stays a reader at any size. Its claim would leave archived commits behind,
+        // while restoring it again still loses nothing.
         if copy_bytes > DEFERRED_BYTES_MAX && check.is_current() {
             context.note_restored(lineage.start());
             return Ok(None);
         }
+
         context.succeed(Activity::Store);
         context.enter(Phase::Reading);
         context.health(|it| it.handle_complete(context.world.now()));
@@ -104,6 +110,8 @@ impl Reader {
             "archiving to {} begins with this cluster's first change",
             context.store.describe("")
         ));
+
+        // A lineage that is not from this node's directory was read from the store.
         let is_published = context.options.lineage.as_ref() != Some(&lineage);
         let reader = Self { context: Arc::clone(context), lineage, stream, unchanged, is_published, reading };
         Ok(Some((reader, check)))

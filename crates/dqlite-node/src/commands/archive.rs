@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{ArgAction, Args};
-use dqlite_archive::{Archiver, ArchiverOptions, Lineage, RunsIn, forget_archive};
+use dqlite_archive::{Archiver, ArchiverOptions, RestoreOrigin, RunsIn, forget_archive};
 use dqlite_formats::protocol::report::item;
 use dqlite_formats::settings::Unit;
 use dqlite_wire::Cluster;
@@ -82,7 +82,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         allows_plaintext,
         secret_keys: None,
         identity: None,
-        lineage: options.cluster.directory().and_then(Lineage::of_directory),
+        lineage: options.cluster.directory().and_then(RestoreOrigin::of_directory),
         journal: None,
         cache_directory: std::env::temp_dir(),
         cache_bytes: options.cache << 20,

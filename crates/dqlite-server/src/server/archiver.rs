@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use dqlite_archive::{Archiver, ArchiverOptions, Lineage, RunsIn, Store, forget_archive};
+use dqlite_archive::{Archiver, ArchiverOptions, RestoreOrigin, RunsIn, Store, forget_archive};
 use dqlite_formats::settings::{
     ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT, RESTORE_IDENTITY,
 };
@@ -146,7 +146,7 @@ impl ArchivePlan {
         let identity = self.identity.as_deref().map(Path::new).filter(|path| path.is_file());
         let options = ArchiverOptions {
             secret_keys: identity.and_then(|path| archive::optional::read_identities(path).ok()),
-            lineage: Lineage::of_directory(&self.options.cache_directory),
+            lineage: RestoreOrigin::of_directory(&self.options.cache_directory),
             ..self.options.clone()
         };
         let archiver =

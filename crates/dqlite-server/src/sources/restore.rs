@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use dqlite::admin::restore::DatabaseFile;
 use dqlite::admin::{NodeId, SettingValues};
-use dqlite_archive::{Archive, Lineage, Moment, Target};
+use dqlite_archive::{Archive, Moment, RestoreOrigin, Target};
 use dqlite_formats::cluster::ClusterIdentity;
 use dqlite_formats::cluster::names::CLUSTER_ID;
 
@@ -32,13 +32,13 @@ impl Replayed {
     /// Tells the archiver of the restored node which commits it has.
     fn write_lineage(&self, directory: &Path) -> anyhow::Result<()> {
         let identity = ClusterIdentity::of_file(&std::fs::read_to_string(directory.join(CLUSTER_ID))?);
-        let lineage = Lineage {
+        let lineage = RestoreOrigin {
             cluster: identity.context("the restored cluster has no identity")?.id.0,
             source: self.timeline,
             position: self.moment.position,
             location: self.location.clone(),
         };
-        crate::files::replace(&directory.join(Lineage::FILE), lineage.to_string().as_bytes(), 0o600)
+        crate::files::replace(&directory.join(RestoreOrigin::FILE), lineage.to_string().as_bytes(), 0o600)
     }
 }
 

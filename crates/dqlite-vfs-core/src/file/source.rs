@@ -1,7 +1,7 @@
 //! Where a main file reads its version: on the local node or at the leader. A transaction can move from the
 //! local node to the leader.
 
-use super::lineage::{Lineage, Origin};
+use super::schema_continuity::{Origin, SchemaContinuity};
 use crate::base::error::{VfsError, code};
 use crate::base::program::Intent;
 use crate::local::node::Positions;
@@ -14,7 +14,7 @@ use crate::turns::Writer;
 pub struct Source {
     leader: Writer,
     local: LocalReads,
-    lineage: Lineage,
+    continuity: SchemaContinuity,
     /// The last transaction that began as a read was upgraded to a write.
     has_upgraded: bool,
     /// The current version may belong to another history than the last one.
@@ -28,7 +28,13 @@ impl Source {
         let open =
             if local.version().is_some() { LeaderSession::open_unconnected } else { LeaderSession::open };
         let leader = Writer::new(open(target)?);
-        Ok(Self { leader, local, lineage: Lineage::default(), has_upgraded: false, is_doubted: false })
+        Ok(Self {
+            leader,
+            local,
+            continuity: SchemaContinuity::default(),
+            has_upgraded: false,
+            is_doubted: false,
+        })
     }
 
     pub fn close(self) {
@@ -95,7 +101,7 @@ impl Source {
         session.borrow_connection(true);
         session.continue_read(&version.into()).inspect_err(|_| self.local.note_seen(session.version()))?;
         self.local.leave();
-        self.check_lineage();
+        self.check_continuity();
         Ok(())
     }
 
@@ -106,7 +112,7 @@ impl Source {
             return self.move_to_leader();
         }
         self.local.leave();
-        self.check_lineage();
+        self.check_continuity();
         Ok(())
     }
 
@@ -128,13 +134,13 @@ impl Source {
         let is_provisional = self.target().is_provisional && matches!(intent, Intent::Write { .. });
         let known = self.version().filter(|version| version.is_committed() || !is_provisional);
         self.local.set_floor(known.map_or(Floor::Unknown, Floor::Version));
-        self.check_lineage();
+        self.check_continuity();
     }
 
     pub fn note_commit(&mut self) {
         self.local.set_floor(self.version().map_or(Floor::OwnCommits, Floor::Version));
         if let Some((origin, version)) = self.origin() {
-            self.lineage.note_commit(origin, version);
+            self.continuity.note_commit(origin, version);
         }
     }
 
@@ -160,18 +166,18 @@ impl Source {
     /// Checks whether a new transaction's schema cookie can be trusted. If it cannot at the leader, SQLite
     /// rereads the schema and repeats its statement. That read must prove that the local node shares the
     /// leader's history. Otherwise the read and the statement would alternate for as long as others write.
-    fn check_lineage(&mut self) {
+    fn check_continuity(&mut self) {
         let Some((origin, version)) = self.origin() else { return };
         let is_at_leader = matches!(origin, Origin::Session(_));
         if let Some(theirs) = self.local.take_matched() {
-            self.lineage.note_proof(origin, theirs);
+            self.continuity.note_proof(origin, theirs);
         } else if is_at_leader
-            && !self.lineage.knows(origin)
+            && !self.continuity.knows(origin)
             && let Some(own) = self.local.peek().filter(|own| own.id.0 == version.id.0)
         {
-            self.lineage.note_proof(own.into(), version);
+            self.continuity.note_proof(own.into(), version);
         }
-        if !self.lineage.continues(origin, version) {
+        if !self.continuity.continues(origin, version) {
             self.is_doubted = true;
             if is_at_leader {
                 self.local.request_proof();

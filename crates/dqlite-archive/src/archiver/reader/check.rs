@@ -6,7 +6,7 @@ use std::time::Duration;
 use dqlite_formats::protocol::archived::Branch;
 
 use super::{ReaderStep, Reading};
-use crate::Lineage;
+use crate::RestoreOrigin;
 use crate::archiver::context::Context;
 use crate::decisions::health::ArchiverHealth;
 use crate::decisions::resume::ArchiverFault;
@@ -30,7 +30,7 @@ enum SourceStatus {
 
 pub struct SourceCheck {
     context: Arc<Context>,
-    lineage: Lineage,
+    lineage: RestoreOrigin,
     /// The timeline that was restored. Requests to it fail once the reading phase has ended.
     source: Log,
     reading: Reading,
@@ -45,7 +45,7 @@ impl SourceCheck {
     /// Returns `None` if a restore would lack some of the cluster's data. `found` is a fresh survey.
     pub(super) fn begin(
         context: &Arc<Context>,
-        lineage: Lineage,
+        lineage: RestoreOrigin,
         found: &Ownership,
         reading: &Reading,
     ) -> anyhow::Result<Option<Self>> {
@@ -149,7 +149,7 @@ impl SourceCheck {
     }
 
     fn status(&self) -> anyhow::Result<SourceStatus> {
-        let Lineage { cluster, source, position, .. } = &self.lineage;
+        let RestoreOrigin { cluster, source, position, .. } = &self.lineage;
         let found = &self.ownership;
         match (found.successor_of(*source), found.owner()) {
             _ if found.knows(*cluster) => return Ok(SourceStatus::Insufficient),

@@ -13,7 +13,9 @@ use super::world::{Key, Machine, Mount, Nodes, Shared, Volume};
 use crate::archiver::context::Context;
 use crate::replica::DatabaseFiles;
 use crate::tests::model::{Model, State, restore_from, state_of};
-use crate::{ArchiverOptions, Decrypt, Encrypt, Lineage, Moment, Replay, RunsIn, Store, Target, ownership};
+use crate::{
+    ArchiverOptions, Decrypt, Encrypt, Moment, Replay, RestoreOrigin, RunsIn, Store, Target, ownership,
+};
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 pub const KEEP_FOR: Duration = Duration::from_secs(3 * 86_400);
@@ -93,7 +95,7 @@ impl Site {
         let mut model = Model::new(self.random.u64(..), cluster, (EPOCH + self.now).as_micros() as u64);
         model.commits[0].state = state_of(&files);
         let lineage =
-            Lineage { cluster, source: replay.timeline(), position, location: LOCATIONS[0].to_owned() };
+            RestoreOrigin { cluster, source: replay.timeline(), position, location: LOCATIONS[0].to_owned() };
         Ok(Nodes { lineage: Some(lineage), ..Nodes::new(model, Origin::Restored, self.now, EPOCH) })
     }
 

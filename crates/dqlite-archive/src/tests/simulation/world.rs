@@ -13,7 +13,7 @@ use dqlite_wire::follow::{CopyReason, FollowError, FollowEvent, Position};
 
 use crate::archiver::context::{CommitStream, Environment};
 use crate::tests::model::{Memory, Model};
-use crate::{Decrypt, Encrypt, Lineage, Notice, Store};
+use crate::{Decrypt, Encrypt, Notice, RestoreOrigin, Store};
 
 #[derive(Default)]
 pub struct Shared<T>(Arc<Mutex<T>>);
@@ -36,7 +36,7 @@ impl<T> Shared<T> {
 pub struct Nodes {
     pub model: Model,
     pub origin: Origin,
-    pub lineage: Option<Lineage>,
+    pub lineage: Option<RestoreOrigin>,
     /// The upkeep journal of each archiver.
     pub journals: [String; 4],
     /// Another cluster that has the address of a member.

@@ -19,7 +19,7 @@ impl From<ReplicaVersion> for Origin {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Lineage {
+pub(super) struct SchemaContinuity {
     /// The last version of which SQLite may have parsed the schema.
     last: Option<(Origin, Version)>,
     /// The previous origin, if it shares its history with the last one. Reads and writes alternate between
@@ -29,7 +29,7 @@ pub(super) struct Lineage {
     proof: Option<(Origin, Version)>,
 }
 
-impl Lineage {
+impl SchemaContinuity {
     /// A transaction begins. Returns whether its schema cookie can be trusted.
     pub(super) fn continues(&mut self, origin: Origin, version: Version) -> bool {
         let Some((before, last)) = self.last.replace((origin, version)).filter(|it| it.0 != origin) else {
@@ -63,13 +63,13 @@ impl Lineage {
 
 #[cfg(test)]
 mod tests {
-    use super::Lineage;
     use super::Origin::{Replica, Session};
+    use super::SchemaContinuity;
     use crate::ReplicaVersion;
 
     #[test]
     fn two_origins_alternate_without_doubt_only_after_they_had_the_same_content() {
-        let mut lineage = Lineage::default();
+        let mut continuity = SchemaContinuity::default();
         for (origin, digest, continues) in [
             (Session(1), 1, true),
             (Replica(7, 1), 2, false),
@@ -88,7 +88,7 @@ mod tests {
                 page_size: 512,
                 schema_epoch: 0,
             };
-            assert_eq!(lineage.continues(origin, version.into()), continues, "{origin:?} {digest}");
+            assert_eq!(continuity.continues(origin, version.into()), continues, "{origin:?} {digest}");
         }
     }
 }
