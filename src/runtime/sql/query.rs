@@ -162,7 +162,8 @@ impl SqlConn {
         }
     }
 
-    fn push_row(&self, rows: &mut Rows) -> Result<(), Failure> {
+    fn push_row(&mut self, rows: &mut Rows) -> Result<(), Failure> {
+        let mut reads = self.refresh.recording(rows.running.id);
         rows.writer.begin_row();
         for (column, class) in rows.classes.iter().enumerate() {
             let value = self.conn.column(rows.running.id, column).map_err(failure_of)?;
@@ -175,6 +176,9 @@ impl SqlConn {
             match stored {
                 Cell::Text(text) if self.detail.cuts && text.contains(&0) => rows.writer.push_cut_text(text),
                 _ => rows.writer.push(cell),
+            }
+            if let Some(reads) = &mut reads {
+                reads.push_value(value);
             }
         }
         // Reserve the memory for the last message now: once a writing statement has ended, it must not fail.

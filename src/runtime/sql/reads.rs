@@ -37,28 +37,40 @@ pub(super) struct Rows {
 impl Rows {
     /// Adds the result of a step. `false`: the values would exceed `bytes_max`, or cannot be read.
     pub(super) fn push(&mut self, conn: &Conn, id: StmtId, step: Step, bytes_max: usize) -> bool {
-        if step == Step::Done {
-            self.are_all = true;
-            return true;
+        self.count_step(step);
+        step == Step::Done || self.push_row(conn, id, bytes_max)
+    }
+
+    fn count_step(&mut self, step: Step) {
+        match step {
+            Step::Row => self.count += 1,
+            Step::Done => self.are_all = true,
         }
-        self.count += 1;
-        (0..conn.column_count(id)).all(|column| {
-            let (kind, word, bytes) = match conn.column(id, column) {
-                Ok(ValueRef::Null) => (0, 0, &[][..]),
-                Ok(ValueRef::Integer(value)) => (1, value.cast_unsigned(), &[][..]),
-                Ok(ValueRef::Float(value)) => (2, value.to_bits(), &[][..]),
-                Ok(ValueRef::Text(text)) => (3, text.len() as u64, text),
-                Ok(ValueRef::Blob(blob)) => (4, blob.len() as u64, blob),
-                Err(_) => return false,
-            };
-            let fits = self.values.len() + 9 + bytes.len() <= bytes_max;
-            if fits {
-                self.values.push(kind);
-                self.values.extend_from_slice(&word.to_le_bytes());
+    }
+
+    fn push_row(&mut self, conn: &Conn, id: StmtId, bytes_max: usize) -> bool {
+        (0..conn.column_count(id))
+            .all(|column| conn.column(id, column).is_ok_and(|value| self.push_value(value, bytes_max)))
+    }
+
+    #[inline]
+    fn push_value(&mut self, value: ValueRef<'_>, bytes_max: usize) -> bool {
+        let (kind, word, bytes) = match value {
+            ValueRef::Null => (0, 0, &[][..]),
+            ValueRef::Integer(value) => (1, value.cast_unsigned(), &[][..]),
+            ValueRef::Float(value) => (2, value.to_bits(), &[][..]),
+            ValueRef::Text(text) => (3, text.len() as u64, text),
+            ValueRef::Blob(blob) => (4, blob.len() as u64, blob),
+        };
+        let fits = self.values.len() + 9 + bytes.len() <= bytes_max;
+        if fits {
+            self.values.push(kind);
+            self.values.extend_from_slice(&word.to_le_bytes());
+            if !bytes.is_empty() {
                 self.values.extend_from_slice(bytes);
             }
-            fits
-        })
+        }
+        fits
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -173,15 +185,37 @@ impl Reads {
         self.running.as_ref().is_some_and(|running| running.id == id)
     }
 
-    /// The running statement has made a step.
-    pub(super) fn push_step(&mut self, conn: &Conn, step: &Result<Step, SqlError>) {
-        let Some(Running { id, query, .. }) = &mut self.running else { return };
-        let bytes_max = REFRESH_BYTES_MAX.saturating_sub(self.bytes);
-        query.take_if(|query| match step {
-            Ok(step) => !query.rows.push(conn, *id, *step, bytes_max),
+    /// The running statement has made a step. A row's values follow through [`Self::push_value`] or [`Self::push_row`].
+    /// If one is missing, as when the reply fails, no second run equals this one.
+    pub(super) fn push_step(&mut self, step: &Result<Step, SqlError>) {
+        self.update_rows(|rows, _| match step {
+            Ok(step) => {
+                rows.count_step(*step);
+                true
+            }
             // An interrupt shows nothing beyond the rows so far. Other errors may depend on the data.
-            Err(error) => error.code != codes::INTERRUPT,
+            Err(error) => error.code == codes::INTERRUPT,
         });
+    }
+
+    /// Adds the next value of the current row, as SQLite returned it: a reply loses some distinctions.
+    #[inline]
+    pub(super) fn push_value(&mut self, value: ValueRef<'_>) {
+        self.update_rows(|rows, bytes_max| rows.push_value(value, bytes_max));
+    }
+
+    /// Adds all values of a row that goes into no reply.
+    pub(super) fn push_row(&mut self, conn: &Conn, id: StmtId) {
+        self.update_rows(|rows, bytes_max| rows.push_row(conn, id, bytes_max));
+    }
+
+    /// Calls `update` with the running query's rows and their limit. After `false`, only its pages can check the query.
+    fn update_rows(&mut self, update: impl FnOnce(&mut Rows, usize) -> bool) {
+        let Some(Running { query, .. }) = &mut self.running else { return };
+        let bytes_max = REFRESH_BYTES_MAX.saturating_sub(self.bytes);
+        if query.as_mut().is_some_and(|query| !update(&mut query.rows, bytes_max)) {
+            *query = None;
+        }
     }
 
     /// The running statement and its rows so far.

@@ -55,6 +55,11 @@ impl Refresh {
         self.observes = true;
     }
 
+    /// The transaction's reads, if this statement is being recorded in them.
+    pub(super) fn recording(&mut self, id: StmtId) -> Option<&mut Reads> {
+        self.reads.as_mut().filter(|reads| reads.is_running(id))
+    }
+
     /// The transaction ends.
     pub(super) fn forget_reads(&mut self) {
         self.reads = None;
@@ -109,7 +114,7 @@ impl SqlConn {
         }
         let Some(mut reads) = self.refresh.reads.take() else { return };
         let is_refreshable = if reads.is_running(id) {
-            reads.push_step(&self.conn, step);
+            reads.push_step(step);
             true
         } else if self.is_boundary(id) {
             step.is_err() || reads.push_boundary(self.conn.text(id))

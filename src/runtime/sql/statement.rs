@@ -296,6 +296,11 @@ impl SqlConn {
             return self.exec_in_savepoint(id);
         }
         let step = self.first_step(id)?;
+        if step == Step::Row
+            && let Some(reads) = self.refresh.recording(id)
+        {
+            reads.push_row(&self.conn, id);
+        }
         if returning && step == Step::Row {
             // Resetting it would commit.
             self.conn.abort(id);

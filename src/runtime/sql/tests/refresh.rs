@@ -97,6 +97,35 @@ fn only_a_real_conflict_is_refused() {
 }
 
 #[test]
+fn values_that_look_alike_in_a_reply_are_told_apart() {
+    for (kind, old, new) in [
+        ("TEXT", "CAST(x'610062' AS TEXT)", "CAST(x'610063' AS TEXT)"),
+        ("BOOLEAN", "0", "NULL"),
+        ("DATETIME", "''", "NULL"),
+    ] {
+        for (row, expected) in [(1, false), (2, true)] {
+            let mut race = Race::new();
+            race.overtake(&format!(
+                "CREATE TABLE v(a, b {kind}); INSERT INTO v VALUES(1, {old}), (2, {old})"
+            ));
+            let change = format!("UPDATE v SET b = {new} WHERE a = {row}");
+            assert_eq!(race.survives("SELECT * FROM v WHERE a = 1", &change), expected, "{kind}: {change}");
+        }
+    }
+}
+
+#[test]
+fn the_row_that_makes_an_exec_fail_counts_as_read() {
+    for (change, expected) in [("DELETE FROM t WHERE a = 1", false), (SAME_PAGE, true)] {
+        let mut race = Race::new();
+        exec(&mut race.first, "BEGIN");
+        assert_eq!(failure_of(run(&mut race.first, "SELECT b FROM t WHERE a = 1")), failure::ROWS_IN_EXEC);
+        race.overtake(change);
+        assert_eq!(race.writes(), expected, "{change}");
+    }
+}
+
+#[test]
 fn ddl_without_effect_holds_while_the_schema_is_the_same() {
     for check in [ReadCheck::On, ReadCheck::Off] {
         for (ddl, change, expected) in [
