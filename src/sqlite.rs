@@ -27,6 +27,7 @@ mod stmt;
 pub mod threads;
 
 pub use codes::SqlError;
+pub use columns::Row;
 pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
 pub use effects::Boundary;
 pub use repeatable::HostFunctions;

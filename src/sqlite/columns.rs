@@ -2,6 +2,7 @@
 #![expect(unsafe_code, reason = "calls SQLite")]
 
 use std::ffi::{CStr, c_char, c_int};
+use std::marker::PhantomData;
 use std::slice;
 
 use libsqlite3_sys as ffi;
@@ -62,24 +63,54 @@ impl Conn {
     /// # Errors
     /// [`SqlError`] when SQLite has no memory to lay it out.
     pub fn column(&self, id: StmtId, column: usize) -> Result<ValueRef<'_>, SqlError> {
-        let _guard = threads::enter();
-        let (Some(raw), Ok(column)) = (self.raw(id), c_int::try_from(column)) else {
+        self.row(id).value(column)
+    }
+
+    /// The current row of a statement.
+    pub fn row(&self, id: StmtId) -> Row<'_> {
+        Row { raw: self.raw(id), conn: PhantomData, _guard: threads::enter() }
+    }
+}
+
+/// The current row of a statement. It holds SQLite's lock, if there is one, for all its values.
+#[derive(Debug)]
+pub struct Row<'a> {
+    raw: Option<*mut ffi::sqlite3_stmt>,
+    conn: PhantomData<&'a Conn>,
+    _guard: threads::Guard,
+}
+
+impl<'a> Row<'a> {
+    /// The value in a column; NULL when there is no row or no such column.
+    ///
+    /// # Errors
+    /// [`SqlError`] when SQLite has no memory to lay it out.
+    #[inline]
+    pub fn value(&self, column: usize) -> Result<ValueRef<'a>, SqlError> {
+        let (Some(raw), Ok(column)) = (self.raw, c_int::try_from(column)) else {
             return Ok(ValueRef::Null);
         };
         // SAFETY: the statement is live. SQLite keeps the bytes of a text or blob until the statement is
-        // stepped, reset or finalized, all of which need `&mut self`. Texts are stored as UTF-8, so asking
+        // stepped, reset or finalized, all of which need `&mut Conn`. Texts are stored as UTF-8, so asking
         // twice converts nothing; the length is asked after the pointer, as SQLite demands.
+        //
+        // The value is unprotected. SQLite documents that it equals a protected one in the single-thread and
+        // multi-thread modes, and `SQLITE_OPEN_NOMUTEX` keeps each connection in one of these.
         Ok(unsafe {
-            match ffi::sqlite3_column_type(raw, column) {
-                ffi::SQLITE_INTEGER => ValueRef::Integer(ffi::sqlite3_column_int64(raw, column)),
-                ffi::SQLITE_FLOAT => ValueRef::Float(ffi::sqlite3_column_double(raw, column)),
+            let value = ffi::sqlite3_column_value(raw, column);
+            match ffi::sqlite3_value_type(value) {
+                ffi::SQLITE_INTEGER => ValueRef::Integer(ffi::sqlite3_value_int64(value)),
+                ffi::SQLITE_FLOAT => ValueRef::Float(ffi::sqlite3_value_double(value)),
                 ffi::SQLITE_TEXT => {
-                    let start = ffi::sqlite3_column_text(raw, column);
+                    let start = ffi::sqlite3_value_text(value);
                     if start.is_null() {
+                        // Only the functions for columns pass a failed allocation on to the statement.
+                        ffi::sqlite3_column_type(raw, column);
                         return Err(no_memory());
                     }
-                    ValueRef::Text(bytes(start, ffi::sqlite3_column_bytes(raw, column)))
+                    ValueRef::Text(bytes(start, ffi::sqlite3_value_bytes(value)))
                 }
+                // A zeroblob is allocated here, so blobs use the functions for columns.
                 ffi::SQLITE_BLOB => {
                     let start = ffi::sqlite3_column_blob(raw, column).cast::<u8>();
                     let length = ffi::sqlite3_column_bytes(raw, column);
@@ -106,5 +137,33 @@ unsafe fn bytes<'a>(start: *const u8, length: c_int) -> &'a [u8] {
         // SAFETY: the caller's contract.
         Ok(length) if length > 0 && !start.is_null() => unsafe { slice::from_raw_parts(start, length) },
         _ => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sqlite::ConnOptions;
+
+    #[test]
+    fn a_connection_has_no_mutex_that_its_values_would_need() {
+        let conn = Conn::open_memory(&ConnOptions::default()).unwrap();
+        // SAFETY: the handle is open.
+        assert!(unsafe { ffi::sqlite3_db_mutex(conn.db.as_ptr()) }.is_null());
+    }
+
+    #[test]
+    fn constants_keep_their_values_from_row_to_row() {
+        let mut conn = Conn::open_memory(&ConnOptions::default()).unwrap();
+        let id =
+            conn.prepare(b"SELECT 'a', zeroblob(2), * FROM (VALUES(1), (2))", false).unwrap().id.unwrap();
+        for number in [1, 2] {
+            conn.step(id).unwrap();
+            let row = conn.row(id);
+            assert_eq!(
+                [0, 1, 2, 3].map(|column| row.value(column).unwrap()),
+                [ValueRef::Text(b"a"), ValueRef::Blob(&[0, 0]), ValueRef::Integer(number), ValueRef::Null]
+            );
+        }
     }
 }

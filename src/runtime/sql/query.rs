@@ -165,8 +165,9 @@ impl SqlConn {
     fn push_row(&mut self, rows: &mut Rows) -> Result<(), Failure> {
         let mut reads = self.refresh.recording(rows.running.id);
         rows.writer.begin_row();
+        let row = self.conn.row(rows.running.id);
         for (column, class) in rows.classes.iter().enumerate() {
-            let value = self.conn.column(rows.running.id, column).map_err(failure_of)?;
+            let value = row.value(column).map_err(failure_of)?;
             let stored = cell(value);
             let as_it_is = self.detail.nulls && stored == Cell::Null;
             let cell = if as_it_is { stored } else { class.cell(stored) };
