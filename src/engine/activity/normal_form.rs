@@ -1,5 +1,7 @@
 //! The normal form of an SQL text: without values and comments, on one line, and of limited length.
 
+mod lists;
+
 use crate::base::sql_tokens::{Lexeme, Token, Tokens};
 use crate::engine::class::SCANNED_BYTES;
 
@@ -59,6 +61,12 @@ pub fn normalize(sql: &[u8], only_first: bool, out: &mut String) {
             truncate(form.out, TEXT_BYTES_MAX);
             is_cut = true;
             break;
+        }
+        if tokens.rest().starts_with(b",")
+            && let Some(item) = form.collapsed_item()
+        {
+            // The first string is never skipped, since its position is needed above.
+            tokens = Tokens::new(lists::skip(tokens.rest(), item, first_string.is_some()));
         }
     }
     out.truncate(out.trim_end_matches([';', ' ']).len());
@@ -138,6 +146,17 @@ impl<'a> Normalizer<'a> {
             self.in_columns = false;
             self.collapse("(?)");
             self.collapse("(?, ...)");
+        }
+    }
+
+    /// The kind of item that would add nothing, because the output ends with a collapsed list of them.
+    fn collapsed_item(&self) -> Option<lists::Item> {
+        let head = self.out.strip_suffix(MORE)?;
+        match self.before {
+            [_, Token::Symbol(b'?')] => Some(lists::Item::Value),
+            [_, Token::Symbol(b')')] if head.ends_with("(?)") => Some(lists::Item::RowOfOne),
+            [_, Token::Symbol(b')')] => Some(lists::Item::RowOfSeveral),
+            _ => None,
         }
     }
 

@@ -43,6 +43,30 @@ fn values_and_comments_go_and_lists_collapse() {
 }
 
 #[test]
+fn the_fast_path_over_lists_changes_no_normal_form() {
+    let common = ["1", " -2.5", "?", "?7", "NULL", "'a'", "')'"];
+    let rare = [
+        "a", "1e-3", "0x1f", "nullx", "'it''s'", "'it's'", "'\0'", "x'00'", "\"q\"", "1 ", "?1.", "(", ")",
+        ";", "...", "",
+    ];
+    let mut random = Prng::for_commit(2);
+    let mut below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
+    for round in 0..2000 {
+        let mut items = Vec::new();
+        for _ in 0..10 {
+            let width = if below(8) == 0 { below(4) } else { round % 4 };
+            let values: Vec<_> = (0..width.max(1))
+                .map(|_| if below(12) == 0 { rare[below(rare.len())] } else { common[below(common.len())] })
+                .collect();
+            items.push(if width == 0 { values.concat() } else { format!("({})", values.join(",")) });
+        }
+        let sql = items.join(",");
+        // The fast path stops at comments.
+        assert_eq!(form(&sql), form(sql.replace(',', ",/**/")), "{sql:?}");
+    }
+}
+
+#[test]
 fn a_double_quoted_word_stays_only_where_it_cannot_be_a_string() {
     for sql in [
         r#"SELECT "t"."a" AS "b", "V" FROM "t" WHERE "V" IS DISTINCT FROM "V""#,
