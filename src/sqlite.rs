@@ -14,6 +14,7 @@ mod hooks;
 mod interrupt;
 mod invalidation;
 pub mod lock;
+mod long_texts;
 mod memo;
 pub mod memory;
 mod own_statements;
@@ -33,7 +34,7 @@ pub use effects::Boundary;
 pub use repeatable::HostFunctions;
 pub use stack::set_stack;
 pub use statements::StmtId;
-pub use stmt::{Prepared, Step};
+pub use stmt::{Prepared, Reuse, Step};
 
 /// A value that owns its bytes.
 #[derive(Clone, Debug, PartialEq)]

@@ -18,7 +18,7 @@ use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage, WorkCounts};
 use crate::pages::{CacheShare, Database, FirstPageUse, View, WriterId};
 use crate::session::{Reply, Sql};
-use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, SqlError, StmtId, codes, threads};
+use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, Reuse, SqlError, StmtId, codes, threads};
 use crate::vfs::{ClientFile, Control};
 
 pub use crate::engine::jobs::Progress;
@@ -348,7 +348,7 @@ impl SqlConn {
 
     fn prepare_kept(&mut self, schema: Schema, stmt: u32, sql: &[u8]) -> Result<(Reply, bool), Failure> {
         self.set_prepare_view(View::Committed);
-        let prepared = self.compile(sql, true).map_err(statement::failure_of)?;
+        let prepared = self.compile(sql, Reuse::Likely).map_err(statement::failure_of)?;
         let Some(id) = prepared.id else { return Err(failure::EMPTY_STATEMENT) };
         self.record_compiled(id);
         if schema == Schema::V0 && !self.has_blank_tail(sql, prepared.tail) {
@@ -405,8 +405,9 @@ impl SqlConn {
         // Compile on the newest version: almost all such statements write, and those after a CREATE TABLE
         // must see the table.
         self.set_prepare_view(View::Head);
-        let prepared =
-            self.compile(text, true).map_err(|error| Halt::Failed(statement::failure_of(error)))?;
+        let prepared = self
+            .compile(text, Reuse::Possible)
+            .map_err(|error| Halt::Failed(statement::failure_of(error)))?;
         let Some(id) = prepared.id else { return Ok(false) };
         let outcome = self.check_may_continue().and_then(|()| {
             let bound = self.bind(id, &script.params, TooMany::Ignored);

@@ -11,6 +11,7 @@ use libsqlite3_sys as ffi;
 
 use super::bindings::Bindings;
 use super::effects::StatementEffects;
+use super::long_texts::LongTexts;
 use crate::base::limits::{STATEMENT_CACHE_BYTES_MAX, STATEMENT_CACHE_COUNT_MAX};
 use crate::base::sql_tokens::Tokens;
 
@@ -112,6 +113,7 @@ pub(super) struct Statements {
     /// Least recently used first. All are of the current generation.
     cache: VecDeque<Statement>,
     cache_bytes: usize,
+    long_texts: LongTexts,
     /// Grows when the schema or a setting is found to have changed, or may have.
     generation: u64,
 }
@@ -169,6 +171,11 @@ impl Statements {
         let statement = self.take_cached(position)?;
         let tail = statement.entry.as_ref()?.text.len();
         Some((self.insert(statement), tail))
+    }
+
+    /// Records a text that the cache lacks, and returns whether its first statement is worth caching.
+    pub(super) fn admit(&mut self, sql: &[u8]) -> bool {
+        !self.long_texts.insert(sql)
     }
 
     /// Ends the use of a statement: it is cached or finalized.

@@ -11,7 +11,7 @@ use super::depth::Depth;
 use super::effects::{self, Boundary, StatementEffects};
 use super::recursion::Kind;
 use super::statements::{self, Statement, StmtId};
-use super::{Conn, ValueRef, interrupt, threads};
+use super::{Conn, ValueRef, interrupt, long_texts, threads};
 use crate::base::sql_tokens::Tokens;
 
 /// The result of preparing a text.
@@ -21,6 +21,17 @@ pub struct Prepared {
     pub id: Option<StmtId>,
     /// The position in the text after the statement's `;`.
     pub tail: usize,
+}
+
+/// Whether a statement will run again, which decides whether it is cached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reuse {
+    /// The cache is not used.
+    Never,
+    /// A text that was sent for one run. If it is long, it is cached from its second use on.
+    Possible,
+    /// It is cached at once.
+    Likely,
 }
 
 /// The result of a step.
@@ -42,16 +53,29 @@ impl Conn {
     /// # Errors
     /// [`SqlError`] when the text does not compile, there is no stack for it, or the authorizer refuses it.
     pub fn prepare(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
+        self.prepare_for(sql, if cached { Reuse::Likely } else { Reuse::Never })
+    }
+
+    /// Like [`Self::prepare`], for any kind of reuse.
+    ///
+    /// # Errors
+    /// As for [`Self::prepare`].
+    pub fn prepare_for(&mut self, sql: &[u8], reuse: Reuse) -> Result<Prepared, SqlError> {
         let text = sql.strip_suffix(b"\0").unwrap_or(sql);
         if text.is_empty() {
             return Ok(Prepared { id: None, tail: 0 });
         }
-        if cached {
+        if reuse != Reuse::Never {
             self.outdate_after_transaction()?;
             if let Some((id, tail)) = self.statements.reuse(text) {
                 return Ok(Prepared { id: Some(id), tail });
             }
         }
+        let cached = match reuse {
+            Reuse::Never => false,
+            Reuse::Possible => self.statements.admit(text),
+            Reuse::Likely => true,
+        };
         let _guard = threads::enter();
         self.forget_stale_schema();
         let prepared = self.compile(sql, cached)?;
@@ -76,7 +100,7 @@ impl Conn {
         let mut raw = ptr::null_mut();
         let mut end = ptr::null();
         let start = sql.as_ptr().cast::<c_char>();
-        let flags = ffi::SQLITE_PREPARE_PERSISTENT;
+        let flags = if !cached && long_texts::is_long(text) { 0 } else { ffi::SQLITE_PREPARE_PERSISTENT };
         let compile = |conn: &Self| {
             let db = conn.db.as_ptr();
             let _of_an_earlier_one = effects::take();

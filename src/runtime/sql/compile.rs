@@ -6,7 +6,7 @@ use crate::base::memory;
 use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::{Failure, failure};
 use crate::pages::View;
-use crate::sqlite::{Prepared, SqlError, StmtId, codes};
+use crate::sqlite::{Prepared, Reuse, SqlError, StmtId, codes};
 
 impl SqlConn {
     /// Sets the version that the compiler reads the schema from: `usual`, unless this request wrote already.
@@ -16,12 +16,12 @@ impl SqlConn {
 
     /// Compiles a statement, or takes it from the cache. Another connection may change the schema meanwhile, so an error
     /// counts only when it comes again after SQLite has checked the schema.
-    pub(super) fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
+    pub(super) fn compile(&mut self, sql: &[u8], reuse: Reuse) -> Result<Prepared, SqlError> {
         self.follow_schema(|_| may_use_schema(sql))?;
-        let prepared = match self.conn.prepare(sql, cached) {
+        let prepared = match self.conn.prepare_for(sql, reuse) {
             Err(error) if matches!(error.code, codes::ERROR | codes::SCHEMA) => {
                 let _repeated_below = self.conn.compare_cookies();
-                self.conn.prepare(sql, cached)
+                self.conn.prepare_for(sql, reuse)
             }
             other => other,
         };
@@ -43,7 +43,8 @@ impl SqlConn {
             return Ok(id);
         }
         let sql = memory::concat(&[self.conn.text(id), b"\0"]).ok_or(failure::NO_MEMORY)?;
-        let new = self.compile(&sql, true).map_err(failure_of)?.id.ok_or(failure::EMPTY_STATEMENT)?;
+        let new =
+            self.compile(&sql, Reuse::Likely).map_err(failure_of)?.id.ok_or(failure::EMPTY_STATEMENT)?;
         self.kept.insert(stmt, new);
         self.conn.discard(id);
         Ok(new)

@@ -10,7 +10,7 @@ use crate::base::{limits, memory};
 use crate::codec::client::{Cell, ColumnClass, Failure, OwnedParams, RowsWriter, failure};
 use crate::pages::View;
 use crate::session::Reply;
-use crate::sqlite::{Step, StmtId, ValueRef, threads};
+use crate::sqlite::{Reuse, Step, StmtId, ValueRef, threads};
 
 /// Maximum size of the trailer of a message.
 const ROWS_END_BYTES: usize = 64;
@@ -69,7 +69,7 @@ impl SqlConn {
             Source::Text(sql) => sql,
         };
         self.set_prepare_view(View::Committed);
-        let prepared = self.compile(sql, true).map_err(failure_of)?;
+        let prepared = self.compile(sql, Reuse::Possible).map_err(failure_of)?;
         let id = prepared.id.ok_or(failure::EMPTY_STATEMENT)?;
         if !self.has_blank_tail(sql, prepared.tail) {
             self.conn.finalize(id);

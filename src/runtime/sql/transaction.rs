@@ -15,7 +15,7 @@ use crate::base::sql_tokens::{Token, Tokens};
 use crate::codec::client::Failure;
 use crate::engine::jobs::{LostTransaction, SqlRequest, Stage};
 use crate::session::Sql;
-use crate::sqlite::{Boundary, SqlError, StmtId, codes};
+use crate::sqlite::{Boundary, Reuse, SqlError, StmtId, codes};
 
 /// Whether a request began the client's transaction.
 #[derive(PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl SqlConn {
         let (id, kept) = match sql {
             Sql::Exec { stmt, .. } | Sql::Query { stmt, .. } => (self.kept.get(stmt).copied(), true),
             Sql::ExecSql { sql, .. } | Sql::QuerySql { sql, .. } => {
-                (self.compile(sql, true).ok().and_then(|prepared| prepared.id), false)
+                (self.compile(sql, Reuse::Possible).ok().and_then(|prepared| prepared.id), false)
             }
             Sql::Prepare { .. } | Sql::Finalize { .. } => (None, true),
             Sql::Pages(request) => return !request.continues_transaction(),

@@ -37,6 +37,22 @@ fn the_caches_of_all_writers_share_a_part_of_the_memory_budget() {
 }
 
 #[test]
+fn a_long_text_is_cached_once_it_is_repeated_or_prepared() {
+    let (_database, mut conn) = with_table();
+    let long = |number: u8| format!("DELETE FROM t WHERE a IN ({number}{})", ", 0".repeat(400));
+    exec(&mut conn, "DELETE FROM t");
+    let before = conn.conn.cached_statements().0;
+    let script = "DELETE FROM t WHERE a = 1;".repeat(100);
+    for (sql, cached) in [(long(1), 0), (long(2), 0), (long(1), 1), (long(1), 1), (script, 2)] {
+        exec(&mut conn, &sql);
+        assert_eq!(conn.conn.cached_statements().0, before + cached, "{sql}");
+    }
+    prepare(&mut conn, 0, &long(3));
+    done(start(&mut conn, Sql::Finalize { stmt: 0 }));
+    assert_eq!(conn.conn.cached_statements().0, before + 3);
+}
+
+#[test]
 fn prepare_reuses_a_statement_only_while_it_still_compiles() {
     for (before, change, is_own) in [
         ("CREATE TABLE u(a)", "DROP TABLE u", false),
