@@ -19,6 +19,7 @@ mod read_ahead;
 mod read_set;
 mod register;
 mod temp;
+mod visits;
 mod write_set;
 
 #[cfg(test)]

@@ -287,6 +287,10 @@ impl SqlConn {
         let (mut reply, prepared_writes) = match turn {
             Turn::Batch { messages, rest } => {
                 self.job = Some(rest);
+                // Any number of queries may wait for their clients, each with copies of its hot pages.
+                if !self.control.holds_lock() {
+                    self.limit_cache(false);
+                }
                 return Progress::Batch { messages, read_seq: self.read };
             }
             Turn::NeedsLock(job) => {

@@ -43,6 +43,7 @@ pub struct Control {
     /// Whether `read_set` is being filled: most statements need not take its mutex.
     records_reads: AtomicBool,
     read_set: Mutex<ReadSet>,
+    read_epoch: AtomicU64,
     /// Whether SQLite fetches pages in place.
     fetches: AtomicBool,
     /// The client has set `secure_delete` itself.
@@ -72,6 +73,7 @@ impl Control {
             only_version: Mutex::new(None),
             records_reads: AtomicBool::new(false),
             read_set: Mutex::default(),
+            read_epoch: AtomicU64::new(0),
             fetches: AtomicBool::new(false),
             erases_all: AtomicBool::new(false),
         })
@@ -112,12 +114,14 @@ impl Control {
 
     /// Records the pages that are read from now on.
     pub fn begin_read_set(&self) {
+        self.read_epoch.fetch_add(1, Ordering::AcqRel);
         *lock(&self.read_set) = ReadSet::default();
         self.records_reads.store(true, Ordering::Release);
     }
 
-    /// Takes the pages that were read since [`Self::begin_read_set`], if that was called.
+    /// Takes the pages that were read since [`Self::begin_read_set`], if that was called. Each statement ends with this.
     pub fn end_read_set(&self) -> Option<ReadSet> {
+        self.read_epoch.fetch_add(1, Ordering::AcqRel);
         if !self.records_reads.swap(false, Ordering::AcqRel) {
             return None;
         }
@@ -127,6 +131,11 @@ impl Control {
             pages.mark_incomplete();
         }
         Some(pages)
+    }
+
+    /// A number that changes when a read set begins or a statement ends. Until then, a page need be noted only once.
+    pub(super) fn read_epoch(&self) -> u64 {
+        self.read_epoch.load(Ordering::Acquire)
     }
 
     pub(super) fn note_page_read(&self, no: Option<PageNo>) {

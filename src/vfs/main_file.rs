@@ -11,6 +11,7 @@ use libsqlite3_sys as ffi;
 use super::control::{Control, report_many_reads};
 use super::erasure::Erasure;
 use super::lending::Lending;
+use super::visits::{Visit, Visits};
 use super::write_set::{commit_bytes, fill, grow, locate, untouched};
 use crate::base::{PageNo, memory};
 use crate::pages::{Changes, PAGE_NO_MAX, Page, Version, View};
@@ -74,6 +75,7 @@ pub(super) struct MainFile {
     writes: Option<Changes>,
     erasure: Erasure,
     lending: Lending,
+    visits: Visits,
     /// The highest change counter that the pager has seen or written.
     counter_seen: u64,
     /// The pager's cache has a change counter that does not match its content: make the next check fail.
@@ -93,6 +95,7 @@ impl MainFile {
             writes: None,
             erasure: Erasure::default(),
             lending: Lending::default(),
+            visits: Visits::default(),
             counter_seen: 0,
             spoil: false,
             mmap_limit: 0,
@@ -164,6 +167,7 @@ impl MainFile {
         if level == Lock::None {
             self.pin = None;
             self.lending = Lending::default();
+            self.visits = Visits::default();
             self.control.note_unpinned();
         }
         self.lock = level;
@@ -257,13 +261,18 @@ impl MainFile {
     /// SQLite looks for changed pages in its own cache first. Those that it has written here are not lent.
     pub(super) fn fetch(&mut self, offset: u64, len: usize) -> Option<&[u8]> {
         self.count_read();
-        let (no, within) = locate(offset, self.page_size());
+        let page_size = self.page_size();
+        let (no, within) = locate(offset, page_size);
         let is_written =
             |(writes, no): (&Changes, PageNo)| no.0 > writes.n_pages || writes.pages.contains_key(&no);
         if self.writes.as_ref().zip(no).is_some_and(is_written) || self.erasure.is_deferred(no) {
             return None;
         }
-        self.control.note_page_read(no);
+        match self.visits.count(self.control.read_epoch(), no?, page_size) {
+            Visit::Unknown => self.control.note_page_read(no),
+            Visit::Repeated => {}
+            Visit::Hot => return None,
+        }
         self.lending.lend(self.pin.as_ref()?, no?)?.get(within..within.checked_add(len)?)
     }
 

@@ -94,3 +94,13 @@ fn a_reader_that_does_not_read_in_place_keeps_no_large_cache() {
     assert_eq!(query(&mut conn, "SELECT count(*) FROM u"), [integer(1000)]);
     assert!(conn.conn.cache_bytes() <= limits::IDLE_CACHE_BYTES_MAX);
 }
+
+#[test]
+fn a_query_that_waits_for_its_client_keeps_no_large_cache() {
+    let (database, mut conn) = with_table();
+    exec(&mut conn, FILL);
+    database.commit_to(database.head_seq());
+    let join = "SELECT 1 FROM u a CROSS JOIN u b WHERE b.rowid < 100 AND b.rowid % 2";
+    assert!(matches!(start(&mut conn, query_sql(join, &[])), Progress::Batch { .. }));
+    assert!(conn.conn.cache_bytes() <= limits::IDLE_CACHE_BYTES_MAX);
+}

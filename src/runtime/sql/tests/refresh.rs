@@ -157,6 +157,28 @@ fn pages_that_sqlite_has_cached_count_as_read() {
 }
 
 #[test]
+fn hot_pages_count_as_read_in_each_statement() {
+    let join = |row: u8| {
+        format!(
+            "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000)
+             SELECT sum((SELECT b FROM t WHERE a = {row} + i - i)) FROM n"
+        )
+    };
+    for (change, expected) in
+        [(SAME_PAGE, false), ("UPDATE t SET b = 7 WHERE a = 2", true), (ELSEWHERE, true)]
+    {
+        let mut race = Race::new();
+        exec(&mut race.first, "BEGIN");
+        race.value(&join(1));
+        race.value(&join(3));
+        race.overtake(change);
+        assert_eq!(race.writes(), expected, "{change}");
+        exec(&mut race.first, "ROLLBACK");
+        assert_eq!(race.value(&join(3)), Value::Integer(if expected { 0 } else { 21_000 }));
+    }
+}
+
+#[test]
 fn a_full_text_query_is_checked_although_it_answers_from_memory() {
     for (word, expected) in [("wanted", false), ("other", true)] {
         let mut race = Race::new();
