@@ -60,6 +60,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size of the relay's buffer, the same as `tokio` uses.
 const COPY_BYTES: usize = 8 << 10;
 
+/// How much the relay sends at once when that buffer is full: as much as rustls buffers.
+const BURST_BYTES: usize = 64 << 10;
+
 /// The delay before a retry when descriptors have run out, or the backlog of the library's socket is full.
 const RETRY: Duration = Duration::from_millis(20);
 
@@ -366,8 +369,9 @@ async fn copy_outward(
         if count == 0 {
             return Ok(());
         }
+        let burst = if count == COPY_BYTES { Some(read_burst(library, &buffer)) } else { None };
         let mut sent = pin!(async {
-            outside.write_all(buffer.split_at(count).0).await?;
+            outside.write_all(burst.as_deref().unwrap_or(buffer.split_at(count).0)).await?;
             outside.flush().await
         });
         if let Ok(sent) = timeout(patience / 5, &mut sent).await {
@@ -386,6 +390,15 @@ async fn copy_outward(
     }
 }
 
+/// Returns `first` and the bytes that are ready after it. Their buffer is temporary, so idle connections stay small.
+fn read_burst(library: &OwnedReadHalf, first: &[u8]) -> Vec<u8> {
+    let mut burst = Vec::with_capacity(BURST_BYTES);
+    burst.extend_from_slice(first);
+    // The first bytes must be sent in any case. The next read finds a closed connection.
+    let _ = library.try_read_buf(&mut burst);
+    burst
+}
+
 /// Whether the library has closed the connection, even if some of its data is still unread.
 async fn is_closed(library: &OwnedReadHalf) -> bool {
     let ready = timeout(Duration::ZERO, library.ready(Interest::WRITABLE)).await;
@@ -397,7 +410,7 @@ mod tests {
     use std::pin::pin;
     use std::time::Duration;
 
-    use tokio::io::{AsyncWriteExt, duplex};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
     use tokio::net::UnixStream;
     use tokio::runtime::Builder;
     use tokio::time::timeout;
@@ -438,6 +451,24 @@ mod tests {
             drop(library);
             timeout(Duration::from_secs(60), relayed).await.unwrap();
             assert!(has_backlog.get());
+        });
+    }
+
+    #[test]
+    fn a_reply_of_any_size_arrives_whole_without_waiting_for_more() {
+        Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+            let (mut library, near) = UnixStream::pair().unwrap();
+            let (outside, mut client) = duplex(5000);
+            let patience = Duration::from_secs(60);
+            tokio::spawn(relay(outside, near, patience, |_| {}));
+            for size in [super::COPY_BYTES, 1, super::COPY_BYTES + 1, super::BURST_BYTES, 300_000] {
+                let reply: Vec<u8> = (0..251).cycle().take(size).collect();
+                let mut found = vec![0; size];
+                let both =
+                    async { tokio::try_join!(library.write_all(&reply), client.read_exact(&mut found)) };
+                timeout(patience, both).await.unwrap().unwrap();
+                assert!(found == reply, "{size} bytes");
+            }
         });
     }
 
