@@ -36,7 +36,7 @@ COMMANDS = {
     "verify": ("verify LAST --mib 1 --pairs 1 --seconds 1", "16 writers | commits/s with it"),
     "litestream": ("archive --only bytes restore --paced-commits 20 --mib 1 --commits 20", "1 MiB, 20 commits, Litestream | to a file"),
     "kubernetes": ("cluster sid --only 'kubernetes: 24' --runs 1 --seconds 1", "kubernetes: 24 writers of 1.5 KB | this library"),
-    "ordinary": ("ordinary/run LAST --only '1 node: lone commit$' --rounds 1", "1 node: lone commit |"),
+    "ordinary": ("ordinary/run LAST --only '1 node: lone commit$|node: stop' --rounds 1", "1 node: lone commit |"),
 }
 # These install what they need.
 DOWNLOADING = {"litestream": "micromamba", "kubernetes": "go", "ordinary": "go"}
@@ -108,6 +108,16 @@ def test_adverse(dist, debian, private_network):
     assert max(map(int, commits)) <= 4
 
 
+def test_hosts(dist, debian, examples, online, folder, private_network):
+    debian("lxd")
+    require("go", "openssl", "nsenter")
+    # For Go's modules. The hosts get network namespaces of their own.
+    with online():
+        done = run("hosts", dist, "sid", "--runs", "1", "--size", "1", "--rtt", "1", "--dir", folder, DQLITE_BENCH_PROGRAMS=str(examples))
+    for row in ("LXD: list 40 profiles | C", "Juju-like, 1 ms: writes to 1 database | this library"):
+        check_report(done, row)
+
+
 def test_embedded(online):
     with online():
         check_report(run("embedded/run", "--only", "^1 writer at a follower", "--rounds", "1", "--seconds", "1"), "1 writer at a follower, 4 ms | per second")
@@ -124,7 +134,8 @@ def test_musl(dist, program_path, examples):
 
 def test_each_subcommand_has_a_scenario_and_a_link():
     names = set(re.findall(r"^  (\S+) ", run("run", "--help").stdout, re.MULTILINE))
-    assert names == {command.split()[0].removesuffix("/run") for command, _ in COMMANDS.values()} | {"adverse", "web", "web-costs", "web-reads", "embedded", "musl"}
+    with_own_test = {"adverse", "hosts", "web", "web-costs", "web-reads", "embedded", "musl"}
+    assert names == {command.split()[0].removesuffix("/run") for command, _ in COMMANDS.values()} | with_own_test
     links = [path for pattern in ("*", "*/*") for path in (ROOT / "benches").glob(pattern) if path.is_symlink()]
     assert {run(link, "--help").stdout.split()[2] for link in links} == names
 
@@ -135,6 +146,7 @@ def test_each_subcommand_has_a_scenario_and_a_link():
         ("nothing", 2, "usage: benches/run NAME"),
         ("verify sid", 2, "the C library has no dqlite-node verify"),
         ("adverse . --write", 2, "--write needs all conditions, and three builds"),
+        ("hosts . --write", 2, "--write needs all loads, and three builds"),
         ("idle sid sid", 2, "each build can be named once"),
         ("idle --runs 0", 2, "a positive number expected"),
         ("idle no-such-build", 1, "no-such-build is no folder"),
