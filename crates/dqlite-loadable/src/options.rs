@@ -46,10 +46,15 @@ pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Build
 /// URL.
 pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
     let pair = |(name, value): (String, Value)| match value.as_f64().and_then(duration) {
-        Some(time) => Ok(format!("{name}={}", time.as_millis())),
-        None => Ok(format!("{name}={}", text(&name, &value)?)),
+        Some(time) => Ok(format!("{}={}", escape(&name), time.as_millis())),
+        None => Ok(format!("{}={}", escape(&name), escape(&text(&name, &value)?))),
     };
     Ok(entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?.join("&"))
+}
+
+/// Keeps a name or value from adding an option, or from turning the later ones into a comment.
+fn escape(text: &str) -> String {
+    text.replace('&', "%26").replace('#', "%23")
 }
 
 /// The options that are neither null nor an empty list. An empty list of peers is kept, so that the start can warn of
