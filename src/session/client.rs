@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::base::limits::{DATABASE_NAME_BYTES_MAX, PREPARED_STATEMENTS_MAX};
 use crate::base::{NodeId, Role, memory};
+use crate::codec::client::activity::process_of;
 use crate::codec::client::archived::ArchiveHealth;
 use crate::codec::client::failure::{
     ALREADY_OPEN, CLUSTER_FORMAT, DESCRIBE_FORMAT, LEADERSHIP_LOST, NO_DATABASE, NO_MEMORY, NO_STATEMENT,
@@ -40,6 +41,8 @@ pub(super) struct Client {
     /// The answer to each OPEN, if the connection is beyond the limit for clients.
     pub(super) refusal: Option<Failure>,
     pub(super) rights: Rights,
+    /// The process that an OPEN has named. It outlasts a switch to another database.
+    pub(super) process: Option<String>,
 }
 
 /// The request that the node is processing, as far as its reply depends on it.
@@ -108,7 +111,10 @@ impl Client {
             _ if !self.extensions && needs_offer(&request) => Err(REQUEST_TYPE),
             Request::Leader => Next::other(SessionEvent::Leader { legacy: self.legacy }),
             Request::Client { id } => Ok(self.welcome(id)),
-            Request::Open { filename, flags, .. } => self.open(filename, flags, leading),
+            Request::Open { filename, flags, vfs } => {
+                self.process = process_of(vfs).or_else(|| self.process.take());
+                self.open(filename, flags, leading)
+            }
             Request::Prepare { schema, db, sql } => served.and_then(|()| self.prepare(schema, db, sql)),
             Request::Exec { db, stmt, params, .. } => {
                 served?;

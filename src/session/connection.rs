@@ -142,6 +142,11 @@ impl Session {
         self.client.rights.access()
     }
 
+    /// The client's process, if it has named one.
+    pub fn process(&self) -> Option<&str> {
+        self.client.process.as_deref()
+    }
+
     /// Whether the client has asked for this library's extensions of the protocol.
     pub fn has_extensions(&self) -> bool {
         self.client.extensions

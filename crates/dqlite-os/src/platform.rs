@@ -11,6 +11,7 @@ mod allocator;
 mod bound_socket;
 mod cgroup;
 mod credentials;
+mod host_name;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 mod open_files;
@@ -39,6 +40,7 @@ pub use allocator::{Heap, trim_heap};
 pub use bound_socket::BoundSocket;
 pub use cgroup::memory_limit;
 pub use credentials::peer_user;
+pub use host_name::host_name;
 pub use implementation::files::{
     drop_cached, forget_lock_holder, lock_holder, memory_file, note_lock_holder, preallocate, prefetch,
     punch_hole, read_cached, sync_all, sync_data, unlinked_file, write_back,

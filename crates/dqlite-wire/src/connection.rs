@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
+use dqlite_formats::protocol::activity::PROCESS_PREFIX;
 use dqlite_formats::protocol::archived::{ArchiveHealth, Archived};
 use dqlite_formats::protocol::report::item;
 use dqlite_formats::protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
@@ -153,9 +154,19 @@ impl Connection {
         self.open_with(database, open::NULLS | open::SWITCH)
     }
 
+    /// Like [`Self::open`], and names this process and its machine for `dqlite-node top`.
+    pub fn open_as_program(&mut self, database: &str) -> Result<(), Error> {
+        let machine = dqlite_os::platform::host_name().map(|name| format!(" on {name}")).unwrap_or_default();
+        self.open_on_vfs(database, open::NULLS, &format!("{PROCESS_PREFIX}{}{machine}", std::process::id()))
+    }
+
     fn open_with(&mut self, database: &str, flags: u64) -> Result<(), Error> {
+        self.open_on_vfs(database, flags, "volatile")
+    }
+
+    fn open_on_vfs(&mut self, database: &str, flags: u64, vfs: &str) -> Result<(), Error> {
         check_name(database.as_bytes())?;
-        let request = Request::Open { filename: without_nul(database)?, flags, vfs: b"volatile" };
+        let request = Request::Open { filename: without_nul(database)?, flags, vfs: vfs.as_bytes() };
         self.ask(request.encode(), answer::DB).map(drop)
     }
 

@@ -288,6 +288,7 @@ impl ConnectionTrace {
             database: Vec::new(),
             sql: String::new(),
             lock_sql: String::new(),
+            process: String::new(),
         }
     }
 

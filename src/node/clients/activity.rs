@@ -12,7 +12,7 @@ use crate::codec::client::activity::{ActiveConnection, Activity, State, WITH_STA
 use crate::codec::client::{Failure, code, failure};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::node::stats::LockAges;
-use crate::session::Reply;
+use crate::session::{Reply, Session};
 
 /// Limit for the connections in one response.
 const LISTED_MAX: usize = 1000;
@@ -57,6 +57,8 @@ impl Clients {
         active.sort_by_key(|(_, it)| Reverse((it.lock_ns, it.state != State::Watching, it.age_ns)));
         let complete = |(client, mut entry): (&Client, ActiveConnection)| {
             client.trace().add_texts(&mut entry);
+            entry.process =
+                client.session().and_then(Session::process).map(str::to_owned).unwrap_or_default();
             entry.database = client.database().map(|db| node.name_of(db).to_vec()).unwrap_or_default();
             entry
         };

@@ -17,6 +17,10 @@ use crate::session::{Reply, Sql};
 /// A request that copies more bytes of pages than this counts as long-running.
 const SHORT_COPY_BYTES_MAX: usize = 256 << 10;
 
+/// A program waits for the write lock in short attempts, between which its busy handler sleeps. An attempt that
+/// follows a refusal within this time continues the same wait. Only the metrics depend on it.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 impl PagesAccess {
     /// Parses the value of the `pages` setting.
     pub fn parse(name: &str) -> Option<Self> {
@@ -59,6 +63,14 @@ pub(super) struct Program {
     autocommits: bool,
     /// The last reply has told it that its commit is lost.
     resumes_commit: bool,
+    refused: Option<RefusedAttempts>,
+}
+
+/// A program's consecutive attempts that have not got the write lock.
+#[derive(Clone, Copy, Debug)]
+struct RefusedAttempts {
+    since: Time,
+    until: Time,
 }
 
 /// A client's last request for pages.
@@ -111,7 +123,23 @@ impl Program {
             asks_of_other_log,
             autocommits,
             resumes_commit: false,
+            refused: self.refused,
         };
+    }
+
+    /// A request that has waited `since` then does not get the write lock.
+    pub(super) fn handle_refusal(&mut self, request: &SqlRequest, since: Time, now: Time) {
+        // Without a time to wait, a program only takes a free lock for a write that may never come.
+        if matches!(request, SqlRequest::Client(Sql::Pages(PagesRequest::Begin { wait, .. })) if !wait.is_zero())
+        {
+            self.refused = Some(RefusedAttempts { since: self.end_wait(since), until: now });
+        }
+    }
+
+    /// Ends the wait whose last attempt began at `attempt`, and returns when its first one began.
+    pub(super) fn end_wait(&mut self, attempt: Time) -> Time {
+        let earlier = self.refused.take().filter(|it| attempt.since(it.until) <= RETRY_PAUSE_MAX);
+        earlier.map_or(attempt, |it| it.since)
     }
 
     /// Adds to a reply with pages the range of log entries during which the database had this content.

@@ -10,6 +10,19 @@ pub const OFFERED: u64 = 32;
 /// The flag of ACTIVITY that asks for the statistics of statements too.
 pub const WITH_STATEMENTS: u64 = 1;
 
+/// An OPEN whose VFS name begins with this names the client's process in the rest.
+pub const PROCESS_PREFIX: &str = "process ";
+
+/// How much of a process's name a node keeps.
+const PROCESS_BYTES_MAX: usize = 128;
+
+/// The process that the VFS name of an OPEN names. Bytes other than printable ASCII become `?`.
+pub fn process_of(vfs: &[u8]) -> Option<String> {
+    let name = vfs.strip_prefix(PROCESS_PREFIX.as_bytes())?;
+    let printable = |byte: &u8| if matches!(byte, b' '..=b'~') { char::from(*byte) } else { '?' };
+    Some(name.iter().take(PROCESS_BYTES_MAX).map(printable).collect())
+}
+
 /// The encoding of a duration that does not apply.
 const NONE: u64 = u64::MAX;
 
@@ -72,6 +85,8 @@ pub struct ActiveConnection {
     pub sql: String,
     /// The normalised SQL of its first statement with the write lock.
     pub lock_sql: String,
+    /// The client's process as it names itself, such as `4711 on web1`; empty if unknown.
+    pub process: String,
 }
 
 impl ActiveConnection {
@@ -98,6 +113,7 @@ impl ActiveConnection {
             database: r.text("database")?.to_vec(),
             sql: read_sql(r)?,
             lock_sql: read_sql(r)?,
+            process: String::new(),
         })
     }
 }
@@ -176,6 +192,12 @@ impl Activity {
         for StatementTotals { database, sql, totals } in &self.statements {
             totals.encode(w.text(database).text(sql.as_bytes()));
         }
+        // At the end, where releases before 9 ignore them.
+        if self.connections.iter().any(|it| !it.process.is_empty()) {
+            for connection in &self.connections {
+                w.text(connection.process.as_bytes());
+            }
+        }
         finish(w, ACTIVITY, 0).unwrap_or_default()
     }
 
@@ -188,7 +210,7 @@ impl Activity {
                 totals: Totals::decode(r)?,
             })
         };
-        Ok(Self {
+        let mut activity = Self {
             has_statistics: r.u64("flags")? & 1 != 0,
             connections_omitted: r.u64("omitted connections")?,
             statements_dropped: r.u64("dropped statements")?,
@@ -198,7 +220,13 @@ impl Activity {
             statements: (0..r.count("statements", u64::MAX, 8)?)
                 .map(|_| statement(r))
                 .collect::<Result<_, DecodeError>>()?,
-        })
+        };
+        if !r.is_empty() {
+            for connection in &mut activity.connections {
+                connection.process = String::from_utf8_lossy(r.text("process")?).into_owned();
+            }
+        }
+        Ok(activity)
     }
 }
 
@@ -232,5 +260,17 @@ impl CancelOutcome {
         let word = Reader::new(body).u64("outcome")?;
         let [stopped, rolled_back, reached_commit, closed] = [1, 2, 4, 8].map(|bit| word & bit != 0);
         Ok(Self { stopped, rolled_back, reached_commit, closed })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PROCESS_BYTES_MAX, process_of};
+
+    #[test]
+    fn the_name_of_a_process_is_short_and_printable() {
+        assert_eq!(process_of(b"volatile"), None);
+        assert_eq!(process_of(b"process 7 on \x1b\xffa").unwrap(), "7 on ??a");
+        assert_eq!(process_of(&b"process ".repeat(100)).unwrap().len(), PROCESS_BYTES_MAX);
     }
 }

@@ -78,7 +78,8 @@ pub enum Request<'a> {
         /// A number that the client chooses.
         id: u64,
     },
-    /// Opens the connection's one database. The VFS name is ignored, and so are other flags than these.
+    /// Opens the connection's one database. Other flags than these are ignored, and so is the VFS name,
+    /// unless it names the client's process.
     Open {
         filename: &'a [u8],
         /// [`OPEN_FOLLOWER_READS`], and those of [`RowDetail`].

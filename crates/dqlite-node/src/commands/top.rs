@@ -140,6 +140,7 @@ fn connection_json(it: &ActiveConnection) -> Value {
         "blocking_seconds": it.blocking_ns.map(seconds),
         "sql": (!it.sql.is_empty()).then_some(&it.sql),
         "lock_sql": (!it.lock_sql.is_empty()).then_some(&it.lock_sql),
+        "process": (!it.process.is_empty()).then_some(&it.process),
     })
 }
 

@@ -30,7 +30,9 @@ pub fn problems(members: &[Member]) -> Vec<String> {
         let time = elapsed(it.blocking_ns.filter(|ns| *ns > LONG_NS)?);
         let database = escape(&it.database, &[]);
         let state = it.state.name();
-        Some(format!("({state}) has blocked writers of {database} for {time}{}", quoted(&it.lock_sql)))
+        let holder =
+            if it.process.is_empty() { quoted(&it.lock_sql) } else { format!(": (process {})", it.process) };
+        Some(format!("({state}) has blocked writers of {database} for {time}{holder}"))
     })
 }
 
@@ -84,6 +86,7 @@ mod tests {
             database: b"app".to_vec(),
             sql: "SELECT ?".to_owned(),
             lock_sql: String::new(),
+            process: String::new(),
         };
         let mut members = [Member::new(server, Err(String::new()))];
         members[0].connections = (1..=12).map(running).collect();

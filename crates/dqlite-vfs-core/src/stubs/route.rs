@@ -56,7 +56,7 @@ pub fn open_on_leader(cluster: &Cluster, database: &str, limit: Duration) -> Res
         );
         return Err(Error::Invalid(text));
     }
-    leader.open(database)?;
+    leader.open_as_program(database)?;
     Ok(leader)
 }
 

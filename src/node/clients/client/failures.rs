@@ -40,7 +40,10 @@ impl ActiveClient<'_, '_> {
     pub fn fail_waiting(&mut self, failure: Failure) {
         self.trace_wait();
         match std::mem::replace(&mut self.client.sql, SqlState::Idle) {
-            SqlState::AwaitsLock { request: Some(_), .. } => self.fail(failure),
+            SqlState::AwaitsLock { request: Some(request), since } => {
+                self.client.program.handle_refusal(&request, since, self.node.now);
+                self.fail(failure);
+            }
             // The SQLite connection still has the paused request, with all its parameters.
             SqlState::AwaitsLock { request: None, .. } => {
                 self.end_request(Reply::Failure(failure));

@@ -124,7 +124,8 @@ impl ActiveClient<'_, '_> {
     /// The client has acquired the write lock. Returns whether its request still waited for the lock.
     pub fn start_granted(&mut self) -> bool {
         let SqlState::AwaitsLock { request, since } = &mut self.client.sql else { return false };
-        self.counters.writers_waited.record(self.node.now.since(*since));
+        let first_attempt = self.client.program.end_wait(*since);
+        self.counters.writers_waited.record(self.node.now.since(first_attempt));
         self.node.outbox.push(match request.take() {
             Some(request) => Effect::RunSql { conn: self.conn, request },
             None => Effect::ResumeSql { conn: self.conn },

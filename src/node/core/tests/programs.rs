@@ -206,3 +206,33 @@ fn a_pause_of_the_writers_refuses_a_begin_but_no_upgrade() {
     world.measure(1 << 30);
     assert_eq!(world.jobs.len(), 1);
 }
+
+#[test]
+fn the_attempts_of_a_program_count_as_one_wait_for_the_lock() {
+    // A long pause begins a new wait, and an attempt without a time to wait begins none.
+    for (wait_ms, pause_ms, expected_ms) in [(50, 100, 450), (50, 1100, 0), (0, 100, 0)] {
+        let mut world = World::serving_pages(u64::MAX);
+        world.open(A);
+        world.open(B);
+        world.exec(A, "BEGIN IMMEDIATE");
+        world.run_write(true);
+        world.answers(A);
+
+        let access = Access::Write { provisional: false };
+        let wait = Duration::from_millis(wait_ms);
+        let begin =
+            PagesRequest::Begin { access, known: None, wait, images_max: 0, releases: true, deltas: false };
+        for _ in 0..3 {
+            world.send(B, &Request::Pages { body: &begin.encode() });
+            world.pass(wait);
+            assert_eq!(world.answers(B), ["failure 5 database is locked"]);
+            world.pass(Duration::from_millis(pause_ms));
+        }
+
+        world.exec(A, "COMMIT");
+        world.run_write(false);
+        world.send(B, &Request::Pages { body: &begin.encode() });
+        assert_eq!(world.jobs.len(), 1);
+        assert_eq!(world.core.stats().writers_waited.longest(), Duration::from_millis(expected_ms));
+    }
+}

@@ -109,9 +109,12 @@ pub fn connections(connections: &[ActiveConnection]) -> Vec<String> {
     align(&[head].into_iter().chain(connections.iter().map(row)).collect::<Vec<_>>(), 4)
 }
 
-/// The connection's statement, and the one that took the write lock if that is another.
-pub fn statement_of(ActiveConnection { sql, lock_sql, .. }: &ActiveConnection) -> String {
-    if lock_sql.is_empty() || lock_sql == sql {
+/// The connection's statement, and the one that took the write lock if that is another. A program that runs
+/// SQLite itself sends no statements, so its process stands for them.
+pub fn statement_of(ActiveConnection { sql, lock_sql, process, .. }: &ActiveConnection) -> String {
+    if !process.is_empty() {
+        visible(format!("(process {process})"))
+    } else if lock_sql.is_empty() || lock_sql == sql {
         visible(sql)
     } else {
         visible(format!("{sql} [lock: {lock_sql}]"))
