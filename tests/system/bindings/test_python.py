@@ -31,6 +31,78 @@ def test_the_first_example_and_the_command(python, site):
     assert "\nrustls " in next(site.glob("*.dist-info/licenses/crates.txt")).read_text()
 
 
+@pytest.mark.parametrize("method", ["forkserver", "spawn", "fork"])
+def test_the_guides_pool_works_with_every_start_method(python, method):
+    example = re.search(r"## Multiprocessing.*?```python\n(.*?)```", (ROOT / "docs/coding/python.md").read_text(), re.S)[1]
+    program = example.replace("multiprocessing.Pool", f"multiprocessing.get_context({method!r}).Pool")
+    assert python(program).stdout == example.rsplit("# ", 1)[1]
+    if method == "forkserver":
+        assert "file is not a database" in python(program.replace(", initializer=attach", ""), status=1).stderr
+
+
+def test_an_option_of_a_path_cannot_add_or_hide_another(python):
+    python("""
+        node = Node("data")
+        for name, value in ("stale", "1s&mode=rw"), ("connect", "5s #"):
+            error = failure(node.database, "app", mode="ro", **{name: value})
+            assert error.kind == "invalid-option" and name in str(error), error
+        db, evaluate = loading_connection()
+        assert "invalid-option" in str(failure(evaluate, "dqlite_database(?, 'app', ?)", node._number, '{"provisional&wait": 1}'))
+    """)
+
+
+def test_top_and_status_name_the_process_that_holds_the_lock(python):
+    python("""
+        node = Node("data")
+        run(node.database("app"), "CREATE TABLE t(a)")
+        holder = Agent()
+        holder("(db := Node('data', attach_only=True).connect('app')).execute('BEGIN IMMEDIATE').fetchall()")
+        waiter = threading.Thread(target=run, args=(node.database("app"), "INSERT INTO t VALUES (1)"), daemon=True)
+        waiter.start()
+
+        top = ["dqlite-node", "top", "--data", "data"]
+        name = f"{holder.pid} on {os.uname().nodename}"
+        assert f"(process {name})" in subprocess.check_output(top, text=True)
+        first = json.loads(subprocess.check_output([*top, "--json"]))["connections"][0]
+        assert (first["process"], first["lock_sql"]) == (name, "(dqlite-run: begin write)"), first
+        until(lambda: any(f"(process {name})" in problem for problem in status("--data", "data")["problems"]))
+        holder("db.commit()")
+        waiter.join()
+    """)
+
+
+def test_the_metric_has_the_whole_wait_of_a_program(python):
+    program = """
+        import http.client
+
+        def waited():
+            with closing(http.client.HTTPConnection(sys.argv[1])) as server:
+                server.request("GET", "/metrics")
+                return float(re.search(r"dqlite_writer_wait_seconds_sum.* (.*)", server.getresponse().read().decode())[1])
+
+        def refusals():
+            top = json.loads(subprocess.check_output(["dqlite-node", "top", "--data", "data", "--json"]))
+            return sum(it["conflicts"] for it in top["statements"])
+
+        def counts_ten_attempts():
+            db.execute("BEGIN IMMEDIATE")
+            seconds, refused = waited(), refusals()
+            waiter = threading.Thread(target=run, args=(node.database("app"), "INSERT INTO t VALUES (1)"), daemon=True)
+            waiter.start()
+            until(lambda: refusals() > refused + 10)
+            db.commit()
+            waiter.join()
+            return waited() - seconds >= 10 * 0.05
+
+        node = Node("data", metrics=sys.argv[1])
+        db = node.connect("app")
+        db.execute("CREATE TABLE t(a)")
+        # A waiter that a busy machine pauses for a second begins a new wait.
+        assert any(counts_ten_attempts() for _ in range(5))
+    """
+    python(program, free_address())
+
+
 def test_it_works_where_sqlite3_cannot_load_extensions(python):
     python("""
         sqlite3.Connection = object
