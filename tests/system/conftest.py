@@ -21,8 +21,8 @@ from harness.tools import TARGET
 from selections import stale_filters
 
 STAGES = {"check", "shipped", "soak"}
-LAST_RELEASE = re.findall(r"LAST_RELEASE := (\w+)", (ROOT / "mk/check.mk").read_text())[0]
-RELEASES = {2: "bd4d8c1", 4: "ca9bba1d", 5: "711fc406", 6: "c2a455fc", 7: "900945b4", 8: "f7f7ab5a", "last": LAST_RELEASE}
+RELEASES = {int(number): commit for number, commit in re.findall(r"^\| \[(\d+)\].* `(\w+)` \|$", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.M)}
+RELEASES["last"] = RELEASES[max(RELEASES)]
 SQLITE_RELEASES = {"oldest": "3.34.0", "newest": "3.53.4"}
 LOG_LINES = 40
 COLLECTED, FOLDER, FAILED = pytest.StashKey(), pytest.StashKey(), pytest.StashKey()
@@ -195,6 +195,22 @@ def earlier_release(online):
         return Path(built)
 
     return build
+
+
+@pytest.fixture
+def earlier_python_package(earlier_release, folder):
+    """Takes a key of RELEASES, and returns a folder for PYTHONPATH with that release's package."""
+
+    def install(number):
+        library = earlier_release(number) / "libdqliteembed.so"
+        site = folder / f"release-{number}"
+        site.mkdir()
+        sources = subprocess.check_output(["git", "archive", f"{RELEASES[number]}:bindings/python"], cwd=ROOT)
+        subprocess.run(["tar", "--extract"], input=sources, cwd=site, check=True)
+        shutil.copy(library, site / "dqlite_embed")
+        return site
+
+    return install
 
 
 @pytest.fixture(scope="session")

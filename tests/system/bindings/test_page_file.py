@@ -1,12 +1,11 @@
 """Workers that read a database beyond their cache from their node's page file."""
 
 import shutil
-import subprocess
 import textwrap
 from pathlib import Path
 
 import pytest
-from harness import ROOT, free_address
+from harness import free_address
 
 # The node evicts nearly all pages at once, and the worker caches few.
 TINY_CACHES = {"LIBDQLITE_TEST_CACHE_PAGES": "16", "DQLITE_CACHE_KIB": "64"}
@@ -219,15 +218,9 @@ def test_a_worker_that_cannot_open_the_file_reads_through_the_node(worker):
     worker(program)
 
 
-@pytest.fixture(params=[(6, "c2a455fc"), (7, "900945b4")], ids=["6", "7"])
-def earlier_site(request, earlier_release, folder):
-    release, commit = request.param
-    site = folder / "earlier"
-    (site / "dqlite_embed").mkdir(parents=True)
-    sources = subprocess.check_output(["git", "archive", f"{commit}:bindings/python"], cwd=ROOT)
-    subprocess.run(["tar", "--extract"], input=sources, cwd=site, check=True)
-    shutil.copy(earlier_release(release) / "libdqliteembed.so", site / "dqlite_embed")
-    return site
+@pytest.fixture(params=[6, 7])
+def earlier_site(request, earlier_python_package):
+    return earlier_python_package(request.param)
 
 
 @pytest.mark.soak

@@ -1,10 +1,8 @@
 """Processes that read from the node of another process."""
 
-import shutil
-import subprocess
 
 import pytest
-from harness import ROOT, free_address
+from harness import free_address
 
 FILL = "CREATE TABLE t AS WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 500) SELECT 1 AS n, zeroblob(3000) AS padding FROM s"
 
@@ -197,14 +195,8 @@ def test_a_writer_goes_on_beside_its_frozen_node(python):
 
 
 @pytest.fixture
-def site_of_release_6(earlier_release, folder):
-    library = earlier_release(6) / "libdqliteembed.so"
-    site = folder / "release-6"
-    (site / "dqlite_embed").mkdir(parents=True)
-    sources = subprocess.check_output(["git", "archive", "c2a455fc:bindings/python"], cwd=ROOT)
-    subprocess.run(["tar", "--extract"], input=sources, cwd=site, check=True)
-    shutil.copy(library, site / "dqlite_embed")
-    return site
+def site_of_release_6(earlier_python_package):
+    return earlier_python_package(6)
 
 
 @pytest.mark.soak

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -51,7 +52,13 @@ def test_a_release_raises_the_version_of_the_packages_and_not_that_of_the_c_api(
         shutil.copy(ROOT / name, sources / name)
     output("git", "init", "--quiet", cwd=sources)
     output("git", "-c", "user.name=Test", "-c", "user.email=test@example.org", "commit", "--allow-empty", "--no-gpg-sign", "--message=Test", cwd=sources)
-    output(sources / "tools/next-release")
+    printed = output(sources / "tools/next-release")
+
+    number = re.search(r"^## Release (\d+)", (ROOT / "CHANGELOG.md").read_text(), re.M)[1]
+    date, commit = output("git", "show", "--no-patch", "--format=%cs %h", cwd=sources).split()
+    row = f"| [{number}](#release-{number}) | {python_backend.version()} | 1.18.7+rs{number}-1 | {date} | `{commit}` |"
+    assert (sources / "CHANGELOG.md").read_text().splitlines()[4] == row
+    assert printed.splitlines()[-1] == f"git tag --annotate --message 'Release {number}' release-{number} {commit}"
 
     raised = f"1.{int(python_backend.version().split('.')[1]) + 1}.0"
     assert crate_versions(sources) == {raised}
