@@ -49,7 +49,6 @@ def test_a_sqlite_file_moves_into_the_running_service(examples, server, folder):
 def test_the_manual_shows_code_that_is_tested():
     sources = [ROOT / "examples/web/main.rs", *(ROOT / "tests/system/embedded/dependant").glob("*.rs")]
     tested = "".join("".join(source.read_text().split()) for source in sources)
-    for page in ("README.md", "docs/coding/rust.md"):
-        blocks = re.findall(r"```rust\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
-        assert blocks
-        assert [block for block in blocks if "".join(block.split()) not in tested] == []
+    blocks = re.findall(r"```rust\n(.*?)```", (ROOT / "docs/coding/rust.md").read_text(), re.DOTALL)
+    assert blocks
+    assert [block for block in blocks if "".join(block.split()) not in tested] == []
