@@ -74,6 +74,8 @@ impl Consensus {
             addresses: Addresses::default(),
             effects: VecDeque::new(),
         };
+
+        // Before `begin`: an only voter would elect itself there, and serve the history that it has given up.
         if let Some(reason) = divergence {
             consensus.give_up_history(&reason);
             return Ok(consensus);

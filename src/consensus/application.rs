@@ -109,6 +109,7 @@ impl Application {
 
     /// The caller has applied everything up to `index`. Returns the new applied index, if it has grown.
     pub(super) fn handle_applied(&mut self, replica: &mut RaftReplica, index: Index) -> Option<Index> {
+        debug_assert!(self.applied <= self.handed_out, "only entries that were handed out are applied");
         let index = index.min(self.handed_out);
         if index <= self.applied {
             return None;
@@ -142,6 +143,9 @@ impl Application {
             // A snapshot has replaced the entries.
             return self.hand_out(replica);
         }
+
+        // The read ran beside the log writer, and open segments do not name their indexes. So only the log in
+        // memory can confirm that these are the committed entries.
         let found = result.and_then(|mut entries| {
             entries.retain(|entry| entry.index <= self.committed);
             let good = !entries.is_empty() && replica.log().is_some_and(|log| log.holds(first, &entries));
@@ -162,6 +166,7 @@ impl Application {
                 self.failures += 1;
                 return self.hand_out(replica);
             }
+            // Skipping them would leave this node with other databases than its peers.
             Err(text) => replica.fail(&format!("committed entries from {first} on cannot be read: {text}")),
         }
         None
@@ -235,6 +240,10 @@ impl Application {
     }
 
     fn emit_apply(&mut self, replica: &mut RaftReplica, entries: Vec<Entry>) -> Option<Effect> {
+        debug_assert!(
+            entries.first().is_none_or(|first| first.index == self.handed_out.next()),
+            "entries are handed out once, and without gaps"
+        );
         self.handed_out = entries.last()?.index;
         for entry in &entries {
             if let Some((_, placed)) = replica.decode_change(entry) {

@@ -24,6 +24,9 @@ pub(super) fn find(replica: &RaftReplica, append: &AppendEntries, summary: &LogS
     let (Some(log), Some(term)) = (replica.log(), replica.term_at(write)) else {
         return Prefix::Unknown(write);
     };
+
+    // The sender cannot have a write that this node made in its present leadership, or one beyond its own
+    // term or log.
     let is_own = replica.leads() && term == replica.term();
     if is_own
         || term > append.term
@@ -32,12 +35,16 @@ pub(super) fn find(replica: &RaftReplica, append: &AppendEntries, summary: &LogS
     {
         return Prefix::LacksWrite;
     }
+    // Digests reach back only so far, so a match after the last write does not prove that write.
     if append.prev_index > write {
         return Prefix::Unknown(write);
     }
     if (append.prev_index == write && append.prev_term != term) || has_other_writes(log, append, summary) {
         return Prefix::LacksWrite;
     }
+
+    // Equal terms prove nothing across histories, so the content counts too. A difference before the last
+    // write is harmless only if neither entry has data.
     let mut end = append.prev_index;
     for entry in append.entries.iter().take_while(|entry| entry.index.0 <= log.last()) {
         let differs = log.term_at(entry.index).is_some_and(|own| own != entry.term)

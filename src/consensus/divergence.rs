@@ -103,10 +103,13 @@ impl Divergence {
         append: &AppendEntries,
         now: Time,
     ) -> Decision {
+        // A proof outlasts the append that gave it. Later appends of that leader may begin where no digest
+        // shows the difference.
         let proven = self.proof_against(replica, from, now).filter(|(term, _)| *term == append.term);
         if has_only_restarted(replica) && !replica.has_bug(SeededBug::OnlyVoterLeadsOn) {
             return Decision::Rewind(Index(1));
         }
+
         // A log of one entry has no history yet.
         let summary = match append.summary {
             Some(summary) if replica.last_index() > Index(1) => summary,
@@ -118,6 +121,7 @@ impl Divergence {
         if replica.has_bug(bug) {
             return Decision::Accept;
         }
+
         let found = match proven {
             Some((_, difference)) => Some(difference),
             None if is_alone && replica.leads() => match rewind_point(replica, append, &summary) {
@@ -136,6 +140,7 @@ impl Divergence {
         if let Some(difference) = found {
             return self.handle_difference(replica, (from, append, &summary), difference, now);
         }
+
         self.ignored.remove(&from);
         if summary.has_majority {
             self.own_majority = Some(now);
@@ -162,22 +167,29 @@ impl Divergence {
         let has_later_members = has_later_members(replica, summary);
         let has_own_majority = (replica.leads() && !is_alone)
             || self.own_majority.is_some_and(|at| now.since(at) < period(replica));
+
         let leader = self.remember(replica, (from, append.term), difference, now);
         leader.may_lead =
             !summary.is_only_voter && (has_later_members || is_voter(replica.configuration(), from));
         let has_lasted = leader.handle_append(replica, from, summary.has_majority, now);
         // One history cannot have two leaders with lasting majorities.
         leader.is_proven |= difference.is_proof() || (has_lasted && has_own_majority && leader.led == now);
+
         let has_prevailed = has_lasted && now.since(leader.led) >= PERIODS * period(replica);
         // If the cluster once had more voters, the former voters may be the ones that diverged.
         let was_replaced = is_alone
             && !replica.configurations().had_several_voters()
             && (replica.leads() || leader.is_proven);
+        // Only a leader with several voters can make this node give up. Otherwise one stray clone could stop
+        // the members that have the real data.
         let must_yield = leader.may_lead && (was_replaced || has_prevailed);
         let may_yield = has_prevailed && (has_later_members || is_only_voter(replica.configuration(), from));
         if !must_yield && !may_yield && !leader.is_undisputed(replica, from, now) {
             return Decision::Ignore;
         }
+
+        // Even a leader that has prevailed is followed only if that drops no write. A node that gives up
+        // keeps its log for an export.
         match leader.approach(replica, append, summary) {
             Some(step) => step,
             None if must_yield => Decision::GiveUp(leader.describe(from)),
@@ -279,6 +291,7 @@ impl Divergence {
         difference: Difference,
         now: Time,
     ) -> &mut IgnoredLeader {
+        // Evidence holds for one leadership. The node may have been repaired before it was elected again.
         self.ignored.retain(|id, it| it.is_recent(replica, now) && (*id != from || it.term == term));
         let oldest = self.ignored.iter().min_by_key(|(_, it)| it.heard).map(|(id, _)| *id);
         if self.ignored.len() >= LEADERS_MAX
@@ -287,6 +300,7 @@ impl Divergence {
         {
             self.ignored.remove(&id);
         }
+
         let new = IgnoredLeader {
             term,
             difference,

@@ -140,6 +140,7 @@ impl Failover {
         followed: Option<NodeId>,
         now: Time,
     ) -> BTreeMap<NodeId, RequestVote> {
+        // A late result of an earlier probe could give up a leader that has been heard since.
         if probe != self.probes {
             return BTreeMap::new();
         }
@@ -148,6 +149,7 @@ impl Failover {
         let term = doubt.term;
         let step = doubt.step;
         let held = std::mem::take(&mut doubt.held);
+
         let again = Step::Probe(now.after(replica.config().heartbeat));
         match (step, found) {
             (Step::AwaitProbe, Probed::Leads) => self.set_step(again),
@@ -155,6 +157,8 @@ impl Failover {
                 self.give_up_leader(replica, leader, now);
             }
             (Step::AwaitProbe, Probed::Gone | Probed::Unknown) => self.doubt = None,
+            // Follow again before the held pre-votes are answered. Granting them could depose a working
+            // leader.
             (Step::Elect { .. }, Probed::Leads) if replica.term() == term => {
                 replica.follow(leader, term);
                 self.set_step(again);
@@ -175,6 +179,7 @@ impl Failover {
     ) -> Vec<Effect> {
         let Some(Doubt { leader, step, .. }) = self.doubt else { return Vec::new() };
         let config = replica.config();
+
         match step {
             Step::Connect(at) if votes_under(replica, followed, leader) => {
                 self.set_step(Step::Probe(at.after(tick_length(config.heartbeat))));
@@ -190,6 +195,8 @@ impl Failover {
             }
             Step::Elect { pause, .. } if followed.is_none() && pause < config.election_timeout => {
                 self.set_step(Step::Elect { at: now.after(pause), pause: pause * 2 });
+                // A leader that looks gone from here may still serve reads on its lease, so a promise binds
+                // even now.
                 if may_campaign && replica.votes() {
                     replica.call("early election", raft::RawNode::campaign);
                 }

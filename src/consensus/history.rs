@@ -86,6 +86,7 @@ pub(super) fn compare(
     append: &AppendEntries,
     summary: &LogSummary,
 ) -> Option<Difference> {
+    // Proofs come first: a weaker finding would hide them, and counts only after a wait.
     if let Some(index) = find_other_content(replica, append, summary) {
         return Some(Difference::Content(index));
     }
@@ -95,10 +96,15 @@ pub(super) fn compare(
     {
         return Some(Difference::Committed(index));
     }
+
+    // Within one history, a current leader has every committed entry.
     let last = (replica.term_at(replica.last_index())?, replica.last_index());
     if (append.term, summary.last_index) < last || summary.last_index < replica.commit_index() {
         return Some(Difference::OlderLog);
     }
+
+    // The logs do not contradict each other, but the sender may lead other voters. Raft itself refuses an old
+    // term, and the only voter needs no election.
     if !is_current || is_only_voter(replica.configuration(), from) {
         return None;
     }

@@ -101,6 +101,8 @@ impl Follower {
         applied: Index,
         now: Time,
     ) -> bool {
+        // The refusal tells a deposed leader the new term. It must not echo the tag, which would be a promise
+        // that this node has not made.
         if append.term < replica.term() || append.term == Term(0) {
             let features = match append.tag {
                 Some(tag) if replica.has_bug(SeededBug::EchoOfOldTerm) => tag.echo(true),
@@ -109,6 +111,7 @@ impl Follower {
             replica.answering_with(features, |replica| replica.refuse_append(from, append.prev_index.0));
             return false;
         }
+
         if let Err(text) = check_append(append) {
             log::error!("append of node {from} refused: {text}");
             return false;
@@ -117,6 +120,9 @@ impl Follower {
             log::warn!("append of node {from} ignored: another node leads term {}", append.term);
             return false;
         }
+
+        // raft-rs answers an append below its commit index without comparing it. The leader would count this
+        // node for entries that it does not have.
         if let Some(conflict) =
             find_conflict(replica, append).or_else(|| self.find_install_conflict(replica, append))
         {
@@ -127,6 +133,8 @@ impl Follower {
             replica.fail(&text);
             return false;
         }
+
+        // Only after all checks: a refused sender must not grant a read lease, or make stale data look fresh.
         self.holder.handle_append(replica, from, append, now);
         self.announced = self.announced.max(announced_by(append));
         if !withholds_commit(append) {

@@ -108,6 +108,9 @@ impl Leader {
         if term == self.current.as_ref().map(Leadership::term) || !replica.is_running() {
             return;
         }
+
+        // Only what is known of the peers' libraries carries over. An earlier term's promises or probes would
+        // confirm reads although another node may have led in between.
         if let Some(ended) = self.current.take() {
             self.known = ended.known;
         }
@@ -119,6 +122,7 @@ impl Leader {
             );
             self.last_term = term;
         }
+
         self.known.handle_new_term();
         self.current = term.map(|term| Leadership {
             term,
@@ -132,6 +136,7 @@ impl Leader {
             lag: Lag::default(),
             reading: BTreeMap::new(),
         });
+
         // The log's state for peers belonged to the last leadership.
         #[cfg(test)]
         if replica.has_bug(super::SeededBug::LastingPause) {

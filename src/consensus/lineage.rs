@@ -110,11 +110,13 @@ impl LineageGuard {
         append: &AppendEntries,
         now: Time,
     ) -> Verdict {
+        // Raft rejects an append that does not fit. It drops nothing, and is no reason to adopt its history.
         let fits = append.prev_index < replica.commit_index()
             || replica.term_at(append.prev_index) == Some(append.prev_term);
         if !fits {
             return Verdict::Take(None);
         }
+
         let history = append.summary.and_then(|summary| summary.history);
         let is_foreign = self.is_foreign(replica, append.term, history);
         let conflict = append
@@ -132,6 +134,8 @@ impl LineageGuard {
                 {
                     return wait;
                 }
+                // The log changes now. A later write may get the same term and index, and is not in this
+                // copy.
                 self.copy = LogCopy::None;
             }
             // The rest of this log may still differ from the leader's.
@@ -140,6 +144,9 @@ impl LineageGuard {
             }
             _ => {}
         }
+
+        // Join last. Afterwards this leader no longer looks foreign, and could replace the old history's
+        // writes without a copy.
         Verdict::Take(if is_foreign { self.join(append.term, history) } else { None })
     }
 
@@ -224,8 +231,10 @@ impl LineageGuard {
         if index < first {
             return None;
         }
+
         let is_pausing = self.failure.as_ref().is_some_and(|(at, _)| now.since(*at) < RETRY_AFTER);
         match self.copy {
+            // A copy from before the last write lacks that write.
             LogCopy::Kept(kept) if kept == write => None,
             LogCopy::Running(_) => Some(Verdict::Wait(None)),
             LogCopy::None | LogCopy::Kept(_) if is_pausing => Some(Verdict::Wait(None)),

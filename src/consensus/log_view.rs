@@ -126,23 +126,28 @@ impl LogView {
                 return Err(format!("log entry: index {expected} expected, found {}", entry.index));
             }
         }
+
         let last = entries.last().map_or(0, |entry| entry.index.0);
         if let Some(snapshot) = &restored.snapshot {
             view.before = (snapshot.index.0, snapshot.term.0);
         }
         let (covered, covered_term) = view.before;
+        // The snapshot replaces a log that ends before it. But a gap after it would skip committed entries.
         if entries.is_empty() || last < covered {
             return Ok(view);
         }
         if first == 0 || first > covered + 1 {
             return Err(format!("first log entry: index {} at most expected, found {first}", covered + 1));
         }
+
         if first <= covered {
             view.before = (first - 1, 0);
         }
         entries.into_iter().for_each(|entry| view.push(entry.term.0, entry.kind, entry.payload));
         view.cache.drop_what_is_on_disk();
+
         if first <= covered {
+            // With another term here, the later entries were made for other databases than the snapshot's.
             if view.term_at(Index(covered)) != Some(Term(covered_term)) {
                 return Err(format!(
                     "log entry {covered}: term {covered_term} of the snapshot expected, found {:?}",

@@ -381,6 +381,7 @@ impl Promotion {
         election_timeout: Duration,
     ) -> CatchUp {
         let took = now.since(self.since);
+        // A voter that is far behind enlarges the majority without helping it, and could hold up all commits.
         if stored >= self.target {
             // A slow disk never has a quick round. If the rounds neither shrink nor grow, the node keeps up with the log,
             // and waiting would bring it no closer.
@@ -396,6 +397,7 @@ impl Promotion {
                 return CatchUp::Waiting;
             }
         }
+
         if took.min(now.since(self.busy.0)) > ROUND_MAX
             || (self.round >= ROUNDS_MAX && took > election_timeout)
         {

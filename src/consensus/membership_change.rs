@@ -192,6 +192,7 @@ impl PendingChanges {
             return;
         };
         let target = transfer.target;
+
         let Some(until) = transfer.releases_until else {
             // raft-rs drops a transfer after an election timeout, when a slow target may still be catching up.
             let is_dropped =
@@ -201,6 +202,9 @@ impl PendingChanges {
             }
             return;
         };
+
+        // Followers may still hold read leases, and would miss a successor's writes. The wait for the voters
+        // begins only afterwards.
         if leadership.is_some_and(|it| !it.may_release(replica)) {
             transfer.releases_until = Some(now.after(replica.config().heartbeat));
             return;
@@ -209,6 +213,7 @@ impl PendingChanges {
         if is_commit_pending(replica) {
             return;
         }
+
         // Count only responsive voters, since one that is down cannot vote for the target.
         let is_free = |id| leadership.is_some_and(|it| it.is_free(id) && it.is_up(replica, id, now));
         if replica.config().reads == Reads::Quorum

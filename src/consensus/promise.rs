@@ -80,28 +80,39 @@ impl Promise {
         append: &AppendEntries,
         now: Time,
     ) -> u64 {
+        // A C leader leaves stale bytes in the tag's place, which could pass for another leader's request.
         let tag =
             append.tag.filter(|tag| tag.is_of(from, append.term) || replica.has_bug(SeededBug::UncheckedTag));
+        // A release is dated by its place in the log. That needs a log that matches the sender's, and that
+        // has lost no entries.
         let fits =
             || replica.term_at(append.prev_index) == Some(append.prev_term) && replica.lacks().is_none();
+
         let Some(tag) = tag else {
+            // This leader uses no lease, and all earlier leases ended before it was elected.
             if self.holds(now) && fits() {
                 self.release();
             }
             return AppendResult::EXACT;
         };
+
         let granted = match tag.request() {
             LeaseRequest::Keep => false,
             LeaseRequest::Withdraw => {
+                // A late confirmation for an earlier process must not end a promise on which the leader
+                // relies now.
                 if self.withdrawal == Some(tag.stamp()) {
                     self.release();
                 }
                 false
             }
             LeaseRequest::Promise => {
+                // A restart waits only for `PROMISE_MAX`, and would break a longer promise.
                 let granted = replica.config().reads == Reads::Lease
                     && self.withdrawal.is_none()
                     && tag.length() <= limits::PROMISE_MAX;
+                // The leader computes its lease from the tag's length. With a shorter one, this node could
+                // help to elect a successor while that leader still serves reads.
                 let own = replica.has_bug(SeededBug::OwnPromiseLength);
                 let length = if own { lease::length(replica.config().heartbeat) } else { tag.length() };
                 if granted {
@@ -110,6 +121,8 @@ impl Promise {
                 granted
             }
             LeaseRequest::Release => {
+                // The leader appends an entry before it asks for promises again. So a release that ends
+                // before this log may be older than the present promise.
                 let end = Index(append.prev_index.0.saturating_add(append.entries.len() as u64));
                 let granted =
                     fits() && (end >= replica.last_index() || replica.has_bug(SeededBug::LateRelease));
@@ -133,6 +146,7 @@ impl Promise {
     }
 
     fn extend(&mut self, until: Time) {
+        debug_assert!(self.withdrawal.is_none(), "the confirmation of a withdrawal would end this promise");
         self.made = self.made.max(until);
     }
 }

@@ -169,23 +169,31 @@ impl Persistence {
             self.bootstrap_entry = None;
             entries.remove(0);
         }
+
         // After a failed write the stored vote is unknown. It is rewritten only when a message or an entry needs it.
         let stores_vote = match self.metadata {
             Some(stored) => stored != vote,
             None => !messages.is_empty() || !entries.is_empty(),
         };
         let metadata = stores_vote.then_some(vote);
+        // A leader's configuration has been in force since it was proposed. A follower's waits for the disk,
+        // so that a crash cannot take back voters on which it has acted.
         let changes = if leads {
             Vec::new()
         } else {
             entries.iter().filter_map(|entry| replica.decode_change(entry)).collect()
         };
+
+        // A vote that leaves before it is durable can be cast again after a crash, and elect a second leader.
+        // An early acknowledgement can commit an entry that no majority has. A leader's appends need not wait
+        // for its entries, because it counts itself only after its own sync.
         let at_once = leads && metadata.is_none() && !self.holds_back();
         let held = if at_once || replica.has_bug(SeededBug::EarlyVotes) {
             Vec::new()
         } else {
             std::mem::take(&mut messages)
         };
+
         let last = entries.last().map(|entry| entry.index);
         let mut work = Outstanding {
             ticket: None,
@@ -194,6 +202,8 @@ impl Persistence {
             completion: Completion { number, messages: held, changes, last, installed },
         };
         let next = if metadata.is_some() || !entries.is_empty() || truncated_from.is_some() {
+            // Cut off what a failed write has left, or a restart would find entries that this node has
+            // dropped.
             let lost_from = if installing { None } else { self.lost_from.take() };
             let truncate_from = truncated_from.into_iter().chain(lost_from).min();
             work.first = work.first.into_iter().chain(truncate_from).min();
@@ -202,9 +212,12 @@ impl Persistence {
         } else if self.is_idle() {
             Next::Complete(work.completion)
         } else {
+            // Its messages may acknowledge entries that an earlier Ready is still writing, and raft-rs would
+            // take its completion for that of all earlier ones.
             self.outstanding.push_back(work);
             Next::Wait
         };
+
         debug_assert!(
             messages.is_empty()
                 || self.durable_term() == Some(vote.0)

@@ -204,15 +204,20 @@ impl Elections {
         let raft = &raw.raft;
         let term = Term(raft.term);
         let me = replica.id();
+
         let has_leader = replica.active_leader().is_some();
         let stale = request.term < term || request.term == Term(0);
         let lacking = self.recovered.denies(replica, &request) || may_lack_entries(replica, &request);
+        // Not even a handover overrides a promise: C candidates set that flag too, while the leader may still
+        // serve reads on its lease.
         let disrupts = request.disrupt_leader && replica.has_bug(SeededBug::DisruptWhilePromised);
         let promised = self.promise.holds(now) && !disrupts;
         // A sole voter has nobody to hand over to. If it is an old copy, it must still be leading when the real
         // leader's append arrives.
         let is_handover = request.disrupt_leader && !(replica.leads() && replica.is_only_voter());
+        // During an installation, the log that would be compared is about to be replaced.
         let refused = foreign || lacking || stale || promised || installing || (has_leader && !is_handover);
+
         if request.pre_vote {
             let granted = !refused && raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
             // Without a leader, nothing else would inform a stale candidate of the term, and it may be the only one
@@ -225,6 +230,8 @@ impl Elections {
                 self.failover.handle_vote_granted(now);
             }
         } else if refused {
+            // raft-rs must not see the request. It knows nothing of promises or lost entries, and could grant
+            // it.
             let mut answer = raft_message(MessageType::MsgRequestVoteResponse, me, from, term);
             answer.reject = true;
             replica.answer(answer);
@@ -253,11 +260,13 @@ impl Elections {
             StateRole::Candidate => false,
             StateRole::Follower | StateRole::Leader => return,
         };
+        // A pre-vote binds nobody. Counted as a vote, it could give a term two leaders.
         let counts =
             is_voter(replica.configuration(), from) && result.pre_vote.is_none_or(|it| it == pre_vote);
         if !counts || result.term == Term(0) {
             return;
         }
+
         let me = replica.id();
         let term = Term(raw.raft.term);
         let asked = Term(term.0.saturating_add(1));
@@ -280,6 +289,7 @@ impl Elections {
         } else if result.term < term {
             return;
         }
+
         if result.granted {
             self.failover.handle_vote_granted(now);
         }

@@ -65,9 +65,11 @@ impl Proposer {
         commits_soon: impl Fn(ConnectionId) -> bool,
         now: Time,
     ) -> Option<Proposal> {
+        // Later versions build on this one's pages, so their entries must not overtake it.
         if let Some(held) = self.held.take() {
             return Some(held);
         }
+
         while let Some(db) = databases.unproposed() {
             if self.burst && databases.get(db).is_some_and(|state| state.queue.is_running()) {
                 let waited = self.waited.entry(db).or_default();
@@ -78,6 +80,7 @@ impl Proposer {
                 }
             }
             self.waited.remove(&db);
+
             let state = databases.get(db).filter(|state| state.queue.holder().is_some_and(&commits_soon));
             let (finished, queued) =
                 state.map_or((0, 0), |state| (self.finished(db, &state.database), state.queue.waiting()));
@@ -85,6 +88,7 @@ impl Proposer {
                 databases.note_proposed(db);
                 continue;
             }
+
             // A database with enough proposals in flight is checked again at its next commit.
             let flying = self.counts.get(&db).copied().unwrap_or(0);
             if flying < limits::PROPOSALS_IN_FLIGHT_MAX

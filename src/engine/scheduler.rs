@@ -300,6 +300,7 @@ impl WriteQueue {
     /// Refuses waiters whose deadline has passed while a transaction or a long statement has the write lock, and
     /// rolls back a transaction that idled too long. Early or repeated calls are harmless.
     pub fn handle_timeout(&mut self, now: Time) {
+        // Reservations end first. Otherwise a writer could be refused for a lock that nobody holds.
         if let Holder::Reserved(owner, reservation) = self.holder
             && self.reservation_timeout().is_some_and(|end| end <= now)
         {
@@ -311,6 +312,7 @@ impl WriteQueue {
         while self.reservation_queue_timeout().is_some_and(|end| end <= now) {
             self.effects.extend(self.reservation_queue.pop().map(QueueEffect::NotReserved));
         }
+
         self.writers.refuse_short_waiters(now, |conn| self.effects.push_back(QueueEffect::Busy(conn)));
         while self.pause_timeout().is_some_and(|end| end <= now)
             && let Some(conn) = self.writers.refuse_first()
@@ -322,9 +324,12 @@ impl WriteQueue {
         {
             self.refuse(conn);
         }
+
         if let Some(owner) = self.holder()
             && self.idle_timeout().is_some_and(|end| end <= now)
         {
+            // The owner has the lock until its rollback has run. It is no longer idle, so that the rollback
+            // is ordered only once.
             self.holder = Holder::Transaction(owner, None);
             self.effects.push_back(QueueEffect::RollBack(owner));
         }

@@ -204,6 +204,8 @@ impl Chain {
         finished: Finished,
         built: Option<Version>,
     ) -> Arc<Version> {
+        // Pages that were made on another base would corrupt the newest version. And a client that was told
+        // that its commit is lost may have repeated it already.
         let stands = self.lock.as_ref().is_some_and(|lock| lock.who == who && lock.broken.is_none())
             && pinned.seq == self.head().seq
             && finished.id.is_none_or(|id| !self.ids.is_lost(id));
@@ -296,6 +298,9 @@ impl Chain {
             self.committed.seq,
             self.head().seq
         );
+
+        // The chain may not have kept version `seq`, and a later one would show uncommitted writes. So
+        // rebuild it from the last one before it.
         let passed = self.versions.partition_point(|version| version.seq <= seq);
         garbage.note_versions(self.versions.drain(..passed));
         let mut next = garbage.versions.pop().unwrap_or_else(|| Arc::clone(&self.committed));
@@ -312,6 +317,7 @@ impl Chain {
             }
             garbage.note_record(record);
         }
+
         self.taken = self.taken.max(seq);
         debug_assert_eq!(next.seq, seq, "the committed version advances to the requested one");
         garbage.versions.push(std::mem::replace(&mut self.committed, next));

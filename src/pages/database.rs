@@ -329,6 +329,9 @@ impl Database {
                 return Err(ApplyError::PageNumber { found: no.0 });
             }
         }
+
+        // Without page 1 the database must not shrink, since an entry has only the changed pages. A count of
+        // 0 is valid only as in a deletion, where page 1 comes alone.
         let base = self.pin(View::Committed);
         let highest = pages.iter().map(|(no, _)| no.0).max().ok_or(ApplyError::Empty)?;
         let first = pages.iter().rfind(|(no, _)| *no == PageNo(1));
@@ -343,6 +346,7 @@ impl Database {
         // A leader that has forgotten the deleted database begins with the first cookie again.
         let restarts_schema =
             first.is_some_and(|(_, new)| page1::is_marker(new.as_slice()) || page1::is_marker(base.first()));
+
         let changes = Finished { pages, n_pages, deletes: false, prepared: None, id: None };
         let large = changes.pages.len() > IN_PLACE_PAGES_MAX;
         let built = large.then(|| advanced(&base, &changes));

@@ -23,6 +23,7 @@ impl EntryShape {
         if !(1..=PAGE_NO_MAX).contains(&n_pages) {
             return Err(format!("1 to {PAGE_NO_MAX} pages expected, found {n_pages}"));
         }
+
         let mut lowest = 1;
         let lock_page = pending_page(page_size);
         for (no, image) in pages {
@@ -37,6 +38,9 @@ impl EntryShape {
             }
             lowest = no.0 + 1;
         }
+
+        // Followers learn the size and a deletion from page 1. If it disagreed, they would build another
+        // database than the leader has.
         match pages.first().filter(|(no, _)| *no == PageNo(1)).map(|(_, image)| image.as_slice()) {
             None if n_pages != before => {
                 Err(format!("page 1 expected, since {before} pages became {n_pages}"))

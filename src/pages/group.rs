@@ -66,8 +66,10 @@ pub(super) fn merge<'a>(
     let mut pages: BTreeMap<PageNo, Page> = first.pages.iter().cloned().collect();
     let mut transactions = u32::from(!first.pages.is_empty());
     let mut ids = Vec::from_iter(first.id);
+
     // A deletion is an entry of its own: a node of the C library aborts when it finds it beside other pages.
     while let Some(next) = records.next_if(|next| !first.deletes && !next.deletes) {
+        debug_assert!(next.seq > last.seq, "the newest image of a page must win");
         let added = next.pages.iter().filter(|(no, _)| !pages.contains_key(no)).count();
         if pages.len() + added > max_pages {
             break;
@@ -81,12 +83,14 @@ pub(super) fn merge<'a>(
         ids.extend(next.id);
         last = next;
     }
+
     // A page that one transaction truncated, and that a later one did not write when it grew the database again, is all
     // zeros here. A follower sees only the merged entry, and would keep the old page.
     let regrown = floor.saturating_add(1)..=before.min(last.n_pages);
     for no in regrown.map(PageNo).filter(|no| *no != pending_page(page_size)) {
         pages.entry(no).or_insert_with(|| Page::zeroed(page_size));
     }
+
     let last_seq = last.seq;
     let n_pages = last.n_pages;
     let group = Group { last_seq, pages: pages.into_iter().collect(), n_pages, transactions, ids };
@@ -100,10 +104,10 @@ mod tests {
 
     #[test]
     fn a_malformed_merge_is_an_error() {
-        let record = |n_pages| {
+        let record = |seq, n_pages| {
             let pages = vec![(PageNo(2), Page::zeroed(512))];
             Record {
-                seq: 1,
+                seq,
                 counter: 1,
                 pages,
                 before: n_pages,
@@ -113,7 +117,7 @@ mod tests {
                 prepared: None,
             }
         };
-        let merged = |second| merge([record(3), record(second)].iter(), 512, 9).unwrap();
+        let merged = |second| merge([record(1, 3), record(2, second)].iter(), 512, 9).unwrap();
         assert_eq!(merged(3).unwrap().transactions, 2);
         assert_eq!(merged(4).unwrap_err(), "page 1 expected, since 3 pages became 4");
     }

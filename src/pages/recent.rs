@@ -37,6 +37,7 @@ pub(super) struct Recent {
 impl Recent {
     /// Records that version `seq` was added on top of the newest one.
     pub(super) fn note(&mut self, seq: u64, n_pages: u32, pages: &[(PageNo, Page)]) {
+        debug_assert!(self.changes.back().is_none_or(|last| last.seq < seq), "versions are noted in order");
         if self.base.is_none() {
             return;
         }
@@ -85,9 +86,11 @@ impl Recent {
         if from == to {
             return Some(Vec::new());
         }
+        // An incomplete list would leave stale pages in the client's cache.
         if from < base || from > to {
             return None;
         }
+
         let after = |seq: u64| self.changes.partition_point(|change| change.seq <= seq);
         let first = after(from);
         let end = after(to);
@@ -102,6 +105,7 @@ impl Recent {
             }
             pages.extend_from_slice(&change.pages);
         }
+
         let last = self.changes.range(first..end).next_back().map_or(kept, |change| change.n_pages);
         if (last - kept) as usize > CHANGED_MAX {
             return None;

@@ -168,6 +168,9 @@ impl Segments {
                 taken_to = *to;
             }
         }
+
+        // Indexes in open segments are found by counting. So unwanted batches are verified too: counting a
+        // torn one would shift all later entries.
         let mut from = self.open_from;
         for (_, name) in &self.open {
             if found.is_complete() {
@@ -180,6 +183,7 @@ impl Segments {
                 break;
             }
         }
+
         if found.is_complete() {
             return Ok(found.entries);
         }
@@ -220,8 +224,10 @@ impl Found<'_, '_> {
         let mut batches = Batches { disk, file, at: SEGMENT_HEADER.len() as u64, buffer: Vec::new() };
         let format = batches.read(0, SEGMENT_HEADER.len()).map_err(failed)?;
         if format != SEGMENT_HEADER {
+            // A prepared segment is all zeros. It has no entries, and is no defect.
             return Ok((from, is_zero(format)));
         }
+
         let mut index = from;
         while !self.is_complete() {
             let head = match batches.next().map_err(failed)? {
@@ -255,6 +261,8 @@ impl Found<'_, '_> {
     ) -> io::Result<bool> {
         let taken = self.entries.len();
         let first = self.next;
+
+        // One checksum covers the whole batch, so the unwanted entries must be read too.
         let mut sum = 0;
         let mut at = batches.at + head.head_bytes;
         for (term, kind, len) in &head.entries {
@@ -274,6 +282,8 @@ impl Found<'_, '_> {
             at += *len as u64;
             index = index.next();
         }
+
+        // A damaged entry must not leave this function: a peer would store it under a new, valid checksum.
         let good = at == batches.at + head.head_bytes + head.data_bytes && sum == head.data_crc;
         if !good {
             self.entries.truncate(taken);

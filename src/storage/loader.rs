@@ -320,6 +320,8 @@ fn load_for<D: Disk, P: LoadedPage>(
         aside_ns: options.wall_ns.max(listing.aside_ns),
     };
     let start = choose(disk, &listing, &log, settings, loading);
+    // Before the result is used: a sound snapshot whose pages could not be kept would be quarantined as
+    // damaged.
     if let Some(text) = loading.not_kept.take() {
         return Err(LoadError::new(text));
     }
@@ -336,13 +338,18 @@ fn load_for<D: Disk, P: LoadedPage>(
     let marks = if history.recovery().is_some() { &[][..] } else { &listing.lacking };
     let remains = loss::Remains { marks, configuration: &logged, last_term, stored_term: stored.term };
     let lack = loss::check(disk, &remains, &mut plan, options, purpose)?;
+    debug_assert!(plan.loss.is_none() || lack.is_some(), "a loss is either refused or recorded");
     if metadata.is_none() && purpose.is_start() {
         let newest = lack.as_ref().map_or(&logged, |lack| &lack.configuration);
         let last = lack.as_ref().map_or(plan.last_index(), |lack| lack.last.1);
         vote::check_lost(options.id, newest, last, snapshot_index, history)?;
     }
 
+    // Repairs begin only after the last reason to refuse, so a refused start leaves the files for the
+    // operator as they were.
     history.keep_records(disk)?;
+    // Record the loss before the repair removes its traces. After a crash in between, this node could
+    // otherwise vote for a candidate that lacks acknowledged writes.
     if let Some(lack) = &lack
         && plan.loss.is_some()
     {

@@ -80,6 +80,9 @@ impl PageFile {
             failed_reads: Mutex::default(),
         });
         let store = Arc::new(PageStore::new(Arc::clone(&access) as Arc<dyn PageIo>, budget));
+
+        // Only an intact header proves that no page table needs the file. Otherwise all its slots stay
+        // reserved: the loader may write pages before it knows which ones a snapshot refers to.
         let is_worthless = header.is_some_and(|header| header.generations.is_empty());
         // Only shrink the file: a full Btrfs would refuse to extend it.
         if is_worthless && len > SLOT_BYTES as u64 {
@@ -89,6 +92,7 @@ impl PageFile {
         let slots =
             u32::try_from(len.div_ceil(SLOT_BYTES as u64)).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let found = Some((len, store.reserve(1..slots)));
+
         let header = PageFileHeader { id: new_id, generations: 1..1 };
         if len == 0 {
             // Without a header, pages written by a start that is then killed would stay reserved in the next one. If

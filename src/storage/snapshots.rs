@@ -159,6 +159,9 @@ fn write_files<D: Disk, T>(
         bytes: 0,
         is_table: false,
     };
+
+    // Both files are read back, because the log that could rebuild them is deleted once they count as a
+    // snapshot.
     let written = write_data(&mut io, &snap.temporary_data, stream, check).and_then(|(done, raw_sum)| {
         let mut meta = snapshot::encode_meta(header.meta.configuration_index, &header.configuration_bytes);
         if let Some(sum) = raw_sum {
@@ -171,6 +174,7 @@ fn write_files<D: Disk, T>(
             Err(io.fail(format!("read back {}: not what was written", snap.temporary_meta)))
         }
     });
+
     match written {
         Ok((bytes, found)) => Ok((FinishedSnapshot { bytes, ..snap }, found)),
         Err(error) => {

@@ -15,6 +15,7 @@ impl Consensus {
     /// Returns the next effect.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         loop {
+            // A failed node must not send or apply what it had queued.
             self.report_failure();
             if let Some(mut effect) = self.effects.pop_front() {
                 if let Effect::Send { to, message, .. } = &mut effect {
@@ -22,6 +23,7 @@ impl Consensus {
                 }
                 return Some(effect);
             }
+
             if !self.replica.is_touched() {
                 // Fast path: the node polls after each client request, and most requests at most queue a read.
                 self.begin_round();
@@ -30,6 +32,10 @@ impl Consensus {
                 }
                 continue;
             }
+
+            // A new role goes out before the next Ready. A deposed leader must discard its uncommitted
+            // versions before it applies another leader's entries, and a new history must be stored before
+            // its first entry.
             self.announce();
             self.advance_read_leases();
             if !self.effects.is_empty() {
@@ -39,6 +45,7 @@ impl Consensus {
                 self.handle_ready(taken);
                 continue;
             }
+
             self.report_failure();
             self.begin_round();
             self.read_wanted();

@@ -27,6 +27,7 @@ impl Consensus {
             );
             return;
         }
+
         self.addresses.note_caller(from, from_address);
         match message {
             Message::AppendEntries(append) => self.handle_append(from, append, now),
@@ -34,6 +35,8 @@ impl Consensus {
                 self.handle_append_result(from, result, now);
                 self.advance_transfer();
             }
+            // Raft compares only terms and indexes, by which a log of another history could win and replace
+            // committed writes.
             Message::RequestVote(_) if self.term_of_other_history(from).is_some() => {}
             Message::RequestVote(request) => {
                 let installing = self.is_installing();
@@ -50,6 +53,7 @@ impl Consensus {
             }
             Message::InstallSnapshot(_) => log::warn!("a snapshot of node {from} arrived without its data"),
         }
+
         self.observe_replica();
         self.role.check_other_leader(&self.replica);
         self.check_promotion();
@@ -104,6 +108,7 @@ impl Consensus {
             Decision::Accept => return true,
             Decision::Ignore => {}
             Decision::AskAfter(last_index) => {
+                // Not this node's term: a higher one would depose a working leader.
                 let term = append.term;
                 let rejected = append.prev_index.0;
                 let features = Some(AppendResult::EXACT);
@@ -112,6 +117,8 @@ impl Consensus {
             }
             Decision::FollowAfter(index) => {
                 if index < self.last_index() {
+                    // raft-rs must not see the append while the differing entries remain: it would keep those
+                    // whose index and term match. The leader sends it again.
                     if !self.rewind(index) {
                         return false;
                     }
@@ -131,6 +138,7 @@ impl Consensus {
                 }
             }
             Decision::GiveUp(reason) => {
+                // Unless the reason is stored, a restart would bring the abandoned history back into service.
                 self.effects.push_back(Effect::Diverged { reason: reason.clone() });
                 self.give_up_history(&reason);
             }
@@ -245,6 +253,7 @@ impl Consensus {
                 }
                 append.commit = commit_for(append, self.replica.commit_index());
             }
+
             let Some(address) = self.addresses.of_receiver(self.replica.configuration(), to, &message) else {
                 log::debug!("a message to node {to} has no address");
                 continue;
@@ -386,16 +395,20 @@ impl Consensus {
         {
             return Offer::Skip;
         }
+        // Such a term would prevent elections, and such a log could grow into the indexes of read-index
+        // probes.
         if head.term.0 >= INVALID_TERMS_FROM || head.meta.index.0 >= READ_PROBES_FROM / 2 {
             log::error!("snapshot of node {from} refused: index {} in term {}", head.meta.index, head.term);
             return Offer::Skip;
         }
+
         self.addresses.note_caller(from, from_address);
         let admitted = self.follower.admit_snapshot(&mut self.replica, from, &head);
         self.observe_replica();
         if !admitted {
             return Offer::Skip;
         }
+
         self.role.check_other_leader(&self.replica);
         let disk_full = self.role.is_disk_full();
         let (offer, effect) =

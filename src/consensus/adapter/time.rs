@@ -25,6 +25,7 @@ impl Consensus {
                 self.elections.handle_timeout(&mut self.replica, &self.addresses, leader, settled, latest);
             self.emit(effects);
         }
+
         if !self.needs_ticks() {
             return self.clock.skip_ticks(now);
         }
@@ -46,6 +47,7 @@ impl Consensus {
             self.observe_replica();
             self.check_stalls();
         }
+
         if ticks > 0 {
             self.after_ticks(latest);
         }

@@ -27,6 +27,7 @@ impl Leadership {
     ) -> Option<Effect> {
         self.watch_installation(replica, from, &result, now);
         let is_member = replica.raw()?.raft.prs().get(from.0).is_some();
+
         if let Some(tag) = result.echo().filter(|tag| tag.request() == LeaseRequest::Withdraw) {
             // Without a confirmation the peer waits until its promise has ended.
             if !self.may_release(replica) {
@@ -39,15 +40,21 @@ impl Leadership {
                 message: self.handle_withdrawal(replica, tag, now),
             });
         }
+
+        // A receipt only keeps this leader from stepping down. Its sender's disk may hang, so it must not
+        // count as replication.
         if is_member && result.rejected == AppendResult::RECEIPT {
             self.peer(from).heard = Some(now);
             note_active(replica, from);
             return None;
         }
+
         if is_member && let Some((done, sent)) = read_echo(replica, &result, now) {
             self.known.handle_echo(from, done, sent);
             self.grants.handle_round_trip(from, now.since(sent));
         }
+        // A probe's index is in no log. raft-rs would take its rejection for a mismatch, and send entries
+        // again.
         if result.rejected >= READ_PROBES_FROM {
             let ready = self.handle_probe_answer(replica, from, &result, applied, now);
             if replica.has_bug(SeededBug::SteppedLabel) {
@@ -60,6 +67,7 @@ impl Leadership {
             }
             return ready;
         }
+
         if is_member {
             self.handle_acknowledgement(replica, from, result, now);
         }
@@ -94,24 +102,31 @@ impl Leadership {
     ) {
         let unverified = !self.known.handle_answer(from, &result) && !replica.has_bug(SeededBug::NoHandshake);
         let uncapped = replica.has_bug(SeededBug::UncappedMatch);
+        // raft-rs answers a rejection with a new append at once. For a C node, that must already reach this
+        // term.
         if result.rejected > 0 {
             self.update_append_floor(replica, Some(from));
         }
+
         let Some(progress) = replica.progress(from) else { return };
         // If nothing was sent in this term, the response cannot belong to it.
         let peer = self.peer(from);
         let Some(sent_to) = peer.sent_to else { return };
         peer.note_answer(now);
+
         let mut message = raft_message(MessageType::MsgAppendResponse, from, replica.id(), result.term);
         let matched = progress.matched;
         let last = replica.last_index();
         let installs = progress.state == ProgressState::Snapshot;
         let stepped = if result.rejected == 0 && unverified {
+            // Before its handshake, a peer may be acknowledging an earlier leader's entries. Counting that
+            // could commit an entry that no majority has.
             if installs && result.last_index.0 >= progress.pending_snapshot {
                 self.assume_installed(replica, from, now);
             }
             None
         } else if result.rejected > 0 && installs {
+            // Appends from before the snapshot are rejected too, and must not abort its transfer.
             if result.rejected == progress.pending_snapshot && !self.is_before_fence(from) {
                 self.report_snapshot_failed(
                     replica,
@@ -127,16 +142,20 @@ impl Leadership {
             self.handle_denial(replica, from, Index(matched), result.last_index);
             None
         } else if result.rejected > 0 {
+            // The peer names the end of its own log, which may be outdated or beyond this one.
             let hint = result.last_index.0.clamp(matched, last.0.max(matched));
             message.index = result.rejected;
             message.reject = true;
             message.reject_hint = hint;
             Some(message)
         } else {
+            // A C node acknowledges the end of its whole log. Beyond what was sent in this term, that may be
+            // another leader's entries, which must not help to commit this one's.
             message.index =
                 if uncapped { result.last_index } else { result.last_index.min(last).min(sent_to) }.0;
             Some(message)
         };
+
         match stepped {
             Some(message) if message.reject => replica.step(message),
             Some(message) => {
@@ -146,6 +165,7 @@ impl Leadership {
             None => note_active(replica, from),
         }
         self.update_append_floor(replica, None);
+
         // Pass on only one response per heartbeat. raft-rs sends a message for each, which would cause an endless
         // exchange.
         if std::mem::take(&mut self.peer(from).heartbeat_due) {

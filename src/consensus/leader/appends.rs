@@ -40,8 +40,11 @@ impl Leadership {
             MessageType::MsgTimeoutNow => Ok(replica.log().map(|log| self.timeout_now(log))),
             _ => Ok(None),
         };
+
         match translated {
             Ok(Some(Message::AppendEntries(append))) => {
+                // The peer may restart on the C library before this arrives, and then acknowledge entries
+                // beyond it that were never compared.
                 if append.is_partial() {
                     self.known.handle_partial_sent(to);
                 }
@@ -49,6 +52,7 @@ impl Leadership {
             }
             Ok(message) => outgoing.extend(message.map(|message| OutboundMessage { to, message })),
             Err(Lost) => {
+                // raft-rs has already counted the entries as sent, and would continue after them.
                 self.handle_append_lost(to);
                 replica.report_unreachable(to);
             }
@@ -94,6 +98,7 @@ impl Leadership {
         // raft-rs sends each entry as soon as it is appended, even one that removes the receiver, whose progress is
         // then gone.
         let (Some(log), Some(progress)) = (replica.log(), replica.progress(to)) else { return Ok(None) };
+
         let mut entries: Vec<Entry> = Vec::with_capacity(message.entries.len());
         for wanted in &message.entries {
             match log.entry_to_send(Index(wanted.index)) {
@@ -106,6 +111,7 @@ impl Leadership {
             // The peer has answered as a C node since raft-rs made the message.
             return Err(Lost);
         }
+
         // Use the current commit index, since an earlier heartbeat in the same batch already carries it.
         let commit = replica.commit_index();
         let peer = self.peer(to);
@@ -113,6 +119,7 @@ impl Leadership {
         if !entries.is_empty() {
             peer.copies.handle_sent(progress.matched, prev_index, now);
         }
+
         let term = self.term;
         let prev_term = Term(message.log_term);
         Ok(Some(Message::AppendEntries(AppendEntries {
@@ -144,6 +151,9 @@ impl Leadership {
         let partial =
             progress.state != ProgressState::Snapshot && matched > Index(0) && self.known.takes_partial(to);
         let short = replica.has_bug(SeededBug::ShortAppends);
+
+        // A C node that accepts a heartbeat acknowledges its whole log. Only a match in this term proves that
+        // the rest of that log is this leader's too.
         let term_at = |index: Index| {
             if index >= first || partial || short { Some((index, log.term_at(index)?)) } else { None }
         };
@@ -157,6 +167,7 @@ impl Leadership {
             && progress.next_idx < first.0;
         let places = [Some(preferred), probed.then_some(first), Some(last)];
         let (prev_index, prev_term) = places.into_iter().flatten().find_map(term_at)?;
+
         let term = self.term;
         let peer = self.peer(to);
         peer.heartbeat_due = true;
@@ -164,6 +175,7 @@ impl Leadership {
             // A refusal of the snapshot's own index would mean that the snapshot could not be installed.
             return Some(self.rounds.newest_probe(replica));
         }
+
         let commit = replica.commit_index();
         let append = AppendEntries {
             term,
@@ -223,6 +235,7 @@ impl Leadership {
     ) {
         let Some((last, contexts)) = self.reading.remove(&first) else { return };
         let retry_at = now.after(limits::LOG_READ_RETRY);
+
         replica.call("entries read", |raw| {
             match result {
                 Ok(entries) => {

@@ -84,12 +84,16 @@ impl Holder {
             |&(id, term): &(NodeId, Term)| replica.term() == term && replica.active_leader() == Some(id);
         let wants_lease = is_able && now < self.readers_until;
         let leader = if wants_lease { self.offered_by.filter(is_followed) } else { None };
+
+        // Drop the lease before returning it. The leader then commits without waiting for this node, so a
+        // read on it could be stale.
         if let Some(ended) = self.lease.take_if(|it| leader != Some(it.leader) || it.grants.is_none()) {
             if ended.leader.1 != replica.term() {
                 return None;
             }
             return send(ended.leader, ReadLeaseRequest::Return { id: ended.id });
         }
+
         let leader = leader?;
         let lease = self.lease.get_or_insert_with(|| {
             let id = u32::try_from(random() >> 32).unwrap_or(0);

@@ -170,6 +170,7 @@ impl PageStore {
         let mut named = SlotSet::from_iter([0]);
         let before = std::mem::replace(&mut *lock(&self.claim), Claim::new(&self.file));
         self.interlude();
+
         for database in &early.unwrap_or_else(|| self.databases()) {
             // Renew the access and get the versions atomically. A version that has the new access but is not scanned
             // here would lose its pages.
@@ -184,6 +185,9 @@ impl PageStore {
                 counted = Some(&version.tree);
             }
         }
+
+        // A reader may still pin an older version, whose slots were not counted. They are reused only once
+        // the old claim is gone, or it would read other pages there.
         let before = if self.has_bug(SeededBug::NoAccess) { Weak::new() } else { Arc::downgrade(&before) };
         let in_databases = named.len();
         named.insert_all(&reserved);

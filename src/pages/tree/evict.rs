@@ -58,6 +58,7 @@ fn evict(node: &mut Arc<Node>, level: u32, written: &[Written]) {
     if written.is_empty() {
         return;
     }
+
     let key = |(no, ..): &Written| no.0.saturating_sub(1);
     match Arc::make_mut(node) {
         Node::Inner(inner) => {
@@ -75,6 +76,8 @@ fn evict(node: &mut Arc<Node>, level: u32, written: &[Written]) {
             for one in written {
                 let at = slot(key(one), 0);
                 let (_, page, address) = one;
+                // A commit may have replaced the page since it was written. The address would bring the old
+                // image back.
                 if let Some(found) = leaf.slots.get_mut(at)
                     && found.held().is_some_and(|held| held.is_same(page))
                 {

@@ -26,6 +26,7 @@ pub fn scrub_log<D: Disk>(
         let listing = disk.list().map_err(|error| super::failed("list the data directory", &error))?;
         let mut next =
             complete_snapshots(&listing).iter().map(|it| it.index).fold(snapshot, Index::max).next();
+
         let mut after_previous = None;
         for (first, last, name) in before.closed.iter().filter(|(first, ..)| *first <= durable) {
             let expected = after_previous.unwrap_or(next);
@@ -41,6 +42,7 @@ pub fn scrub_log<D: Disk>(
             }
             damage.extend(read.get(name).cloned().flatten());
         }
+
         // Without a closed segment, the open ones follow the snapshot.
         let open_from = if before.closed.is_empty() { next } else { before.open_from };
         if open_from > next && next <= durable {
@@ -52,6 +54,7 @@ pub fn scrub_log<D: Disk>(
                 (open_from, durable),
             )?);
         }
+
         // What the writer has renamed or deleted meanwhile looks like damage.
         if damage.is_empty() || Segments::list(disk)? == before {
             return Ok(damage);

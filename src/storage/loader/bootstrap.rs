@@ -49,6 +49,9 @@ pub fn bootstrap<D: Disk>(disk: &mut D, id: NodeId, address: &str) -> Result<boo
     if !BOOTSTRAP_IDS.contains(&id) {
         return Ok(false);
     }
+
+    // A term or any trace of a log shows an earlier member. A bootstrap would make it the only voter of a
+    // second, empty cluster.
     let files = list(disk)?;
     let first = Metadata { version: 1, term: Term(1), voted_for: NodeId(0) };
     let found = vote::read(disk, &files)?;
@@ -59,6 +62,7 @@ pub fn bootstrap<D: Disk>(disk: &mut D, id: NodeId, address: &str) -> Result<boo
     if files.iter().any(|(name, size)| holds_a_log(name, *size)) {
         return Ok(false);
     }
+
     let configuration =
         Configuration { servers: vec![Server { id, address: address.to_owned(), role: Role::Voter }] };
     let entry = Entry {
@@ -69,6 +73,7 @@ pub fn bootstrap<D: Disk>(disk: &mut D, id: NodeId, address: &str) -> Result<boo
     };
     let mut segment = SEGMENT_HEADER.to_vec();
     encode_batch(&[entry], Before::Durable, &mut segment);
+
     prepare(disk)?;
     write_whole(disk, &names::closed_name(Index(1), Index(1)), &segment)?;
     if !unfinished {

@@ -46,6 +46,8 @@ pub(super) fn choose<D: Disk, P: LoadedPage>(
         // All entries that a snapshot covers were acknowledged, whether it can be read or not.
         reach = reach.max(candidate.map_or(Index(0), |files| files.name.index));
     }
+
+    // Starting with less would silently drop acknowledged writes.
     let mut refused = refused.unwrap_or_else(|| FormatError::new(Class::Corrupt, "no snapshot, no log"));
     if !listing.orphans.is_empty() {
         let orphans = listing.orphans.join(", ");

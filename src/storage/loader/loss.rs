@@ -50,6 +50,7 @@ pub(super) fn check<D: Disk>(
     options: &LoadOptions,
     purpose: Purpose,
 ) -> Result<Option<Lack>, LoadError> {
+    // A mark counts until the log has caught up with it. Otherwise a second restart would forget the loss.
     let end = (remains.last_term, plan.last_index());
     let earlier = remains.marks.iter().copied().filter(|last| *last > end).max();
     let mark = earlier.map(|(term, index)| read::whole(disk, &lacking_name(term, index))).transpose()?;
@@ -57,6 +58,7 @@ pub(super) fn check<D: Disk>(
         last,
         configuration: mark.and_then(|bytes| Configuration::decode(&bytes).ok()),
     });
+
     let lack = match decide(remains, plan, earlier, options, purpose) {
         Decision::Proceed => None,
         Decision::ProceedWithout(lack) => Some(lack),
@@ -71,6 +73,7 @@ pub(super) fn check<D: Disk>(
     if let Some(loss) = &plan.loss {
         plan.notes.push(loss.to_string());
     }
+
     // A recovery keeps all marks: it may fail or be undone, and then the loss still counts.
     if purpose.is_start() {
         let current = lack.as_ref().map(|lack| lack.last);
@@ -109,6 +112,8 @@ fn decide<'a>(
 ) -> Decision<'a> {
     let marked_to = earlier.as_ref().map(|earlier| earlier.last.1);
     let new = plan.loss.as_ref().map(|loss| LostEntries {
+        // If the term is unknown, assume the highest possible. One that is too low would let this node vote
+        // for a candidate without the entries.
         last: (loss.term().unwrap_or(remains.stored_term).max(remains.last_term), loss.last),
         configuration: loss.configuration().cloned(),
     });
@@ -116,6 +121,8 @@ fn decide<'a>(
         return Decision::Proceed;
     };
     let lack = Lack { last, configuration: configuration.unwrap_or_else(|| remains.configuration.clone()) };
+
+    // Without another voter the loss is final, and only an operator may accept it.
     let can_fetch = has_other_voters(&lack.configuration, options.id);
     let Some(loss) = &plan.loss else {
         return match purpose {
@@ -124,6 +131,7 @@ fn decide<'a>(
             Purpose::Describe | Purpose::Recover => Decision::Proceed,
         };
     };
+
     let has_log = plan.last_index() > Index(0);
     let is_acceptable = match purpose {
         // A start that was interrupted leaves a gap before the segments that it had not renamed yet.

@@ -119,6 +119,7 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
     let meta_name = names::meta_name(&files.data);
     let bytes = disk.read_all(&meta_name).map_err(|error| failed(&meta_name, error))?;
     let (configuration, configuration_index) = snapshot::decode_meta(&meta_name, &bytes)?;
+
     let file = disk.open(&files.data).map_err(|error| failed(&files.data, error))?;
     let is_table = data_form(disk, &file).map_err(|error| failed(&files.data, error))? == DataForm::Table;
     let mut unconfirmed_checksum = None;
@@ -138,6 +139,7 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
         unconfirmed_checksum = reader.unconfirmed_checksum();
         databases
     };
+
     Ok(LoadedSnapshot {
         meta: SnapshotMeta {
             index: files.name.index,

@@ -64,6 +64,8 @@ pub(super) fn carry_out<D: Disk>(
             RecoveryStep::Unlink { name } => useless.push(name),
         }
     }
+
+    // Deletions come last, when everything that replaces these files is durable.
     let short = files.iter().filter(|(name, size)| is_short_metadata(name, *size)).map(|(name, _)| name);
     useless.extend(short.chain(&listing.temporary).chain(&listing.orphans).map(String::as_str));
     unlink(disk, &useless)?;

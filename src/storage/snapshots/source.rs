@@ -80,11 +80,13 @@ impl<D: Disk + Clone> SnapshotSource<D> {
     ) -> io::Result<Self> {
         let data = names::snapshot_name(name);
         let meta = names::snapshot_meta_name(name);
+        // Keep the error's kind, by which the caller tells a deleted snapshot from a damaged one.
         let placed = |file: &str, error: io::Error| io::Error::new(error.kind(), format!("{file}: {error}"));
         let file = disk.open(&data).map_err(|error| placed(&data, error))?;
         let bytes = disk.read_all(&meta).map_err(|error| placed(&meta, error))?;
         let (configuration, configuration_index) =
             decode_meta(&meta, &bytes).map_err(|error| io::Error::other(error.to_string()))?;
+
         let form = data_form(disk, &file).map_err(|error| placed(&data, error))?;
         let (content, data_bytes) = if form == DataForm::Table {
             let payload =
@@ -101,6 +103,7 @@ impl<D: Disk + Clone> SnapshotSource<D> {
             let size = reader.payload_bytes();
             (Content::Pages(reader), size)
         };
+
         let SnapshotName { index, term, .. } = name;
         let meta = SnapshotMeta { index, term, configuration, configuration_index };
         Ok(Self { name, meta, data_bytes, content })

@@ -37,10 +37,12 @@ impl<D: Disk> DirectoryWriter<D> {
             }
             self.current = preparation.into_segment();
         }
+
         let (used, len) = self.current.as_ref().map_or((0, 0), |current| (current.used, current.len));
         if used + bytes <= len {
             return Ok(());
         }
+
         let candidate_lengths = self.candidate_lengths(len, used + bytes);
         let Some(current) = &mut self.current else {
             return Err(self.io.fail("append: a prepared segment expected, none found".to_owned()));
@@ -113,6 +115,7 @@ impl<D: Disk> DirectoryWriter<D> {
         let is_prepared = |name: &str| {
             self.in_preparation.as_deref().or(self.preparation.as_ref().map(|it| it.name())) == Some(name)
         };
+
         for (name, size) in &listing {
             match (FileName::parse(name), newest) {
                 (FileName::SnapshotData(other), Some(newest)) if other < newest => usage.obsolete += size,
@@ -143,6 +146,7 @@ impl<D: Disk> DirectoryWriter<D> {
         if is_enough(*free) {
             return Ok(());
         }
+
         self.finish_closing()?;
         let listing = self.io.list()?;
         let size =
@@ -152,6 +156,9 @@ impl<D: Disk> DirectoryWriter<D> {
         self.drop_snapshots(newest, 1, true)?;
         let older = all.iter().filter(|other| **other < newest);
         *free = free.saturating_add(older.map(|other| size(names::snapshot_name(*other))).sum());
+
+        // Oldest first, so that the log gets no gap. An entry after the snapshot has no other copy here,
+        // however full the disk is.
         while let Some(&(first, last)) = self.closed.front()
             && !is_enough(*free)
             && last <= newest.index

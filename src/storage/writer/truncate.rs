@@ -24,6 +24,7 @@ impl<D: Disk> DirectoryWriter<D> {
         if from >= self.next_index {
             return Ok(());
         }
+        // The snapshot already has the effects of these entries, so others cannot take their place.
         if from <= self.snapshot_index {
             let text = format!(
                 "truncate: an index above the snapshot's, {}, expected, {from} found",
@@ -31,11 +32,13 @@ impl<D: Disk> DirectoryWriter<D> {
             );
             return Err(StorageError::Refused { text });
         }
+
         self.finish_closing()?;
         self.drop_or_finish_current(from)?;
         // The surviving part of the truncated segment is written before anything is deleted: the disk may have no space
         // for it.
         let kept = self.write_kept_part(from)?;
+
         while let Some(&(first, last)) = self.closed.back().filter(|(first, _)| *first >= from) {
             self.io.unlink(&names::closed_name(first, last))?;
             self.closed.pop_back();
@@ -43,6 +46,9 @@ impl<D: Disk> DirectoryWriter<D> {
             // Sync before the segment in front of it is deleted. Otherwise a crash can leave a gap in the log.
             self.io.sync_dir()?;
         }
+
+        // Only after the later segments are gone. Otherwise a crash can leave a gap between them and the
+        // shortened one.
         if let Some((first, last, temporary)) = kept {
             self.io.rename(&temporary, &names::closed_name(first, from.prev()))?;
             self.closed.pop_back();
@@ -52,6 +58,7 @@ impl<D: Disk> DirectoryWriter<D> {
             // Sync before the old one is deleted. Otherwise a crash can lose both.
             self.io.sync_dir()?;
         }
+
         // Sync before new entries are written after the cut. Otherwise a crash can bring the old ones back there.
         self.delete_obsolete()
     }
@@ -94,6 +101,7 @@ impl<D: Disk> DirectoryWriter<D> {
 /// The bytes of the closed segment `name` up to `from`: whole batches are copied, and the one that contains `from` is
 /// encoded again.
 fn cut_segment(name: &str, bytes: &[u8], first: Index, from: Index) -> Result<Vec<u8>, String> {
+    debug_assert!(first < from, "a closed segment keeps at least one entry");
     let segment = decode(bytes);
     let mut left = from.0 - first.0;
     let mut end = SEGMENT_HEADER.len() as u64;
@@ -104,11 +112,14 @@ fn cut_segment(name: &str, bytes: &[u8], first: Index, from: Index) -> Result<Ve
         skipped += batch.count;
         end = batch.offset + batch.len;
     }
+
+    // The result replaces the segment, so fewer entries than its new name promises would be a loss.
     let short = || format!("{name}: entries up to {} expected, fewer found", from.prev());
     let place = |at: u64| usize::try_from(at).ok();
     let mut cut = place(end).and_then(|end| bytes.get(..end)).ok_or_else(short)?.to_vec();
     let kept = place(skipped).zip(place(skipped + left));
     let rest = kept.and_then(|(start, end)| segment.entries.get(start..end)).ok_or_else(short)?;
+
     let mut index = Index(from.0 - rest.len() as u64);
     let mut entries = Vec::with_capacity(rest.len());
     for entry in rest {

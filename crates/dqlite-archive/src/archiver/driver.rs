@@ -231,6 +231,9 @@ impl Driver {
         let log = context.log(self.branch);
         let (appender, damage) = Appender::open(log.clone(), context.options.keys.clone())?;
         let last = appender.last();
+
+        // A restored cluster that has only read must not claim: it would replace a predecessor that may still
+        // be writing.
         let found = if last.is_none() { Some(self.survey()?) } else { None };
         if let Some(found) = &found
             && let Some((reader, mut check)) = self.reader_for(found)?
@@ -241,9 +244,12 @@ impl Driver {
             self.reader = Some(Box::new(reader));
             return Ok(DriverStep::Check(Box::new(check)));
         }
+
         if last.is_some() && context.is_finishing() && context.remembered_in(&report).is_some() {
             self.check_claims_exist()?;
         }
+
+        // Only the node can tell whether its log continues the last record. If not, it begins with a copy.
         let mut stream = context.world.follow(last.map(|last| last.to.position));
         let stored = last.map_or(0, |last| last.to.position.index);
         let Some(first) = context.first_event(stream.as_mut(), stored)? else {
@@ -253,18 +259,22 @@ impl Driver {
             self.follow(other);
             return Ok(AT_ONCE);
         }
+        // A forgotten key option must not add plaintext to an encrypted timeline.
         if context.options.keys.is_none() && last.is_some_and(|last| last.base.keys != 0) {
             return Err(ArchiverFault::NoKeys);
         }
+
         let copy = if let FollowEvent::CopyBegin { reason, .. } = first { Some(reason) } else { None };
         match (copy, last, damage) {
             (None, ..) if context.is_finished_at(stored) && !upkeep::is_check_due(&context) => {
                 return Ok(self.finished());
             }
+            // A copy in this timeline would hide the other history's commits from a plain restore.
             (Some(CopyReason::OtherHistory), Some(last), _) => {
                 let timeout = report.get(item::ELECTION_TIMEOUT_MS).map(Duration::from_millis);
                 return self.fork(last.to, timeout.unwrap_or(ELECTION_TIMEOUT));
             }
+            // Another archiver may have stored the entries that seem to be missing.
             (Some(_), ..) if !appender.is_at_end()? => return Ok(AT_ONCE),
             (_, _, Some(damage)) => context.fail(Activity::Repair, damage),
             (Some(_), Some(RecordHeader { to: last, .. }), _) => {
@@ -274,9 +284,13 @@ impl Driver {
             }
             _ => {}
         }
+
         let continued = if copy.is_none() { last } else { None };
         let has_foreign_keys = continued.map_or(Ok(false), |last| self.mixes_keys(&log, &last))?;
         context.health(|it| it.handle_end(last, has_foreign_keys));
+
+        // Claim before the first record. A timeline that has records, but neither a claim nor a mark, makes
+        // restores ambiguous.
         let found = match copy {
             Some(_) => Some(self.claim(found)?),
             // An old cluster that runs again marks itself as a late writer before it writes. If that fails, upkeep
@@ -285,6 +299,7 @@ impl Driver {
             // Leave the claims to upkeep: reading them here would delay a failover, or the last commits of a stop.
             None => None,
         };
+
         self.is_new = false;
         context.succeed(Activity::Store);
         context.succeed(Activity::Resume);

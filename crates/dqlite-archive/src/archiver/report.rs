@@ -71,6 +71,7 @@ pub fn run(context: &Context, cluster: &Cluster) {
     // The union of the member lists received since the last report. One list is not enough: a spare's is outdated
     // or empty.
     let mut listed = BTreeSet::new();
+
     while !context.is_finishing() {
         let mut answers = Vec::new();
         links = links.into_iter().map(|(address, link)| (address, link.collect(&mut answers))).collect();
@@ -85,6 +86,7 @@ pub fn run(context: &Context, cluster: &Cluster) {
         if !listed.is_empty() {
             members = listed.iter().take(MEMBERS_MAX).map(|(_, address)| address.clone()).collect();
         }
+
         if let Some((times, health)) = context.report() {
             let news = Some((
                 health.seconds_left == 0,
@@ -94,12 +96,15 @@ pub fn run(context: &Context, cluster: &Cluster) {
                 members.is_empty(),
             ));
             if news != told || context.world.now() >= reported_at + INTERVAL {
+                // Date the index by the request, not by the answer. The cluster may have committed more in
+                // between, and the lag would look too small.
                 if let Some(index) = applied_index.take() {
                     context.health(|it| it.handle_committed(index, reported_at));
                 }
                 told = news;
                 reported_at = context.world.now();
                 listed = BTreeSet::new();
+
                 links.retain(|address, _| members.contains(address) || given.contains(address));
                 // Without a working connection we would never learn that a member is back, so try them all.
                 if links.values().all(|link| matches!(link, Link::Failed(_))) {

@@ -37,8 +37,10 @@ impl WriterSession {
         let continued = if matches!(first, FollowEvent::CopyBegin { .. }) { None } else { appender.last() };
         let batcher = Batcher::new(cache.unwrap_or_default(), continued.map_or(0, |last| last.to.time_us));
         let pipeline = Arc::new(Pipeline::new(batcher, continued));
+
         context.enter(if continued.is_some() { Phase::Writing } else { Phase::Copying });
         pipeline.push(first);
+
         let context = || Arc::clone(context);
         let pipeline = || Arc::clone(&pipeline);
         Self {
@@ -88,6 +90,7 @@ impl EventReceiver {
         if pipeline.is_closed() {
             return Ok(Some(SessionEnd::Interrupted));
         }
+
         if context.is_finished_at(pipeline.received()) {
             let stage = pipeline.drain();
             if pipeline.is_stored() {
@@ -100,17 +103,24 @@ impl EventReceiver {
                 return Ok(None);
             }
         }
+
         let event = match context.poll(self.stream.as_mut()) {
             Ok(Some(event)) => event,
+            // Once the stop has all its entries, a node that goes away is no failure.
             Err(fault) if !context.is_finished_at(pipeline.received()) => return Err(fault),
             Ok(None) | Err(_) => return Ok(None),
         };
+
+        // The stream no longer continues the last record. Only the driver may decide between a gap, a branch
+        // and another timeline.
         let is_replaced = history_of(&event).is_some_and(|history| history != self.history);
         if is_replaced || matches!(event, FollowEvent::CopyBegin { .. } | FollowEvent::Abandoned) {
             let Some(server) = self.stream.damaged_server() else { return Ok(Some(SessionEnd::Interrupted)) };
             context.fail(Activity::Follow, format_args!("{server} cannot read a page from its disk"));
             return Ok(Some(SessionEnd::NodeDamaged));
         }
+
+        // Entries that are only in the pipeline would be lost with this machine, so they count as lag.
         if matches!(event, FollowEvent::Heartbeat { is_newest: true, .. }) && pipeline.is_stored() {
             context.health(|it| it.handle_complete(context.world.now()));
         }
@@ -143,6 +153,8 @@ pub struct Uploader {
 impl Uploader {
     pub fn step(&mut self) -> Result<StoreStep, ArchiverFault> {
         let now = self.context.world.now();
+        // Read this before looking for a chunk. Otherwise the last entries could arrive in between, and the
+        // uploader would end without them.
         let was_closed = self.pipeline.is_closed();
         let Some(chunk) = self.failed.take().or_else(|| self.take(was_closed, now)) else {
             if !was_closed {
@@ -151,14 +163,17 @@ impl Uploader {
             self.appender.discard_parts();
             return Ok(StoreStep::Done);
         };
+
         match self.write(&chunk, now) {
             Err(ArchiverFault::Request(error)) if !self.context.is_out_of_time() => {
                 self.context.fail(Activity::Store, error);
+                // The pipeline no longer has this chunk, and later ones build on it.
                 self.failed = Some(chunk);
                 return Ok(StoreStep::Failed);
             }
             written => written?,
         }
+
         self.context.succeed(Activity::Store);
         let record = if matches!(chunk, Chunk::Part(_)) { None } else { self.appender.last() };
         if let Some(record) = record {

@@ -75,12 +75,17 @@ impl StandBy {
         writers.sort_by_key(|(archive, (health, _))| {
             (Some(health.writer) != trusted, !has_own_name(context, archive))
         });
+
         for (archive, (health, age)) in writers {
             let theirs = branch.or_later(archive.branch);
             let has_name = has_own_name(context, archive);
             let shares_store = match health.upload {
+                // A writer that names no record, as during its first copy, can be recognised only by its
+                // location.
                 0 => has_name,
                 _ if !self.failover.needs_proof(health, has_name, context.world.now()) => true,
+                // The record's number alone proves nothing, since another store can have it too. Standing by
+                // for that store's writer would leave this one without any.
                 upload => {
                     let found = context
                         .log(theirs)
@@ -92,6 +97,7 @@ impl StandBy {
                     found
                 }
             };
+
             if shares_store {
                 self.failover.handle_writer(health, context.world.now().saturating_sub(age));
                 *branch = theirs;

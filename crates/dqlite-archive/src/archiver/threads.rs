@@ -131,14 +131,17 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
             }
         }
     };
+
     let shared = Arc::clone(&pipeline);
     let keep_up = move || {
         loop {
+            // Read before the step, or a record that is stored during it would not end the wait.
             let known = (shared.last(), shared.stage());
             let Some(pause) = upkeep.step() else { return };
             shared.wait_for_change(known, pause);
         }
     };
+
     thread::scope(|scope| {
         let closing = CloseOnDrop(&pipeline);
         let named = |name: &str| Builder::new().name(name.to_owned());
@@ -151,6 +154,9 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
                 break end;
             }
         };
+
+        // Close first: only then does the uploader store the rest and end. Its error takes precedence, since
+        // a receiver that has finished says nothing about what was stored.
         drop((closing, receiver));
         storing.join().map_err(|_| anyhow!("the thread that stores has failed"))?.and(end)
     })

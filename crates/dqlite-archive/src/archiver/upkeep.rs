@@ -68,10 +68,12 @@ impl Upkeep {
         if let Some((base, damage)) = context.health(|it| it.known_damage()) {
             auditor.handle_damage(base, damage);
         }
+
         let now = context.world.now();
         let mut schedule = Schedule::new(context.options.interval, context.options.reads_back, now);
         // Postpone the full survey. If there is no survey yet, the first watch makes a bounded one.
         schedule.handle_survey(0, now);
+        // The due time outlasts the process. Otherwise a node that restarts often would never read back.
         context.update_journal(|journal, wall| {
             if journal.read_back_due > 0 {
                 schedule.handle_read_back_due(
@@ -80,6 +82,7 @@ impl Upkeep {
             }
             journal.read_back_due = schedule.read_back_in(now).map_or(0, |pause| wall + pause.as_secs());
         });
+
         Self {
             priority,
             schedule,
@@ -110,11 +113,13 @@ impl Upkeep {
         let Some(last) = self.pipeline.last() else {
             return Some(RETRY);
         };
+
         self.auditor.handle_stored(&last, self.pipeline.take_uploads());
         let verification = self.context.verification();
         if std::mem::replace(&mut self.verification, verification) != verification {
             self.schedule.handle_verification(verification.has_findings, self.now());
         }
+        // A base is finished only with its record. Until then, `self.base` keeps expiry away from its parts.
         if matches!(self.base, Some(NewBase::Uploaded(begun)) if last.base.number >= begun) {
             self.base = None;
             self.context.succeed(Activity::Base);
@@ -122,10 +127,12 @@ impl Upkeep {
                 self.schedule.handle_repair(self.now());
             }
         }
+
         if self.context.is_finishing() {
             self.priority.handle_closing();
             return Some(self.close(&last));
         }
+
         for task in self.schedule.due(last.number, self.now()) {
             if !self.pipeline.is_closed() && !self.context.is_finishing() {
                 self.attempt(task, &last);
@@ -146,9 +153,11 @@ impl Upkeep {
             UpkeepTask::Expire => self.expire(last),
             UpkeepTask::Base => self.advance_base(last),
         };
+
         let now = self.now();
         let restorable_since = self.auditor.restorable_since();
         match outcome {
+            // One step of a base is no success yet, and must not clear the failure of the last attempt.
             Ok(()) if task == UpkeepTask::Base && self.base.is_some() => {}
             Ok(()) => {
                 self.schedule.handle_success(task, now);
@@ -159,10 +168,12 @@ impl Upkeep {
             }
             // The next session finds out who wrote the newer record.
             Err(ArchiverFault::Overtaken) => self.pipeline.close(),
+            // Further records would build on the lost one, and could not be restored.
             Err(fault @ ArchiverFault::EndLost(_)) => {
                 self.fail(Activity::Repair, &fault);
                 self.pipeline.close();
             }
+            // An interrupted request says nothing about the store.
             Err(_) if self.priority.must_yield() => {}
             Err(fault) => {
                 self.fail(task.activity(), &fault);
@@ -178,10 +189,12 @@ impl Upkeep {
         let is_idle = || self.pipeline.is_stored() && self.pipeline.last() == Some(*last);
         if is_idle() {
             check_end(&log, last)?;
+            // Ask again after the request: the new record may be this session's own.
             if log.has_record(last.number + 1)? && is_idle() {
                 return Err(ArchiverFault::Overtaken);
             }
         }
+
         let timeline = log.timeline;
         let mut ownership = match self.ownership.take() {
             _ if task == UpkeepTask::Survey => {
@@ -193,10 +206,14 @@ impl Upkeep {
             _ => self.settle(ownership::survey_of(&log.store, Scope::Recent(Some(timeline)))?)?,
         };
         ownership.handle_record(timeline, last.number);
+
         let conflict = ownership::conflict(&log.store, &ownership, timeline, self.branch.history);
+        // A stop must fail if another cluster has claimed without the commits that this one has stored. A
+        // base that only repeats a state leaves none behind.
         let has_stored_commits = self.pipeline.is_own(last) && !last.repeats_state();
         let claimant =
             if has_stored_commits { ownership.claimant_without(timeline, last.number) } else { None };
+
         self.schedule.handle_watch(conflict.is_some(), self.now());
         if ownership.sign_of_life().is_some() {
             self.schedule.handle_predecessor(self.now());
@@ -254,6 +271,7 @@ impl Upkeep {
         let (objects, bytes) = pass.cost();
         let cursor = pass.cursor();
         let is_done = matches!(outcome, ReadOutcome::Done);
+
         match outcome {
             ReadOutcome::More => {
                 if objects.is_multiple_of(CURSOR_OBJECTS) {
@@ -264,10 +282,13 @@ impl Upkeep {
             }
             ReadOutcome::Damaged(damage) if !seeded::has(ArchiveBug::CorruptionIsIgnored) => {
                 self.update_health(|health| health.handle_damage(last.base, &damage, self.now()));
+                // Listings do not show corruption. Without this, the next audit would declare the state
+                // restorable, and no new base would repair it.
                 self.auditor.handle_damage(last.base.number, damage);
             }
             ReadOutcome::Damaged(_) | ReadOutcome::Done => {}
         }
+
         self.read_back = None;
         self.schedule.handle_pass(objects, bytes, self.now());
         // After damage, the journal keeps the pass due at this cursor, in case this run ends before the repair.

@@ -189,12 +189,16 @@ impl Ownership {
         let remembered = if seeded::has(ArchiveBug::ClaimIsForgotten) { None } else { remembered };
         let end = self.end(own.timeline());
         let claim = self.intact_claim();
+
+        // This timeline owns the location, or has been replaced. If it claimed again, an old machine that
+        // returns would take the location from its successor.
         if claim.is_some_and(|claim| claim.end_of(own.timeline()).is_some()) {
             return Vec::new();
         }
         if claim.is_some() && end.confirmation == Confirmation::Given {
             return vec![ClaimStep::ClaimConfirmed];
         }
+
         let is_undecided =
             own.number == 0 && end.next_record == 0 && end.confirmation == Confirmation::NotNeeded;
         // A recovered cluster remembers the timeline of its predecessor.
@@ -203,15 +207,19 @@ impl Ownership {
         {
             return vec![ClaimStep::Mark];
         }
+        // The nodes have archived here before, yet the claim is missing. A new one could make the wrong store
+        // look healthy.
         if remembered.is_some_and(|known| known.history == own.history || self.claim.is_none()) {
             // The nodes may remember an archive in the bare mount point, which this volume now hides.
             return if is_undecided { vec![ClaimStep::MarkIfEmpty] } else { Vec::new() };
         }
+
         let is_new = claim.is_some() || end.next_record == 0;
         let mut steps = Vec::new();
         if self.claim.is_none() && self.written().next().is_some() {
             steps.push(ClaimStep::Adopt);
         }
+        // A branch may be a clone or a rollback, so only an operator may prefer it to the original.
         if is_new && own.number == 0 && end.confirmation != Confirmation::Missing {
             steps.push(ClaimStep::Claim);
         }
@@ -265,6 +273,7 @@ impl Ownership {
 
     /// Adds the claim before a void one, and the ends of the timelines that were recent under it.
     pub(crate) fn handle_earlier_claim(&mut self, claim: Claim, ends: BTreeMap<u64, TimelineEnd>) {
+        debug_assert!(self.needs_earlier_claim(), "only a void claim is passed over");
         self.earlier = Some(claim);
         self.timelines.extend(ends);
     }

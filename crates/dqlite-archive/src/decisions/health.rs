@@ -181,10 +181,13 @@ impl ArchiverHealth {
         let location = if seeded::has(ArchiveBug::LocationIsNotNamed) { "" } else { &self.config.location };
         let writer = *writer;
         let location = location.to_owned();
+
+        // Time on stand-by is no lag, since another archiver was responsible then.
         let lag = now.saturating_sub(self.complete_at.unwrap_or_default().max(self.active_since));
         let in_time = (*interval * 2 + LAG_MAX).saturating_sub(lag).as_secs();
         let problem = self.problem(now);
         let seconds_left = if problem.is_some() { 0 } else { in_time };
+
         let is_working = match &self.phase {
             Phase::StandingBy(repeated) => {
                 let (times, other) = repeated.as_deref()?.clone();
@@ -194,6 +197,7 @@ impl ArchiverHealth {
             Phase::Copying => true,
             Phase::Reading | Phase::Writing => in_time > 0,
         };
+
         let times = Archived {
             commit: found.last.map_or(0, |last| last.to.time_us / 1_000_000),
             complete: self.complete_at.map_or(0, |at| wall.saturating_sub(now.saturating_sub(at)).as_secs()),
@@ -203,6 +207,7 @@ impl ArchiverHealth {
                 wall.saturating_sub(LAG_MAX).as_secs().max(1)
             },
         };
+
         let since = found.restorable_since.unwrap_or_default();
         let last = if self.phase == Phase::Writing { found.last } else { None };
         let health = ArchiveHealth {
@@ -210,6 +215,7 @@ impl ArchiverHealth {
             is_storing: is_working && self.failing_since(Activity::Store).is_none(),
             seconds_left,
             keep_for: keep_for.as_secs(),
+            // Round up, since an earlier second could not be restored.
             since: since.time_us.div_ceil(1_000_000),
             since_index: since.position.index,
             record: last.map_or(0, |last| last.number),

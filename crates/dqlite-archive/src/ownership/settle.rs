@@ -53,6 +53,7 @@ pub fn settle(
     let timeline = own.timeline();
     let mut remembered = None;
     let survey_again = || survey_of(store, Scope::Recent(Some(timeline)));
+
     if !found.steps(own, None).is_empty() {
         remembered = cluster.remembered(own)?;
         // Another archiver of this cluster may have claimed since the survey, and told the nodes.
@@ -60,13 +61,16 @@ pub fn settle(
             found = survey_again()?;
         }
     }
+
     for _ in 0..ATTEMPTS_MAX {
         mark_late_writers(store.as_ref(), &found, timeline)?;
+        // Carry out one change per round: it outdates the survey on which the other steps rest.
         let mut changes =
             found.steps(own, remembered).into_iter().map(|step| change(store, own, step, &found, cluster));
         match changes.find_map(Result::transpose).transpose()? {
             None => return Ok(found),
             Some(Change::Claim(claim)) if store_claim(store, &found, &claim)? => found.handle_claim(claim),
+            // Another claim took the number. Decide anew, since this one does not account for that claimant.
             Some(Change::Claim(_)) => found = survey_again()?,
             Some(Change::Mark) => {
                 mark_unconfirmed(store.as_ref(), timeline)?;
@@ -97,6 +101,7 @@ fn change(
         !seeded::has(ArchiveBug::EmptyClusterClaims)
             && others().any(|other| may_have_tables(store, cluster.secret_keys(), other))
     };
+
     let claim = match step {
         ClaimStep::Mark => return Ok(Some(Change::Mark)),
         ClaimStep::Adopt => {
@@ -107,6 +112,8 @@ fn change(
             (step == ClaimStep::Claim).then(|| found.claim_for(timeline, false))
         }
         ClaimStep::Claim | ClaimStep::MarkIfEmpty => match cluster.ancestry(own, found)? {
+            // The cluster may be empty because it lost its disks. As the owner, it would hide the archived
+            // data from restores as soon as its program has created its tables again.
             Ancestry::Empty if hides_tables() => return Ok(Some(Change::Mark)),
             _ if step == ClaimStep::MarkIfEmpty => None,
             Ancestry::Empty => Some(found.claim_for(timeline, false)),

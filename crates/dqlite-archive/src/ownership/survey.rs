@@ -46,12 +46,14 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
     let claim = number.map(|number| read_claim(store.as_ref(), number)).transpose()?;
     let intact = claim.as_ref().and_then(|it| it.as_ref().ok());
     let newest = number.unwrap_or(0);
+
     let grown = match intact {
         Some(claim) if scope == Scope::Start && !seeded::has(ArchiveBug::StartTrustsMarkers) => {
             probe(store, recently_replaced(store.as_ref(), &names, newest, claim))?
         }
         _ => Vec::new(),
     };
+
     let read = |timeline| {
         let end = read_end(&Log { store: Arc::clone(store), timeline }, intact)?;
         anyhow::Ok(TimelineEnd { is_marked_late: has_marker(&names, timeline, newest), ..end })
@@ -68,17 +70,31 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
         };
         timelines.insert(timeline, end);
     }
+
+    // A void claim accounts for commits that no owner has. A successor that took its ends would leave them
+    // behind unnoticed, so go back to the last claim that is not void.
     let mut found = Ownership::new(number.zip(claim.clone()), timelines);
     for number in (1..newest).rev() {
-        // Archiving must go on even if old objects cannot be read.
-        let Some(Ok(Ok(earlier))) = found.needs_earlier_claim().then(|| read_claim(store.as_ref(), number))
-        else {
+        if !found.needs_earlier_claim() {
             break;
+        }
+        // Archiving must go on even if old objects cannot be read, so neither case fails the survey.
+        let earlier = match read_claim(store.as_ref(), number) {
+            Ok(Ok(claim)) => claim,
+            Ok(Err(_missing_or_damaged)) => break,
+            Err(_unreadable) => break,
         };
+
         let recent = found
             .timelines()
             .filter(|id| earlier.final_end_of(*id).is_none() || is_late(&names, *id, number));
-        let ends = recent.filter_map(|id| Some((id, read(id).ok()?))).collect();
+        let mut ends = BTreeMap::new();
+        for timeline in recent {
+            // For the same reason, a timeline that cannot be read keeps the end that it got above.
+            if let Ok(end) = read(timeline) {
+                ends.insert(timeline, end);
+            }
+        }
         found.handle_earlier_claim(earlier, ends);
     }
     Ok(found)
@@ -89,6 +105,7 @@ pub fn survey_of(store: &Arc<dyn Store>, scope: Scope) -> anyhow::Result<Ownersh
 ///
 /// An old claim that cannot be read does not stop a start, which does not need it. The periodic survey reads all timelines.
 fn recently_replaced(store: &dyn Store, names: &[String], number: u64, claim: &Claim) -> Vec<(u64, u64)> {
+    debug_assert!(names.is_sorted(), "markers are found by binary search");
     let mut ends = Vec::from_iter(claim.ends.keys().filter_map(|id| Some((*id, claim.final_end_of(*id)?))));
     if ends.len() as u64 <= PROBED_CLAIMS {
         return ends;

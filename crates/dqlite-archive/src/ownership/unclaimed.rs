@@ -76,8 +76,11 @@ pub(super) fn to_continue(
             );
             continue;
         }
+
         // Release 4 marks no cluster that began empty.
         let may_have_lost = archive.is_none() && !all.ownership().is_confirmed(id);
+        // Without claims, only the times suggest that the newest cluster continues the others. If they do
+        // not, or it is empty, taking it could silently drop another's tables.
         for other in earlier {
             let overlaps = !precedes(other, newest);
             let other = other.id();

@@ -46,12 +46,14 @@ pub fn is_check_due(context: &Context) -> bool {
 impl Upkeep {
     /// Does the next task. Returns the time until the one after it.
     pub(super) fn close(&mut self, last: &RecordHeader) -> Duration {
+        // The last commits get the stop's time first, and the claims must be compared with the final record.
         if self.pipeline.stage() != Stage::Draining
             || !self.pipeline.is_stored()
             || self.pipeline.last() != Some(*last)
         {
             return POLL;
         }
+
         self.closing = match self.closing {
             Closing::Watch => {
                 if self.watched != Some(last.number) {
