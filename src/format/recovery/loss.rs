@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 
 use super::{ClosedSegment, Planner, SegmentFile};
 use crate::base::limits::SEGMENT_BYTES;
-use crate::base::{EntryKind, Index, Term};
+use crate::base::{EntryKind, Index, Payload, Term};
 use crate::codec::membership::Configuration;
 use crate::format::names::FileName;
 use crate::format::segment::{BatchInfo, Behind, LastChange, Mark, SEGMENT_HEADER};
 
-/// A segment's only mark is trusted only if it is within this many entries of the expected index.
+/// Within this many entries of the expected index, a segment's only mark needs no file name to confirm it.
 const NEAR: u64 = 16_384;
 
 /// The smallest size of an entry in a segment: its header and one word.
@@ -83,6 +83,11 @@ impl fmt::Display for Loss {
 
 fn after(index: Index, count: u64) -> Index {
     Index(index.0.saturating_add(count))
+}
+
+/// Whether a payload of the log equals `found`. Of old segments, a start may have read only the lengths.
+fn is_same_payload(logged: &Payload, found: &Payload) -> bool {
+    logged.len() == found.len() && logged.fingerprint().is_none_or(|it| Some(it) == found.fingerprint())
 }
 
 impl SegmentFile {
@@ -216,13 +221,29 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether this library wrote the first mark of an open segment. If it is the only one, it must be near the
-    /// expected index, and either other segments have marks or the previous segment has a defect. Uninitialised bytes
-    /// from the C library can indicate any index.
+    /// Whether this library wrote the first mark of an open segment. Uninitialised bytes from the C library can
+    /// indicate any index, so an only mark must fit the other segments.
     fn trusts_mark(&self, file: &SegmentFile, first: Index) -> bool {
         let is_behind_defect = self.cut_off.is_some() && first >= self.next();
+        let is_near = first.0.abs_diff(self.next().0) <= NEAR;
         file.batches.len() > 1
-            || first.0.abs_diff(self.next().0) <= NEAR && (is_behind_defect || self.has_marks())
+            || is_near && is_behind_defect
+            || self.has_marks() && (is_near || self.follows_closed(file))
+    }
+
+    /// Whether an open segment's mark names the entry after a closed segment, and no segment begins with other entries
+    /// there. A copy in two passes leaves such a pair behind, however far the log has grown in between.
+    fn follows_closed(&self, file: &SegmentFile) -> bool {
+        let agrees = |other: &ClosedSegment| {
+            let mut pairs = other.file.entries.iter().zip(&file.entries);
+            pairs.all(|(logged, found)| {
+                logged.term == found.term && is_same_payload(&logged.payload, &found.payload)
+            })
+        };
+        let closed = &self.log.closed;
+        closed.iter().map(|segment| segment.last.next()).any(|first| {
+            file.first(first) == Some(first) && closed.iter().filter(|other| other.first == first).all(agrees)
+        })
     }
 
     /// Whether any segment is certainly this library's.
@@ -271,7 +292,7 @@ impl Planner<'_> {
         file.entries.iter().zip(0..).all(|(stored, offset)| {
             let index = after(first, offset);
             self.plan.entry(index).map_or(index <= self.snapshot_index(), |entry| {
-                (entry.term, entry.payload.fingerprint()) == (stored.term, stored.payload.fingerprint())
+                entry.term == stored.term && is_same_payload(&entry.payload, &stored.payload)
             })
         })
     }

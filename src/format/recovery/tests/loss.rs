@@ -51,6 +51,43 @@ fn a_segment_of_an_earlier_time_is_not_taken_for_the_end_of_the_log() {
 }
 
 #[test]
+fn an_outdated_segment_with_one_batch_is_not_appended_far_behind_the_end() {
+    for end in [100, 20_000, 3_000_000, 9_000_000] {
+        for successor in [None, Some(marked_closed(5, 8))] {
+            let closed = [Some(marked_closed(1, 4)), successor, Some(marked_closed(end - 5, end))];
+            let log =
+                Log { closed: closed.into_iter().flatten().collect(), open: vec![marked_open(1, 5, 5)] };
+            let found = plan(&log, Some(end - 2), RECOVER).unwrap();
+            assert_eq!(found.last_index(), Index(end));
+            let loss = found.loss.unwrap();
+            // Beyond the range of a mark, the segment may seem to be ahead of the log.
+            assert!(loss.misplaced && (loss.is_outdated_segment || end > 1 << 21));
+        }
+    }
+}
+
+#[test]
+fn an_outdated_segment_is_recognised_in_a_log_whose_payloads_were_not_read() {
+    let mut skimmed = marked_closed(5, 17_000);
+    skimmed.file.entries.iter_mut().for_each(|entry| entry.payload = Payload::on_disk(8));
+    for last in [5, 6] {
+        let log =
+            Log { closed: vec![marked_closed(1, 4), skimmed.clone()], open: vec![marked_open(1, 5, last)] };
+        assert!(plan(&log, Some(17_000), RECOVER).unwrap().loss.unwrap().is_outdated_segment);
+    }
+}
+
+#[test]
+fn a_batch_of_c_is_appended_although_its_leftovers_are_an_old_mark() {
+    for mark in [5, 7, 500] {
+        let closed = vec![marked_closed(1, 4), marked_closed(5, 8), marked_closed(19_995, 20_000)];
+        let log = Log { closed, open: vec![file("open-1", &batches(mark, mark, 1, true))] };
+        let found = plan(&log, Some(19_998), RECOVER).unwrap();
+        assert_eq!((found.last_index(), found.loss), (Index(20_001), None));
+    }
+}
+
+#[test]
 fn what_a_snapshot_covers_is_not_missed_and_open_segments_are_found_behind_it() {
     for (closed, first) in [(vec![marked_closed(1, 4)], 21), (Vec::new(), 21), (Vec::new(), 15)] {
         let log = Log { closed, open: vec![marked_open(2, first, 30)] };
