@@ -1,5 +1,7 @@
 """Deployments and moves of a directory: every commit reaches the archive, or the program is told."""
 
+import os
+
 import pytest
 from bindings.test_starts import SITE
 from harness import ROOT, require
@@ -97,6 +99,26 @@ def test_a_proven_copy_stops_without_an_error_and_never_takes_the_archive(python
         assert archived() == ["real"]
     """
     assert "and restart the node" in python(SITE + program, original).stderr
+
+
+def test_a_copy_that_cannot_read_its_original_takes_the_archive_only_after_a_restart(python):
+    wrapper = []
+    if os.geteuid() == 0:
+        require("setpriv")
+        wrapper = ["setpriv", "--inh-caps=-all", "--bounding-set=-dac_override,-dac_read_search"]
+    program = """
+        shutil.copytree("site", "staging")
+        os.chmod("site/data", 0)
+        copy = start("staging")
+        run(copy.database("app"), "UPDATE t SET a = 'copy'")
+        os.rename("site", "broken")
+        os.chmod("broken/data", 0o700)
+        assert str(failure(copy.stop)).endswith("and restart the node")
+        assert archived() == ["real"]
+        start("staging").stop()
+        assert archived() == ["copy"]
+    """
+    python(SITE + program, wrapper=wrapper)
 
 
 @pytest.mark.parametrize("way", ["manual", "repeat", "move the file"])

@@ -2,7 +2,7 @@
 //! may still need the archive.
 //!
 //! A copy for staging and a move to another disk look the same at first. Only the original tells them apart, by running
-//! again or by going away. Both verdicts last until the node stops, so staging never takes the archive over because
+//! again or by going away. A verdict lasts until the node stops, so staging never takes the archive over because
 //! production has lost its disk meanwhile.
 
 use std::path::PathBuf;
@@ -21,6 +21,8 @@ pub enum Verdict {
     Copied,
     /// The original is gone.
     Moved,
+    /// The original could not be read at the start. It may run unnoticed, so its removal proves no move.
+    Unreadable,
 }
 
 pub struct WithheldStore {
@@ -33,7 +35,8 @@ pub struct WithheldStore {
 impl WithheldStore {
     /// `path` is where the `original` was found.
     pub fn new(store: Arc<dyn Store>, original: Original, path: PathBuf) -> Self {
-        Self { store, original, path, verdict: OnceLock::new() }
+        let verdict = if LogEnd::of(&path).is_some() { OnceLock::new() } else { Verdict::Unreadable.into() };
+        Self { store, original, path, verdict }
     }
 
     /// Inspects the original, unless there is a verdict already.
@@ -53,7 +56,10 @@ impl WithheldStore {
 
     /// Why the node archives nothing, with both remedies.
     pub fn reason(&self) -> String {
-        let restart = if self.verdict() == Some(Verdict::Copied) { ", and restart the node" } else { "" };
+        let restart = match self.verdict() {
+            Some(Verdict::Copied | Verdict::Unreadable) => ", and restart the node",
+            Some(Verdict::Moved) | None => "",
+        };
         format!(
             "its directory is a copy of {}, which has the same archive. Give the copy another archive, or turn it off. \
              If the copy replaces the original, rename or delete that{restart}",
