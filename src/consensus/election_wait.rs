@@ -5,8 +5,8 @@
 //! - while this node's vote is being written, and twice as long again, since the others' disks may be as slow;
 //! - after elections that have timed out, for a time that doubles with each, since they may be slower.
 //!
-//! Elections also fail on quick disks. So a candidate stops waiting once a majority has answered, as after a split vote,
-//! and repeats requests that may be lost.
+//! Elections also fail on quick disks. So a candidate repeats requests that may be lost. If its own disk is quick, it also
+//! stops waiting once a majority has answered, as after a split vote.
 //!
 //! This only delays campaigns. A waiting node answers requests for votes as usual, so safety does not depend on it.
 
@@ -31,6 +31,8 @@ pub(super) struct ElectionWait {
     /// The last term in which this node has voted, and for how many ticks it has then known no leader.
     term: u64,
     undecided_ticks: usize,
+    /// For how many of them its vote was being written.
+    storing_ticks: usize,
     /// The ticks with which the wait of that term began.
     backoff: usize,
     remaining: usize,
@@ -62,18 +64,22 @@ impl ElectionWait {
             }
             self.term = raft.term;
             self.undecided_ticks = 0;
+            self.storing_ticks = 0;
             self.remaining = self.backoff;
             self.repeat_in = REPEAT_TIMEOUTS * timeout;
         }
 
         self.undecided_ticks = self.undecided_ticks.saturating_add(1);
+        self.storing_ticks += usize::from(is_storing);
         self.remaining =
             if is_storing { (self.remaining + 2).min(limit) } else { self.remaining.saturating_sub(1) };
         if raft.state != StateRole::Candidate {
             return;
         }
 
-        if replica.is_majority(|id| has_answered(replica, id)) {
+        // On slow disks a rival's rejection comes long before the deciding vote.
+        let is_quick = !is_storing && self.storing_ticks <= replica.raft_config().heartbeat_tick;
+        if is_quick && replica.is_majority(|id| has_answered(replica, id)) {
             self.remaining = 0;
             self.undecided_ticks = 0;
         } else if is_storing {

@@ -284,7 +284,7 @@ impl Leadership {
         storing.count() <= members.voters().count() / 2
     }
 
-    fn has_heard(&self, id: NodeId, within: Duration, now: Time) -> bool {
+    pub(super) fn has_heard(&self, id: NodeId, within: Duration, now: Time) -> bool {
         self.peers.get(&id).and_then(|peer| peer.heard).is_some_and(|at| now.since(at) < within)
     }
 

@@ -68,8 +68,8 @@ struct Transfer {
     target: NodeId,
     term: Term,
     begun: Time,
-    /// The target was answering at the start. No other gets more time than an election timeout.
-    was_in_contact: bool,
+    /// The target has answered since the start. No other gets more time than an election timeout.
+    has_answered: bool,
     /// `TimeoutNow` waits for the voters to confirm the release of their promises, but no longer than until this time.
     releases_until: Option<Time>,
 }
@@ -152,31 +152,24 @@ impl PendingChanges {
 
     /// The longest that a transfer may take at the present speed of the cluster.
     pub(super) fn transfer_timeout(&self, replica: &RaftReplica) -> Duration {
-        let extension = self.commit_time.latest().saturating_mul(TRANSFER_COMMITS);
+        let extension = self.commit_time.lasting().saturating_mul(TRANSFER_COMMITS);
         replica.config().election_timeout.saturating_add(extension.min(TRANSFER_EXTENSION_MAX))
     }
 
     fn transfer_deadline(&self, replica: &RaftReplica) -> Option<Time> {
         let transfer = self.transfer?;
         let is_reelected = replica.leads() && replica.term() != transfer.term;
-        Some(transfer.begun.after(if transfer.was_in_contact && !is_reelected {
+        Some(transfer.begun.after(if transfer.has_answered && !is_reelected {
             self.transfer_timeout(replica)
         } else {
             replica.config().election_timeout
         }))
     }
 
-    pub(super) fn begin_transfer(
-        &mut self,
-        replica: &mut RaftReplica,
-        leadership: Option<&Leadership>,
-        target: NodeId,
-        now: Time,
-    ) {
-        let was_in_contact = leadership.is_some_and(|it| it.is_in_contact(replica, target, now));
+    pub(super) fn begin_transfer(&mut self, replica: &mut RaftReplica, target: NodeId, now: Time) {
         let releases_until = Some(now.after(replica.config().heartbeat));
         self.transfer =
-            Some(Transfer { target, term: replica.term(), begun: now, was_in_contact, releases_until });
+            Some(Transfer { target, term: replica.term(), begun: now, has_answered: false, releases_until });
         replica.set_commit_urgent(true);
     }
 
@@ -192,6 +185,8 @@ impl PendingChanges {
             return;
         };
         let target = transfer.target;
+        transfer.has_answered |=
+            leadership.is_some_and(|it| it.has_heard(target, now.since(transfer.begun), now));
 
         let Some(until) = transfer.releases_until else {
             // raft-rs drops a transfer after an election timeout, when a slow target may still be catching up.
@@ -210,7 +205,11 @@ impl PendingChanges {
             return;
         }
         // raft-rs waits only for the target, whose election would leave an uncommitted write in doubt.
-        if is_commit_pending(replica) {
+        if is_commit_pending(replica, |id| leadership.is_some_and(|it| it.is_in_contact(replica, id, now))) {
+            return;
+        }
+        // A slow target is silent while it stores its vote, so only an earlier answer tells it from a dead one.
+        if !transfer.has_answered && !self.commit_time.lasting().is_zero() {
             return;
         }
 

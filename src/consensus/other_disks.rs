@@ -66,8 +66,8 @@ impl OtherDisks {
 
 /// Whether the last entries are uncommitted, and a handover should wait for them. It should not if their majority needs a
 /// voter that can catch up only from this leader's disk, which may hang.
-pub(super) fn is_commit_pending(replica: &RaftReplica) -> bool {
-    replica.commit_index().max(stored_by_others(replica, |_| true)) < replica.last_index()
+pub(super) fn is_commit_pending(replica: &RaftReplica, is_in_contact: impl Fn(NodeId) -> bool) -> bool {
+    replica.commit_index().max(stored_by_others(replica, is_in_contact)) < replica.last_index()
 }
 
 /// The last entry that a majority without this leader has stored, or 0 if too few others answer.

@@ -276,7 +276,7 @@ impl Consensus {
         let now = self.clock.now();
         let target = choose_successor(&self.replica, self.leader.current(), wanted, &[], now)?;
         self.may_propose()?;
-        self.changes.begin_transfer(&mut self.replica, self.leader.current(), target, now);
+        self.changes.begin_transfer(&mut self.replica, target, now);
         self.release_lease();
         self.advance_transfer();
         Ok(target)

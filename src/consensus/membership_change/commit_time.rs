@@ -9,7 +9,8 @@ pub(super) struct CommitTime {
     sample: Option<Sample>,
     /// The commit index at the last tick.
     committed: Index,
-    latest: Duration,
+    /// The times of the last two samples that have committed.
+    times: [Duration; 2],
 }
 
 /// An entry, with the first and the last tick at which it was uncommitted.
@@ -33,16 +34,16 @@ impl CommitTime {
                 sample.last = now;
                 return;
             }
-            Some(sample) => self.latest = sample.last.since(sample.first),
-            None if committed > before => self.latest = Duration::ZERO,
+            Some(sample) => self.times = [self.times[1], sample.last.since(sample.first)],
+            None if committed > before => self.times = [Duration::ZERO; 2],
             None => {}
         }
         self.sample = (committed < index).then_some(Sample { index, first: now, last: now });
     }
 
-    /// The time of the last sample that has committed. A disk that hangs therefore does not count as slow.
-    pub(super) fn latest(&self) -> Duration {
-        self.latest
+    /// How long commits take for now. Neither a disk that hangs nor a single stall counts as slow.
+    pub(super) fn lasting(&self) -> Duration {
+        self.times[0].min(self.times[1])
     }
 }
 
@@ -51,14 +52,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_commit_counts_from_its_end_until_the_next_commit() {
+    fn two_slow_commits_count_from_their_end_until_a_quick_one() {
         let mut time = CommitTime::default();
         let mut now = Time::default();
-        let seen = [(1, 0), (2, 0), (2, 0), (2, 2), (2, 2), (3, 3)].map(|(last, committed)| {
-            now = now.after(Duration::from_secs(1));
-            time.tick(Some(Index(last)), Index(committed), now);
-            time.latest().as_secs()
-        });
-        assert_eq!(seen, [0, 0, 0, 2, 2, 0]);
+        let seen =
+            [(1, 0), (2, 0), (2, 0), (3, 2), (3, 2), (3, 3), (3, 3), (4, 4)].map(|(last, committed)| {
+                now = now.after(Duration::from_secs(1));
+                time.tick(Some(Index(last)), Index(committed), now);
+                time.lasting().as_secs()
+            });
+        assert_eq!(seen, [0, 0, 0, 0, 0, 1, 1, 0]);
     }
 }

@@ -266,6 +266,38 @@ fn lost_votes_do_not_delay_an_election_once_the_link_works() {
 }
 
 #[test]
+fn a_slow_candidate_outwaits_the_rejection_of_a_rival() {
+    let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
+    let wait = |node: &mut Node, timeouts| (0..timeouts * TICKS).for_each(|_| node.wait(HEARTBEAT / 5));
+    wait(&mut node, 3);
+    node.persist_all();
+    node.receive(3, vote(2, true, Some(true)));
+    wait(&mut node, 3);
+    node.persist_all();
+    node.receive(2, vote(2, false, Some(false)));
+    wait(&mut node, 3);
+    node.receive(3, vote(2, true, Some(false)));
+    assert!(node.consensus.is_leader());
+}
+
+#[test]
+fn a_transfer_gets_no_more_time_after_one_stall_or_for_a_dead_target() {
+    for (stalls, is_dead) in [(1, false), (2, true)] {
+        let (mut cluster, leader) = led(3);
+        for number in 0..stalls {
+            cluster.node(leader).propose(number);
+            wait_all_frozen(&mut cluster, &[1, 2, 3], 2 * ELECTION);
+            cluster.wait(HEARTBEAT);
+        }
+        let target = leader % 3 + 1;
+        cluster.cut.extend(is_dead.then_some(target));
+        cluster.node(leader).consensus.transfer(NodeId(target)).unwrap();
+        wait_frozen(&mut cluster, target, ELECTION + HEARTBEAT);
+        assert!(cluster.node(leader).consensus.takes_proposals(), "{stalls} stalls");
+    }
+}
+
+#[test]
 fn no_handover_leaves_a_write_in_doubt() {
     let (mut cluster, old) = led(3);
     let target = old % 3 + 1;

@@ -33,6 +33,7 @@ def test_a_transfer_outlasts_slow_votes(cluster, folder, syncs_of):
     cluster.wait_until_healthy()
     (folder / "slow").touch()
     cluster.execute(TABLE)
+    cluster.execute("INSERT INTO t VALUES(1)")
     target = cluster.followers()[0]
     done = cluster.run("transfer", "--timeout", "1m", target.address)
     assert (done.stdout, done.stderr) == (f"{target.address} leads\n", "")
