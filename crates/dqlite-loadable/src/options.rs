@@ -46,15 +46,25 @@ pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Build
 /// URL.
 pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
     let pair = |(name, value): (String, Value)| match value.as_f64().and_then(duration) {
-        Some(time) => Ok(format!("{}={}", escape(&name), time.as_millis())),
-        None => Ok(format!("{}={}", escape(&name), escape(&text(&name, &value)?))),
+        Some(time) => Ok(format!("{name}={}", time.as_millis())),
+        None => Ok(format!("{name}={}", text(&name, &value)?)),
     };
-    Ok(entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?.join("&"))
+    let mut pairs = entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?;
+    if interfere(&pairs) {
+        pairs = pairs.iter().map(|it| it.replace('&', "%26").replace('#', "%23")).collect();
+    } else if let Some(pair) = pairs.iter().find(|it| it.contains(['&', '#'])) {
+        log::warn!(target: "dqlite", "{pair:?} is read as several options, or as one with a comment: give each option separately");
+    }
+    Ok(pairs.join("&"))
 }
 
-/// Keeps a name or value from adding an option, or from turning the later ones into a comment.
-fn escape(text: &str) -> String {
-    text.replace('&', "%26").replace('#', "%23")
+/// Whether a `&` in one of these options would override another, or a `#` would turn the later ones into a comment.
+/// Programs may rely on any other use of both.
+fn interfere(pairs: &[String]) -> bool {
+    let mut names = std::collections::BTreeSet::new();
+    let mut options = pairs.iter().flat_map(|it| it.split('&'));
+    pairs.iter().rev().skip(1).any(|it| it.contains('#'))
+        || !options.all(|it| names.insert(it.trim().split('=').next()))
 }
 
 /// The options that are neither null nor an empty list. An empty list of peers is kept, so that the start can warn of

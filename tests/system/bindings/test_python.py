@@ -40,14 +40,15 @@ def test_the_guides_pool_works_with_every_start_method(python, method):
         assert "file is not a database" in python(program.replace(", initializer=attach", ""), status=1).stderr
 
 
-def test_an_option_of_a_path_cannot_add_or_hide_another(python):
+def test_an_option_of_a_path_cannot_override_or_hide_another(python):
     python("""
         node = Node("data")
         for name, value in ("stale", "1s&mode=rw"), ("connect", "5s #"):
             error = failure(node.database, "app", mode="ro", **{name: value})
             assert error.kind == "invalid-option" and name in str(error), error
         db, evaluate = loading_connection()
-        assert "invalid-option" in str(failure(evaluate, "dqlite_database(?, 'app', ?)", node._number, '{"provisional&wait": 1}'))
+        assert "invalid-option" in str(failure(evaluate, "dqlite_database(?, 'app', ?)", node._number, '{"mode": "ro", "provisional&mode": "rw"}'))
+        assert node.database("app", stale="1s&wait=2s") == node.database("app", stale="1s", wait="2s")
     """)
 
 
