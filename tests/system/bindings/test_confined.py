@@ -110,6 +110,8 @@ def test_life_of_a_server(server, confined, folder):
         feed_position(program, folder, "--after", position)
         with serve("b", second, "--address", second, *tls, "--join", first) as other:
             assert sql("SELECT count(a) FROM t", data="b") == ["41"]
+            # A pending promotion would refuse the removal.
+            until("a stand-by", lambda: "stand-by" in program.outcome("status", "--data", "a")[1])
             other.stop()
         run(f"remove --data a {second}")
         run("backup --data a --all backups --keep 1")
