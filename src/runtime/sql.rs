@@ -290,6 +290,7 @@ impl SqlConn {
                 // Any number of queries may wait for their clients, each with copies of its hot pages.
                 if !self.control.holds_lock() {
                     self.limit_cache(false);
+                    self.control.forget_visits();
                 }
                 return Progress::Batch { messages, read_seq: self.read };
             }

@@ -114,14 +114,14 @@ impl Control {
 
     /// Records the pages that are read from now on.
     pub fn begin_read_set(&self) {
-        self.read_epoch.fetch_add(1, Ordering::AcqRel);
+        self.forget_visits();
         *lock(&self.read_set) = ReadSet::default();
         self.records_reads.store(true, Ordering::Release);
     }
 
     /// Takes the pages that were read since [`Self::begin_read_set`], if that was called. Each statement ends with this.
     pub fn end_read_set(&self) -> Option<ReadSet> {
-        self.read_epoch.fetch_add(1, Ordering::AcqRel);
+        self.forget_visits();
         if !self.records_reads.swap(false, Ordering::AcqRel) {
             return None;
         }
@@ -133,7 +133,12 @@ impl Control {
         Some(pages)
     }
 
-    /// A number that changes when a read set begins or a statement ends. Until then, a page need be noted only once.
+    /// Makes the file treat each page as not yet visited: it is noted again, and lent until it is hot again.
+    pub fn forget_visits(&self) {
+        self.read_epoch.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// A number that changes with [`Self::forget_visits`]. Until then, a page need be noted only once.
     pub(super) fn read_epoch(&self) -> u64 {
         self.read_epoch.load(Ordering::Acquire)
     }
