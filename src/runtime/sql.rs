@@ -287,15 +287,12 @@ impl SqlConn {
         let (mut reply, prepared_writes) = match turn {
             Turn::Batch { messages, rest } => {
                 self.job = Some(rest);
-                // Any number of queries may wait for their clients, each with copies of its hot pages.
-                if !self.control.holds_lock() {
-                    self.limit_cache(false);
-                    self.control.forget_visits();
-                }
+                self.prepare_to_wait();
                 return Progress::Batch { messages, read_seq: self.read };
             }
             Turn::NeedsLock(job) => {
                 self.job = Some(job);
+                self.prepare_to_wait();
                 return Progress::NeedsLock { changed_from: self.changed_from };
             }
             Turn::Prepared { reply, writes } => (Some(reply), Some(writes)),
@@ -332,12 +329,20 @@ impl SqlConn {
         })
     }
 
-    /// Releases a large cache, unless its transaction `is_writing` and the memory budget allows it.
+    /// Any number of requests may wait for their clients or the lock, so none keeps its hot pages.
+    fn prepare_to_wait(&mut self) {
+        if !self.control.holds_lock() {
+            self.limit_cache(false);
+            self.control.forget_visits();
+        }
+    }
+
+    /// Releases a cache that is large or has hot pages, unless its transaction `is_writing` and the memory budget allows it.
     fn limit_cache(&mut self, is_writing: bool) {
         let excess = self.conn.cache_bytes().saturating_sub(IDLE_CACHE_BYTES_MAX);
         let wanted = if is_writing { excess } else { 0 };
         let fits = self.cache_share.as_mut().is_none_or(|share| share.keep(wanted));
-        if wanted < excess || !fits {
+        if (!is_writing && self.control.take_hot_pages()) || wanted < excess || !fits {
             self.conn.release_cache();
         }
     }

@@ -44,6 +44,7 @@ pub struct Control {
     records_reads: AtomicBool,
     read_set: Mutex<ReadSet>,
     read_epoch: AtomicU64,
+    has_hot_pages: AtomicBool,
     /// Whether SQLite fetches pages in place.
     fetches: AtomicBool,
     /// The client has set `secure_delete` itself.
@@ -74,6 +75,7 @@ impl Control {
             records_reads: AtomicBool::new(false),
             read_set: Mutex::default(),
             read_epoch: AtomicU64::new(0),
+            has_hot_pages: AtomicBool::new(false),
             fetches: AtomicBool::new(false),
             erases_all: AtomicBool::new(false),
         })
@@ -141,6 +143,15 @@ impl Control {
     /// A number that changes with [`Self::forget_visits`]. Until then, a page need be noted only once.
     pub(super) fn read_epoch(&self) -> u64 {
         self.read_epoch.load(Ordering::Acquire)
+    }
+
+    pub(super) fn note_hot_page(&self) {
+        self.has_hot_pages.store(true, Ordering::Release);
+    }
+
+    /// Whether SQLite has copied hot pages into its cache since the last call.
+    pub fn take_hot_pages(&self) -> bool {
+        self.has_hot_pages.swap(false, Ordering::AcqRel)
     }
 
     pub(super) fn note_page_read(&self, no: Option<PageNo>) {

@@ -271,7 +271,10 @@ impl MainFile {
         match self.visits.count(self.control.read_epoch(), no?, page_size) {
             Visit::Unknown => self.control.note_page_read(no),
             Visit::Repeated => {}
-            Visit::Hot => return None,
+            Visit::Hot => {
+                self.control.note_hot_page();
+                return None;
+            }
         }
         self.lending.lend(self.pin.as_ref()?, no?)?.get(within..within.checked_add(len)?)
     }

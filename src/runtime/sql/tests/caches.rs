@@ -104,3 +104,14 @@ fn a_query_that_waits_for_its_client_keeps_no_large_cache() {
     assert!(matches!(start(&mut conn, query_sql(join, &[])), Progress::Batch { .. }));
     assert!(conn.conn.cache_bytes() <= limits::IDLE_CACHE_BYTES_MAX);
 }
+
+#[test]
+fn an_idle_reader_keeps_no_hot_pages() {
+    let (database, mut conn) = with_table();
+    exec(&mut conn, FILL);
+    database.commit_to(database.head_seq());
+    query(&mut conn, "SELECT count(*) FROM u");
+    let before = conn.conn.cache_bytes();
+    query(&mut conn, "SELECT count(*) FROM u a CROSS JOIN u b WHERE b.rowid < 12 AND b.rowid % 2");
+    assert!(conn.conn.cache_bytes() <= before);
+}
