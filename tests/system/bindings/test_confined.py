@@ -110,10 +110,10 @@ def test_life_of_a_server(server, confined, folder):
         feed_position(program, folder, "--after", position)
         with serve("b", second, "--address", second, *tls, "--join", first) as other:
             assert sql("SELECT count(a) FROM t", data="b") == ["41"]
-            # A pending promotion would refuse the removal.
-            until("a stand-by", lambda: "stand-by" in program.outcome("status", "--data", "a")[1])
+            # Once it has stopped, the leader may try to promote it, and refuses a removal meanwhile.
+            until("two voters", lambda: "two voters" in program.outcome("status", "--data", "a")[1])
+            run(f"remove --data a {second}")
             other.stop()
-        run(f"remove --data a {second}")
         run("backup --data a --all backups --keep 1")
         run("verify --data a --from archive")
         program.refuse("in use", "renumber", "a", f"{first}={moved}")
