@@ -275,7 +275,10 @@ impl<'a> SmallDisk<'a> {
         let job = SnapshotJob { meta: SnapshotMeta::default(), form: SnapshotForm::Pages, databases };
         let running = AtomicBool::new(false);
         let pages = write(SimulatedDisk::new(0), None, job, self.node.compress, 1, &running)?.bytes;
-        let cost = store.map_or(pages, |stats| pages.min(stats.held));
+        // Above the size that C accepts, each snapshot is a page table, however well the pages would compress.
+        let needs_table =
+            budget.is_some_and(|it| it.wants_table(self.node.core.stored_state().database_bytes));
+        let cost = store.map_or(pages, |stats| if needs_table { stats.held } else { pages.min(stats.held) });
         let free = self.disk.free_bytes().unwrap();
         if log > SEGMENT_BYTES && free >= cost + 2 * PAGE {
             return Err(format!("a snapshot of {cost} bytes would cut {log} bytes of log"));
