@@ -127,7 +127,7 @@ impl Leadership {
             None
         } else if result.rejected > 0 && installs {
             // Appends from before the snapshot are rejected too, and must not abort its transfer.
-            if result.rejected == progress.pending_snapshot && !self.is_before_fence(from) {
+            if result.rejected == progress.pending_snapshot && !self.is_before_fence(replica, from) {
                 self.report_snapshot_failed(
                     replica,
                     from,

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use raft::eraftpb::MessageType;
 use raft::{ProgressState, SnapshotStatus};
 
 use super::Leadership;
@@ -103,7 +104,12 @@ impl Leadership {
 
     /// Whether this peer may still be answering appends from before its snapshot. If the probe is lost and the snapshot
     /// is refused, the snapshot's timeout ends the wait.
-    pub(super) fn is_before_fence(&self, id: NodeId) -> bool {
+    pub(super) fn is_before_fence(&self, replica: &RaftReplica, id: NodeId) -> bool {
+        // Rejections that arrive together are all handled before the snapshot and its probe are sent.
+        let mut unsent = replica.raw().into_iter().flat_map(|raw| &raw.raft.msgs);
+        if unsent.any(|it| it.to == id.0 && it.get_msg_type() == MessageType::MsgSnapshot) {
+            return true;
+        }
         let fence = self.peers.get(&id).and_then(|peer| peer.snapshot.fence);
         fence.is_some_and(|seq| !self.rounds.has_answered(id, seq))
     }

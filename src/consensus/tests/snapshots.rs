@@ -141,6 +141,20 @@ fn a_late_rejection_of_a_heartbeat_is_not_taken_for_that_of_the_snapshot() {
 }
 
 #[test]
+fn rejections_that_arrive_together_do_not_cancel_the_snapshot() {
+    let mut node = leader();
+    node.receive(2, result(2, 0, 2));
+    node.consensus.compact(meta(2, 2, &voters(&[1, 2, 3])), Index(3));
+    node.wait(2 * HEARTBEAT);
+    for rejected in [1, 2, 2] {
+        node.consensus.handle_peer(NodeId(3), "node-3", result(2, rejected, 0), node.now);
+    }
+    node.poll();
+    assert!(node.snapshot_of().is_some());
+    assert_eq!(node.consensus.leading().0.snapshot_failures(NodeId(3)), 0);
+}
+
+#[test]
 fn an_answer_from_before_the_snapshot_does_not_count_as_its_installation() {
     let mut node = far_ahead();
     node.receive(3, result(2, 0, 5));
