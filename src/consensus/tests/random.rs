@@ -141,7 +141,11 @@ fn three_servers_agree_on_everything_committed() {
             }
         }
         cluster.cut.clear();
-        cluster.wait(6 * ELECTION);
+        for _ in 0..6 {
+            // These leaders take writes before their first commit, so a follower may want a copy of its log.
+            cluster.nodes.iter_mut().for_each(|node| node.consensus.handle_copied(Ok(()), node.now));
+            cluster.wait(ELECTION);
+        }
         let leader = cluster.leader().unwrap_or_else(|| panic!("seed {seed}: no leader"));
         cluster.node(leader).propose(1 << 40);
         cluster.wait(ELECTION);
