@@ -16,6 +16,7 @@ mod search;
 mod stream;
 
 use std::fmt;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 pub use dqlite_formats::protocol::Position;
@@ -23,7 +24,7 @@ pub use dqlite_formats::protocol::follow::CommitTime;
 use dqlite_formats::protocol::follow::{DATABASES_MAX, PACE_MS_MAX, Subscription};
 
 use self::order::Order;
-use self::search::Servers;
+use self::search::{GREETING_TIMEOUT, Servers};
 use self::stream::RecordStream;
 use crate::{Cluster, Error};
 
@@ -141,14 +142,29 @@ pub struct Follower {
     order: Order,
     stream: Option<RecordStream>,
     next_search: Instant,
+    /// A search that waits for a slow server. It has its own thread, since it outlasts the timeouts of callers.
+    slow_search: Option<Receiver<(Servers, Found)>>,
+    /// Why no server was available in the last search that failed.
+    reasons: Vec<String>,
 }
+
+/// A stream, with the reason if it begins with a copy. `None` while an unavailable member may have the position.
+type Found = Result<Option<(RecordStream, Option<CopyReason>)>, FollowError>;
 
 impl Follower {
     /// Connects with the first call of [`Self::next_event`].
     pub fn new(cluster: Cluster, options: FollowOptions) -> Self {
         let servers = Servers::new(cluster);
         let order = Order::new(options.after);
-        Self { servers, options, order, stream: None, next_search: Instant::now() }
+        Self {
+            servers,
+            options,
+            order,
+            stream: None,
+            next_search: Instant::now(),
+            slow_search: None,
+            reasons: Vec::new(),
+        }
     }
 
     /// The position of the last complete copy, entry or heartbeat.
@@ -167,6 +183,7 @@ impl Follower {
     }
 
     /// The next event, or `None` if none comes within `timeout`. A search for a server may take some seconds longer.
+    /// After all servers have failed, the search for a slow one continues on a thread between calls.
     pub fn next_event(&mut self, timeout: Duration) -> Result<Option<FollowEvent>, FollowError> {
         let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
         loop {
@@ -174,7 +191,7 @@ impl Follower {
                 if !self.wait_for_search(deadline) {
                     return Ok(None);
                 }
-                self.connect()?;
+                self.connect(deadline)?;
                 continue;
             };
             let event = match stream.next_record(deadline) {
@@ -203,26 +220,54 @@ impl Follower {
         self.next_search <= Instant::now()
     }
 
-    fn connect(&mut self) -> Result<(), FollowError> {
-        let mut subscription = self.subscription().map_err(FollowError::Refused)?;
-        let mut found = self.servers.subscribe(&subscription);
-        let reason = match &found {
-            Err(FollowError::TooOld(_)) if self.servers.awaits_member() => {
-                self.next_search = Instant::now() + MEMBER_PAUSE;
-                return Ok(());
-            }
-            Err(FollowError::TooOld(_)) if self.options.copy_after_gap => CopyReason::TooOld,
-            Err(FollowError::OtherHistory(_)) if self.options.copy_after_gap => CopyReason::OtherHistory,
-            _ => CopyReason::NoPosition,
-        };
-        if reason != CopyReason::NoPosition {
-            subscription.after = None;
-            found = self.servers.subscribe(&subscription);
+    fn connect(&mut self, deadline: Instant) -> Result<(), FollowError> {
+        let subscription = self.subscription().map_err(FollowError::Refused)?;
+        let found = self
+            .search_slowly(&subscription, deadline)
+            .unwrap_or_else(|| find_stream(&mut self.servers, subscription, self.options.copy_after_gap));
+        self.next_search =
+            Instant::now() + if matches!(found, Ok(None)) { MEMBER_PAUSE } else { SEARCH_PAUSE };
+        if let Err(FollowError::Unavailable(reasons)) = &found {
+            self.reasons.clone_from(reasons);
         }
-        self.next_search = Instant::now() + SEARCH_PAUSE;
-        self.stream = Some(found?);
-        self.order.expect_copy(subscription.after.is_none().then_some(reason));
+        if let Some((stream, copy)) = found? {
+            self.stream = Some(stream);
+            self.order.expect_copy(copy);
+        }
         Ok(())
+    }
+
+    /// Begins or continues a slow search, and repeats the last failure while it runs. `None` if no server is slow, or
+    /// if there is no thread.
+    fn search_slowly(&mut self, subscription: &Subscription, deadline: Instant) -> Option<Found> {
+        let search = self.slow_search.take().or_else(|| self.start_slow_search(subscription.clone()))?;
+        match search.recv_timeout(deadline.saturating_duration_since(Instant::now()).min(GREETING_TIMEOUT)) {
+            Ok((servers, found)) => {
+                self.servers = servers;
+                Some(found)
+            }
+            Err(RecvTimeoutError::Timeout) => {
+                self.slow_search = Some(search);
+                Some(Err(FollowError::Unavailable(self.reasons.clone())))
+            }
+            Err(RecvTimeoutError::Disconnected) => None,
+        }
+    }
+
+    fn start_slow_search(&self, subscription: Subscription) -> Option<Receiver<(Servers, Found)>> {
+        if !self.servers.has_slow() {
+            return None;
+        }
+        let mut servers = self.servers.clone();
+        let copy_after_gap = self.options.copy_after_gap;
+        let (sender, receiver) = channel();
+        let search = move || {
+            let found = find_stream(&mut servers, subscription, copy_after_gap);
+            // The follower may have been dropped.
+            let _ = sender.send((servers, found));
+        };
+        std::thread::Builder::new().name("dqlite-search".to_owned()).spawn(search).ok()?;
+        Some(receiver)
     }
 
     fn subscription(&self) -> Result<Subscription, Error> {
@@ -239,4 +284,19 @@ impl Follower {
         let pace_ms = u64::try_from(self.options.pace.as_millis()).unwrap_or(u64::MAX).min(PACE_MS_MAX);
         Ok(Subscription { after: self.order.position(), pace_ms, databases })
     }
+}
+
+fn find_stream(servers: &mut Servers, mut subscription: Subscription, copy_after_gap: bool) -> Found {
+    let mut found = servers.subscribe(&subscription);
+    let reason = match &found {
+        Err(FollowError::TooOld(_)) if servers.awaits_member() => return Ok(None),
+        Err(FollowError::TooOld(_)) if copy_after_gap => CopyReason::TooOld,
+        Err(FollowError::OtherHistory(_)) if copy_after_gap => CopyReason::OtherHistory,
+        _ => CopyReason::NoPosition,
+    };
+    if reason != CopyReason::NoPosition {
+        subscription.after = None;
+        found = servers.subscribe(&subscription);
+    }
+    Ok(Some((found?, subscription.after.is_none().then_some(reason))))
 }

@@ -5,10 +5,12 @@
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::io::{self, Cursor, Read, Write};
+use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dqlite_os::dial::Dialed;
+use dqlite_wire::follow::{FollowError, FollowOptions, Follower};
 use dqlite_wire::{Cluster, Connection, Connector, Error, Stream, Value};
 
 /// Servers by their addresses, each with all that it ever sends. One that sends nothing more is silent, or closes.
@@ -464,4 +466,31 @@ fn no_other_member_is_dialled_beside_a_slow_dial_to_the_local_members_leader() {
     let connector = Arc::new(ThroughMember(SlowDial(Script { answers, closes: true }, 6, Mutex::new(0))));
     let cluster = Cluster::new(connector, &["a".to_owned()]);
     assert_eq!(cluster.leader(Duration::from_secs(20)).unwrap().address(), "slow");
+}
+
+/// Each dial waits for the text with which it times out.
+struct HeldDials(Mutex<Receiver<&'static str>>);
+
+impl Connector for HeldDials {
+    fn connect(&self, _: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
+        let text = self.0.lock().unwrap().recv_timeout(Duration::from_secs(30));
+        Err(io::Error::new(io::ErrorKind::TimedOut, text.unwrap_or("never released")))
+    }
+}
+
+#[test]
+fn a_follower_returns_to_its_caller_while_it_waits_for_a_slow_server() {
+    let (release, held) = channel();
+    let cluster = Cluster::new(Arc::new(HeldDials(Mutex::new(held))), &["a".to_owned()]);
+    let mut follower = Follower::new(cluster, FollowOptions::default());
+    let mut reason = || match follower.next_event(Duration::from_millis(150)) {
+        Err(FollowError::Unavailable(reasons)) => reasons.concat(),
+        other => panic!("{other:?}"),
+    };
+    release.send("first dial").unwrap();
+    for _ in 0..3 {
+        assert!(reason().contains("first dial"));
+    }
+    release.send("second dial").unwrap();
+    assert!((0..100).any(|_| reason().contains("second dial")));
 }

@@ -18,10 +18,10 @@ use crate::{Cluster, Connection, Error, Role};
 const SERVERS_MAX: usize = 64;
 
 /// How long a server may take to connect and to name the members.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The same for one server of a round, after none has answered in time. If all got it, a search among silent servers
-/// would keep its caller waiting for long.
+/// would be late to notice one that is back.
 const SLOW_GREETING_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How long to skip a server that could not read a page. It would accept the subscription again, and fail at the same
@@ -33,6 +33,7 @@ const DAMAGE_PAUSE: Duration = Duration::from_secs(15);
 const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The servers that were given, and the members that they named.
+#[derive(Clone)]
 pub(super) struct Servers {
     cluster: Cluster,
     members: Vec<String>,
@@ -94,6 +95,11 @@ impl Servers {
     /// Whether a position that was just found too old may still be in the log of a member that is restarting.
     pub(super) fn awaits_member(&self) -> bool {
         self.doubted_since.is_some_and(|since| since.elapsed() < RETURN_TIMEOUT)
+    }
+
+    /// Whether a server gets more time in the next round.
+    pub(super) fn has_slow(&self) -> bool {
+        self.slow.is_some()
     }
 
     /// Asks each server once, until one accepts.
