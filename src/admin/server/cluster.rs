@@ -39,13 +39,16 @@ const PROMOTION_BUDGET: Duration = Duration::from_secs(60);
 /// Time limit for a leader to add a server. That takes a commit, after those of other servers that join.
 const ADD_BUDGET: Duration = Duration::from_secs(60);
 
+/// Time between two checks that a leader which is slow to add a server still leads.
+const LEADER_CHECK_PERIOD: Duration = Duration::from_secs(2);
+
 /// Number of consecutive member lists without this server after which it counts as removed. One is not
 /// enough: a leader that was cut off may send an old list, until it steps down.
 const MISSED_MAX: u32 = 2;
 
 /// Connects to the leader, adds `own`, if given, to its cluster if necessary, and gets the list of servers.
 /// Transient errors are retried as long as the budget lasts, since after each start there is no leader for a
-/// moment. A leader that was found in time gets [`ADD_BUDGET`] to add the server.
+/// moment. A leader that was found in time gets [`ADD_BUDGET`] to add the server, as long as it still leads.
 pub fn join(
     describe: &DescribeClient,
     known: Known<'_>,
@@ -75,23 +78,64 @@ fn try_join(
     budget: &Budget,
 ) -> Result<Vec<Member>, AskError> {
     let members = client.cluster(&describe.budget(BUDGET))?;
-    match own {
-        Some(own) if members.iter().all(|member| member.id != own.id) => {
-            let adding = describe.budget(ADD_BUDGET);
-            while let Err(error) = client.add(own.id, &own.address, &adding) {
+    let Some(own) = own.filter(|own| members.iter().all(|it| it.id != own.id)) else { return Ok(members) };
+    let voters: Vec<_> =
+        members.into_iter().filter(|it| it.role == Role::Voter).map(|it| it.address).collect();
+    let find_leader = || describe.find_leader(Known::All(&voters), &budget.renewed()).ok();
+    let adding = describe.budget(ADD_BUDGET);
+    loop {
+        match add(client, own, find_leader, budget, &adding) {
+            Ok(Addition::Done) => break,
+            Ok(Addition::OtherLeader(leader)) => {
+                *client = leader;
+                if client.cluster(&budget.renewed())?.iter().any(|it| it.id == own.id) {
+                    break;
+                }
+            }
+            Err(error) => {
                 // While the budget lasts, the caller tries again.
-                if budget.left().is_some_and(|left| left > RETRY) || !awaits_commit(client, &error, &adding) {
+                if budget.left().is_some_and(|left| left > RETRY)
+                    || !awaits_commit(client, &error, &budget.renewed())
+                {
                     return Err(error);
                 }
                 wait(&adding).ok_or(error)?;
             }
-            // A new cluster may get its identity only with this entry, and the filter reports it to the local
-            // node.
-            describe.is_wanted(client, &adding)?;
-            client.cluster(&adding)
         }
-        _ => Ok(members),
     }
+    // A new cluster may get its identity only with this entry, and the filter reports it to the local node.
+    describe.is_wanted(client, &budget.renewed())?;
+    client.cluster(&budget.renewed())
+}
+
+enum Addition {
+    Done,
+    /// The request is unanswered, and this server leads now.
+    OtherLeader(Client),
+}
+
+/// Asks the leader to add a server. The wait outlasts `budget` only while searches find the same leader, which tells a
+/// slow commit from a silent leader.
+fn add(
+    leader: &mut Client,
+    own: &Member,
+    find_leader: impl Fn() -> Option<Client>,
+    budget: &Budget,
+    adding: &Budget,
+) -> Result<Addition, AskError> {
+    let mut period = adding.at_most(budget.left().unwrap_or_default().max(LEADER_CHECK_PERIOD));
+    let mut answer = leader.add(own.id, &own.address, &period);
+    while matches!(answer, Err(AskError::Broken(_))) && period.left().is_none() && adding.left().is_some() {
+        match find_leader() {
+            Some(found) if found.address() == leader.address() => {}
+            Some(found) => return Ok(Addition::OtherLeader(found)),
+            // The answer may have arrived during the search.
+            None => return leader.await_change(&adding.at_most(RETRY)).map(|()| Addition::Done),
+        }
+        period = adding.at_most(LEADER_CHECK_PERIOD);
+        answer = leader.await_change(&period);
+    }
+    answer.map(|()| Addition::Done)
 }
 
 /// Whether the leader has refused a change only until another one is committed. A catch-up may take any time, and a C

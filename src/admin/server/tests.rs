@@ -1,3 +1,6 @@
+use std::io::Write;
+use std::os::unix::net::UnixStream;
+
 use super::*;
 use crate::codec::client::{Format, Response, ServerEntry};
 use crate::runtime::cluster::client::Budget;
@@ -100,7 +103,7 @@ fn without_anybody_to_ask_or_an_answer_it_gives_up() {
 
 #[test]
 fn servers_that_are_silent_or_know_no_leader_do_not_hide_one_that_does() {
-    let (silent, _far) = std::os::unix::net::UnixStream::pair().unwrap();
+    let (silent, _far) = UnixStream::pair().unwrap();
     let silent = std::os::fd::OwnedFd::from(silent);
     let silent = Connector::new(move |_| silent.try_clone().map_err(|_| 16));
     let (release, released) = std::sync::mpsc::channel::<()>();
@@ -182,6 +185,45 @@ fn a_leader_that_dies_when_it_has_added_the_server_is_not_the_end() {
     )
     .unwrap();
     assert_eq!(*asked.lock().unwrap(), [0, 16]);
+}
+
+/// Joins through the leader `a`, which leaves the request unanswered. `later` gets its socket, and makes the
+/// connector for further dials.
+fn join_unanswered(later: impl FnOnce(UnixStream) -> Connector) -> Result<Client, ServerError> {
+    let (near, mut far) = UnixStream::pair().unwrap();
+    far.write_all(&[server(1, "a").encode(), list(3, "c").encode()].concat()).unwrap();
+    let near = std::sync::Mutex::new(Some(near));
+    let later = later(far.try_clone().unwrap());
+    let describe = DescribeClient::new(Connector::new(move |address| match near.lock().unwrap().take() {
+        Some(near) => Ok(near.into()),
+        None => later.connect(address).map_err(|_| 16),
+    }));
+    let budget = Budget::new(Duration::from_secs(3));
+    join(&describe, Known::Some(&addresses(&["a"])), Some(&own()), &budget).map(|(leader, _)| leader)
+}
+
+#[test]
+fn a_join_goes_on_with_the_successor_of_a_silent_leader() {
+    let next = answering(vec![server(3, "c"), list(3, "c"), Response::Empty, joined()]);
+    assert_eq!(join_unanswered(|_| next).unwrap().address(), "c");
+}
+
+#[test]
+fn a_server_that_a_silent_leader_has_added_is_not_added_again() {
+    let next = answering(vec![server(3, "c"), joined(), joined()]);
+    assert_eq!(join_unanswered(|_| next).unwrap().address(), "c");
+}
+
+#[test]
+fn a_join_outlasts_a_slow_commit_of_a_leader_that_still_leads() {
+    let leader = join_unanswered(|first| {
+        let commits = Connector::new(move |address| {
+            (&first).write_all(&[Response::Empty.encode(), joined().encode()].concat()).unwrap();
+            answering(vec![server(1, "a")]).connect(address).map_err(|_| 16)
+        });
+        by_address(vec![("c", answering(vec![server(1, "a")])), ("a", commits)])
+    });
+    assert_eq!(leader.unwrap().address(), "a");
 }
 
 #[test]
@@ -299,7 +341,7 @@ fn the_refresh_ends_although_a_server_is_silent() {
     let place = tempfile::tempdir().unwrap();
     let (connected, connections) = std::sync::mpsc::channel();
     let connector = Connector::new(move |_| {
-        let (near, far) = std::os::unix::net::UnixStream::pair().map_err(|_| 1)?;
+        let (near, far) = UnixStream::pair().map_err(|_| 1)?;
         connected.send(far).map_err(|_| 1)?;
         Ok(near.into())
     });

@@ -60,8 +60,15 @@ impl Budget {
     }
 
     /// The same deadline, or an earlier one that is this long from now.
-    pub(super) fn at_most(&self, duration: Duration) -> Self {
+    #[must_use]
+    pub fn at_most(&self, duration: Duration) -> Self {
         Self { end: self.end.min(self.clock.now().after(duration)), ..self.clone() }
+    }
+
+    /// A budget of the same length that begins now.
+    #[must_use]
+    pub fn renewed(&self) -> Self {
+        Self { clock: Clock::start(), ..self.clone() }
     }
 
     /// Timeout of one socket call: short, so that a cancellation is noticed between two calls.
@@ -271,11 +278,13 @@ impl Client {
         self.order(Request::Assign { id, role }, budget)
     }
 
+    /// Waits longer for the answer to a change whose budget has ended.
+    pub fn await_change(&mut self, budget: &Budget) -> Result<(), AskError> {
+        self.receive(budget, expect_empty)
+    }
+
     fn order(&mut self, request: Request<'_>, budget: &Budget) -> Result<(), AskError> {
-        self.ask(request, budget, |response| match response {
-            Response::Empty => Ok(()),
-            other => Err(unexpected("an empty answer", &other)),
-        })
+        self.exchange(request, budget, expect_empty)
     }
 
     fn ask<R>(
@@ -336,6 +345,13 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
+    }
+}
+
+fn expect_empty(frame: Frame<'_>) -> Result<(), AskError> {
+    match decode(frame)? {
+        Response::Empty => Ok(()),
+        other => Err(unexpected("an empty answer", &other)),
     }
 }
 
