@@ -19,6 +19,11 @@ const TRAILING_MIN: u32 = 4;
 const BLOCK_BYTES_MIN: usize = 512;
 const BLOCK_BYTES_MAX: usize = 262_144;
 
+/// How long another node may take to answer at this network latency (one way). It is also the election timeout.
+pub fn answer_timeout(latency: Duration) -> Duration {
+    latency.saturating_mul(15)
+}
+
 impl NodeOptions {
     /// Takes the environment's settings. Later calls of the program override those that have a setter.
     pub(super) fn apply_settings(&mut self, settings: Settings) {
@@ -62,7 +67,7 @@ impl NodeOptions {
 
     fn set_timeouts(&mut self, latency_ms: u32) {
         self.heartbeat = Duration::from_millis(u64::from(latency_ms) * 15 / 10);
-        self.election_timeout = Duration::from_millis(u64::from(latency_ms) * 15);
+        self.election_timeout = answer_timeout(Duration::from_millis(latency_ms.into()));
     }
 
     /// Sets when snapshots are taken. `strategy`: 0 static, 1 dynamic.

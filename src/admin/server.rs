@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::config::answer_timeout;
 use super::member::{self, Member};
 use super::node::Node;
 use super::node_id;
@@ -363,7 +364,8 @@ impl ManagedServer {
         // Only a new server needs the leader to start, so only it gets more time on a slow link.
         let latency =
             Settings::with_environment(&self.settings)?.network_latency_ms.filter(|_| store.is_empty());
-        let budget = describe.budget(BUDGET.max(15 * Duration::from_millis(latency.unwrap_or(0).into())));
+        let budget =
+            describe.budget(BUDGET.max(answer_timeout(Duration::from_millis(latency.unwrap_or(0).into()))));
         let own = || Member { id: info.id, address: info.address.clone().into_bytes(), role: Role::Voter };
         if new && self.auto_bootstrap {
             let client = Client::connect(&self.connector, &info.address, &budget)?;

@@ -476,7 +476,7 @@ impl LeaderSession {
     /// Makes the version in this response the current one. `written` has the pages of the commit that created
     /// it.
     fn advance(&mut self, set: &PageSet, written: Pages) {
-        self.leader.leadership = leadership_of(set);
+        self.leader.leadership = Version::from(set).leadership();
         self.current.advance(&self.target, self.connection.address().unwrap_or_default(), set, written);
     }
 
@@ -502,10 +502,6 @@ impl LeaderSession {
         error.text.clone_into(&mut self.last_error);
         error
     }
-}
-
-fn leadership_of(set: &PageSet) -> Option<Leadership> {
-    set.identity.map(|it| (set.version.0, it.term, it.run))
 }
 
 #[cfg(test)]

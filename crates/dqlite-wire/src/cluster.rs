@@ -346,7 +346,6 @@ impl Search {
         let candidate = self.candidates.get_mut(at)?;
         let begun = Instant::now();
         let wait = if candidate.dial.is_some() { self.dial_wait } else { candidate.timeout + queue_time };
-        let dial_wait = self.dial_wait;
         let Answer { mut connection, leader, mut servers } =
             match candidate.ask(&self.connector, self.deadline.min(begun + wait), self.deadline) {
                 Ok(answer) => answer,
@@ -357,8 +356,8 @@ impl Search {
                     }
                     let mut planned = wait;
                     if is_named && is_queue_full(&error) {
-                        planned = dial_wait;
-                        crate::pause(dial_wait.min(left(self.deadline).unwrap_or_default()));
+                        planned = self.dial_wait;
+                        crate::pause(planned.min(left(self.deadline).unwrap_or_default()));
                     } else if begun.elapsed() >= candidate.timeout {
                         candidate.timeout = (candidate.timeout * 2).min(SHORT_TIMEOUT);
                         candidate.retry_at = Some(Instant::now() + candidate.timeout * 2);

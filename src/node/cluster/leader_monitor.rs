@@ -116,11 +116,11 @@ impl LeaderMonitor {
             (Some(_), Apart::No) => Apart::Since(node.now),
             (Some(evidence), Apart::Since(since)) if node.now.since(since) >= timeout => {
                 let text = format!(
-                    "may have the only copy of acknowledged writes: {evidence}. Before you replace it, stop it and save \
-                     them with `dqlite-node export --from DIRECTORY --all FOLDER`"
+                    "this node does not follow the leader, and may have the only copy of acknowledged writes: {evidence}. \
+                     Before you replace it, stop it and save them with `dqlite-node export --from DIRECTORY --all FOLDER`"
                 );
-                log::error!("this node does not follow the leader, and {text}");
-                outbox.push(Effect::Alert(format!("this node does not follow the leader, and {text}")));
+                log::error!("{text}");
+                outbox.push(Effect::Alert(text));
                 Apart::Reported
             }
             (Some(_), Apart::Since(_) | Apart::Reported) => self.apart,

@@ -1,23 +1,21 @@
 """A member whose disk is too slow for a read lease."""
 
-from pathlib import Path
-
 import pytest
 from comparison import builds
 from comparison.embedding import Embedding
 from comparison.servers import find_leader
-from harness import Cluster, compile_shim, free_address, until
+from harness import Cluster, compile_shim, free_address, slow_syncs, until
 
 
 @pytest.mark.soak
 @pytest.mark.lasts(40)
 def test_a_slow_holder_loses_its_lease_is_reported_and_gets_it_back(dist, program_path, folder):
-    shim = compile_shim(Path(__file__).with_name("slow_sync.c"), folder)
+    shim = compile_shim(slow_syncs.SOURCE, folder)
     addresses = [free_address() for _ in range(3)]
     options = ["--peers", ",".join(addresses), "--reads", "local"]
     with Embedding(builds.of_checkout(dist, program_path, folder / "site"), folder) as host, Cluster(host, None, *options, folder=folder) as cluster:
         for number, address in enumerate(addresses, 1):
-            environment = {"LD_PRELOAD": str(shim), "SLOW_FILE": str(folder / f"slow{number}")}
+            environment = slow_syncs.variables(shim, folder / f"slow{number}", seconds=0.15)
             cluster.start(cluster.new("--metrics", cluster.metrics_address(number), address=address, environment=environment), wait=False)
         for node in cluster:
             cluster.wait_until_ready(node)

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use dqlite::admin::SettingValues;
+use dqlite::admin::config::answer_timeout;
 use dqlite_formats::settings::{METRICS, NETWORK_LATENCY_MS};
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
@@ -31,9 +32,8 @@ use decision::{Answer, Candidate, Step, Survey};
 use responder::Responder;
 pub use watch::PeerWatch;
 
-/// How long a peer may take to answer: at least this time, and this many times `--network-latency`.
+/// How long a peer may take to answer, unless `--network-latency` allows more.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-const ANSWER_LATENCIES: u32 = 15;
 
 /// The minimum and maximum pause between rounds. Within these bounds it is the elapsed time divided by `PAUSE_DIVISOR`.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
@@ -60,7 +60,7 @@ pub fn wait(
     )?;
     let connector = tls::connector(plan.identity.clone());
     let latency = Duration::from_millis(plan.settings.options.number(&NETWORK_LATENCY_MS));
-    let timeout = ANSWER_TIMEOUT.max(latency * ANSWER_LATENCIES);
+    let timeout = ANSWER_TIMEOUT.max(answer_timeout(latency));
     let begun = Instant::now();
     let mut logged = (String::new(), Instant::now());
     let mut founding = Founding::new(plan);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use dqlite_wire::{Access, PageSet};
 
-use super::{LeaderSession, is_leader_lost, leadership_of};
+use super::{LeaderSession, is_leader_lost};
 use crate::base::error::VfsError;
 use crate::local::node::Positions;
 use crate::pages::Pages;
@@ -35,7 +35,7 @@ impl Positions for LeaderSession {
             self.request_position()
         })?;
         let version = Version::from(&set);
-        self.leader.leadership = leadership_of(&set);
+        self.leader.leadership = Version::from(&set).leadership();
         self.leader.position = Some(set);
         Some((version, self.leader()))
     }
