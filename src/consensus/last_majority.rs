@@ -50,12 +50,8 @@ impl LastMajority {
         {
             return;
         }
-        replica.call("last majority", |raw| {
-            for id in last {
-                if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
-                    progress.recent_active = true;
-                }
-            }
-        });
+        for id in last {
+            replica.note_active(*id);
+        }
     }
 }

@@ -136,6 +136,15 @@ impl RaftReplica {
         self.commit_is_urgent = urgent;
     }
 
+    /// Tells raft-rs that the peer has answered, for its check of the quorum.
+    pub(super) fn note_active(&mut self, id: NodeId) {
+        self.call("active", |raw| {
+            if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
+                progress.recent_active = true;
+            }
+        });
+    }
+
     /// Passes a message to raft-rs.
     pub(super) fn step(&mut self, message: RaftMessage) {
         self.call("step", |raw| {

@@ -45,7 +45,7 @@ impl Leadership {
         // count as replication.
         if is_member && result.rejected == AppendResult::RECEIPT {
             self.peer(from).heard = Some(now);
-            note_active(replica, from);
+            replica.note_active(from);
             return None;
         }
 
@@ -87,7 +87,7 @@ impl Leadership {
             log::debug!("read-index probe {} of node {from} is not from this leadership", result.rejected);
             return None;
         };
-        note_active(replica, from);
+        replica.note_active(from);
         self.known.handle_probe_answer(from, seq, result.last_index);
         self.rounds.poll_ready(replica, applied, now)
     }
@@ -162,7 +162,7 @@ impl Leadership {
                 replica.step(message);
                 self.note_success(replica, from, Index(matched), installs, now);
             }
-            None => note_active(replica, from),
+            None => replica.note_active(from),
         }
         self.update_append_floor(replica, None);
 
@@ -174,15 +174,21 @@ impl Leadership {
     }
 
     /// A peer lacks entries that it had acknowledged. A delayed response looks the same, but does not repeat. If this
-    /// repeats, the peer's directory was emptied or replaced by an old copy, and it is sent everything that it lacks.
-    /// Entries that it helped to commit stay committed.
+    /// repeats and the peer's log is shorter, its directory was emptied or replaced by an old copy, and it is sent
+    /// everything that it lacks. Entries that it helped to commit stay committed.
     fn handle_denial(&mut self, replica: &mut RaftReplica, from: NodeId, confirmed: Index, last: Index) {
         let peer = self.peer(from);
         peer.denials += 1;
-        if peer.denials < DENIALS_MIN || last >= confirmed {
+        if peer.denials < DENIALS_MIN {
             return;
         }
         peer.denials = 0;
+        if last >= confirmed {
+            if self.known.is_c_node(from) {
+                probe_from_end(replica, from, last);
+            }
+            return;
+        }
         log::error!(
             "member with conflicting history: node {from} had confirmed the entries up to {confirmed} and no longer has them \
              all: its directory was emptied, or is an old copy. It gets them again, but it does not know how it has voted: a \
@@ -215,11 +221,17 @@ impl Leadership {
     }
 }
 
-/// Tells raft-rs that the peer has answered, for its check of the quorum.
-fn note_active(replica: &mut RaftReplica, id: NodeId) {
-    replica.call("active", |raw| {
-        if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
-            progress.recent_active = true;
+/// A C node rejects appends that follow an entry which it has compacted. If its later acknowledgements were lost,
+/// raft-rs would probe that entry for ever. The new probe counts only if the peer accepts it.
+fn probe_from_end(replica: &mut RaftReplica, id: NodeId, peer_last: Index) {
+    let next = peer_last.min(replica.last_index()).0 + 1;
+    replica.call("probe from the end", |raw| {
+        if let Some(progress) = raw.raft.mut_prs().get_mut(id.0)
+            && progress.state == ProgressState::Probe
+            && progress.next_idx == progress.matched + 1
+        {
+            progress.next_idx = next;
+            progress.resume();
         }
     });
 }

@@ -12,7 +12,7 @@ pub(super) fn short(term: u64, rejected: u64, last_index: u64) -> Message {
 }
 
 /// The messages to node 2: labels by their number, appends by where they begin and end.
-fn row(node: &mut Node) -> Vec<(u64, u64)> {
+pub(super) fn row(node: &mut Node) -> Vec<(u64, u64)> {
     let place = |message| match message {
         Message::AppendEntries(it) => (it.prev_index.0, it.prev_index.0 + it.entries.len() as u64),
         other => panic!("{other:?}"),

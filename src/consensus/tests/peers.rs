@@ -1,6 +1,7 @@
 //! One node and messages made by hand: orders of events that a cluster seldom shows.
 
 use super::harness::*;
+use super::legacy_peers::row;
 use crate::base::{Entry, EntryKind, Index, NodeId, Role, Term};
 use crate::codec::peer::{Message, RequestVote, TimeoutNow, VoteResult};
 use crate::consensus::Restored;
@@ -140,4 +141,32 @@ fn an_append_that_begins_below_the_commit_index_adds_its_new_entries() {
     node.persist_all();
     assert_eq!(node.stored.last(), 6);
     assert_eq!(node.sent_to(2), [exact(2, 0, 4), exact(2, 0, 6)]);
+}
+
+#[test]
+fn a_c_node_that_has_compacted_its_last_confirmed_entry_catches_up() {
+    let mut node = leader();
+    node.receive(2, result(2, 0, 2));
+    node.receive(3, result(2, 0, 2));
+    for number in 3..=20 {
+        node.propose(number);
+    }
+    node.persist_all();
+    node.receive(3, result(2, 0, 15));
+    // Node 2 has a snapshot at entry 15, but its acknowledgements were lost. Node 3 is silent from here on.
+    node.consensus.handle_send_failed(NodeId(2));
+    node.sent.clear();
+
+    let mut last = 15;
+    for _ in 0..5 {
+        node.wait(HEARTBEAT);
+        for (prev, end) in row(&mut node) {
+            let has_prev = (15..=last).contains(&prev);
+            if has_prev {
+                last = last.max(end);
+            }
+            node.receive(2, result(2, if has_prev { 0 } else { prev }, last));
+        }
+    }
+    assert_eq!(node.consensus.commit_index(), Index(20));
 }
