@@ -250,6 +250,7 @@ impl Simulation {
         self.run(u64::MAX / 2, self.now + (40_000 + begun) * MS)?;
         // No changes and transfers from here on.
         self.scenario.quiet = true;
+        self.end_deadlocks_between_c_nodes();
         let began = self.now;
         self.run(u64::MAX / 2, began + 20_000 * MS)?;
         let leaders = self.leaders();
@@ -266,6 +267,20 @@ impl Simulation {
         self.scenario.over = true;
         self.run(u64::MAX / 2, self.now + 5_000 * MS)?;
         self.compare()
+    }
+
+    /// No message of our nodes can end these. A pair with one of ours gets no such help.
+    fn end_deadlocks_between_c_nodes(&mut self) {
+        for leader in 0..self.places.len() {
+            for peer in 0..self.places.len() {
+                if let Ok([leader, peer]) = self.places.get_disjoint_mut([leader, peer])
+                    && let (Server::CNode(leader), Server::CNode(peer)) = (&mut leader.server, &peer.server)
+                    && leader.probes_compacted_entry_of(peer)
+                {
+                    leader.forget_progress(peer.id);
+                }
+            }
+        }
     }
 
     fn describe(&self) -> String {

@@ -210,6 +210,24 @@ impl CNode {
         }
     }
 
+    /// Whether this leader probes an entry that `peer` has confirmed and since compacted. The peer rejects
+    /// that until the leader takes a newer snapshot, which may need this peer's acknowledgements.
+    pub(crate) fn probes_compacted_entry_of(&self, peer: &Self) -> bool {
+        let Role::Leader(lead) = &self.role else { return false };
+        lead.peers.get(&peer.id).is_some_and(|it| {
+            it.mode == Mode::Probe
+                && it.next == it.matched + 1
+                && (1..=peer.base).contains(&it.matched)
+                && peer.term_at(it.matched).is_none()
+        })
+    }
+
+    /// Begins anew with a peer, as the next leader would.
+    pub(crate) fn forget_progress(&mut self, id: u64) {
+        self.leading().peers.remove(&id);
+        self.know_peers();
+    }
+
     pub(super) fn handle_result(&mut self, from: u64, result: AppendResult) {
         if !self.leads() || result.term.0 < self.term() {
             return;
