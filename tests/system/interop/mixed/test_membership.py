@@ -162,30 +162,29 @@ def test_row_16_address_change(tapped, often):
 @assignments(OURS)
 def test_row_20_spare(tapped, hosts):
     """A spare is sent nothing."""
-    cluster = tapped(hosts=[*hosts, hosts[0]]).form(["voter"] * 3)
-    cluster.start(4)
+    cluster = tapped(hosts=[*hosts, *[hosts[0]] * 3]).form(["voter"] * 3)
     load = Load(cluster)
-    for leader in (1, 2, 3):
-        if leader > 1:
-            fresh(cluster, 4)
+    # A demoted voter asks for votes, and C delivers its answers even after a restart. So each leader gets a node that has never asked.
+    for leader, spare in ((1, 4), (2, 5), (3, 6)):
+        cluster.start(spare)
         cluster.transfer(leader)
         cluster.settle()
         began = time.time()
-        cluster.assign(4, None)
+        cluster.assign(spare, None)
         load.write(10)
         time.sleep(10 * cluster.heartbeat)
-        sent = [r for r in cluster.tap.records() if r.get("to") == 4 and r.get("came", r.get("t", 0)) > began]
+        sent = [r for r in cluster.tap.records() if r.get("to") == spare and r.get("came", r.get("t", 0)) > began]
         assert not sent, f"{cluster.kind(leader)} sent to a spare: {sent[:2]}"
-        cluster.assign(4, "voter")
+        cluster.assign(spare, "voter")
         load.write(10)
         cluster.settle()
-        cluster.assign(4, "spare")
+        cluster.assign(spare, "spare")
         time.sleep(3 * cluster.heartbeat)
         began = time.time()
         load.write(10)
         time.sleep(10 * cluster.heartbeat)
-        sent = [r for r in cluster.tap.records() if r.get("to") == 4 and r.get("kind") in ("append_entries", "install_snapshot") and r["came"] > began]
+        sent = [r for r in cluster.tap.records() if r.get("to") == spare and r.get("kind") in ("append_entries", "install_snapshot") and r["came"] > began]
         assert not sent, f"{cluster.kind(leader)} sent to a voter that became a spare: {sent[:2]}"
-        cluster.remove(4)
-    cluster.kill(4)
+        cluster.remove(spare)
+        cluster.kill(spare)
     load.finish()
