@@ -84,8 +84,11 @@ def medians(bench: Bench, load: Load, rtt: float) -> dict[str, Figures]:
     return {label: report.median_run(runs, load.counted) for label, runs in bench.turns(load.name, bench.sides, partial(once, bench, load, rtt)).items()}
 
 
-def failover(bench: Bench, build: Build) -> Figures:
-    """Milliseconds from kill -9 of the leader to an acknowledged write of a client that asks who leads."""
+def failover(bench: Bench, build: Build, silent: bool = False) -> Figures:
+    """Milliseconds from kill -9 of the leader to an acknowledged write of a client that asks the others who leads.
+
+    A `silent` leader gets SIGSTOP instead. Like a dead machine, it closes no connection.
+    """
     took = []
     with bench.hosts(build, count=3, rtt=FAILOVER_RTT, metrics=True) as cluster:
         write(cluster, "CREATE TABLE IF NOT EXISTS t(n INTEGER PRIMARY KEY)")
@@ -94,9 +97,14 @@ def failover(bench: Bench, build: Build) -> Figures:
             write(cluster, f"INSERT INTO t VALUES({number * 2})")
             leader = cluster.leader()
             began = time.monotonic()
-            leader.kill()
+            if silent:
+                leader.pause()
+            else:
+                leader.kill()
             write(cluster, f"INSERT INTO t VALUES({number * 2 + 1})")
             took.append((time.monotonic() - began) * 1000)
+            if silent:
+                leader.kill()
             cluster.start(leader)
             mark(cluster, f"try {number}")
             wait_for_mark(leader, f"try {number}")
@@ -264,7 +272,9 @@ def run(bench: Bench) -> None:
         return report.print_pairs(list(bench.sides), ((f"{load.name}, at {rtt:g} ms", medians(bench, load, rtt)) for load in loads for rtt in options.rtt))
     if loads:
         run_loads(bench, loads)
-    events = {f"failover at {FAILOVER_RTT} ms": partial(failover, bench), f"catchup of {options.lag} MiB of log": partial(catchup, bench, keeps_log=True),
+    events = {f"failover at {FAILOVER_RTT} ms": partial(failover, bench),
+              f"failover from a silent leader at {FAILOVER_RTT} ms": partial(failover, bench, silent=True),
+              f"catchup of {options.lag} MiB of log": partial(catchup, bench, keeps_log=True),
               f"catchup after {options.lag} MiB, default settings": partial(catchup, bench),
               f"install of {options.size} MiB": partial(install, bench), "memory, one follower dead": partial(memory, bench)}
     table = Table("event", "library", "figures", texts=3)
