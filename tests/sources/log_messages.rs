@@ -53,6 +53,7 @@ const INDIRECT: &[(&str, &[&str])] = &[
     ("src/admin/recover.rs", NOTES),
     ("src/node/cluster/admission.rs", &["started as node"]),
     ("src/node/cluster/leader_monitor.rs", &["no leader is known"]),
+    ("src/node/cluster/leader_monitor.rs", &["this node does not follow the leader"]),
     ("src/node/cluster/peers.rs", &["a silent connection"]),
     ("src/node/cluster/peers.rs", &["connection of node"]),
     ("src/node/core.rs", &["cannot apply"]),
