@@ -36,6 +36,23 @@ impl Conn {
         }
     }
 
+    /// Like [`Self::release_cache`], but keeps page 1: for an empty cache, SQLite preallocates twenty pages at the next
+    /// read. Outside a transaction it pins a version meanwhile, so that the page is in use.
+    pub fn shrink_cache(&mut self) {
+        let may_read = !self.in_transaction() && self.has_pending_deferral() == Ok(false);
+        if may_read
+            && let Ok(prepared) = self.prepare(b"PRAGMA user_version", false)
+            && let Some(id) = prepared.id
+        {
+            // After a failure, page 1 is freed too.
+            let _row = self.step(id);
+            self.release_cache();
+            self.finalize(id);
+        } else {
+            self.release_cache();
+        }
+    }
+
     /// The first complaint of `PRAGMA integrity_check`, if it has any.
     pub fn check_integrity(&mut self) -> Result<Option<Vec<u8>>, SqlError> {
         Ok(self.run_all(b"PRAGMA integrity_check(1)")?.into_iter().find(|text| text != b"ok"))

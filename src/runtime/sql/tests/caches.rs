@@ -4,6 +4,7 @@ use super::*;
 use crate::pages::{MemoryBudget, MemoryFile, PageStore};
 
 const FILL: &str = "CREATE TABLE u AS WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1000) SELECT zeroblob(3000) FROM n";
+const HOT_JOIN: &str = "SELECT count(*) FROM u a CROSS JOIN u b WHERE b.rowid < 12 AND b.rowid % 2";
 
 #[test]
 fn a_writer_has_a_large_cache_until_its_transaction_ends() {
@@ -112,6 +113,43 @@ fn an_idle_reader_keeps_no_hot_pages() {
     database.commit_to(database.head_seq());
     query(&mut conn, "SELECT count(*) FROM u");
     let before = conn.conn.cache_bytes();
-    query(&mut conn, "SELECT count(*) FROM u a CROSS JOIN u b WHERE b.rowid < 12 AND b.rowid % 2");
+    query(&mut conn, HOT_JOIN);
     assert!(conn.conn.cache_bytes() <= before);
+}
+
+#[test]
+fn a_query_frees_its_hot_pages_before_the_next_statement_and_reports_its_own_version() {
+    for is_in_transaction in [false, true] {
+        let (database, mut conn) = with_table();
+        exec(&mut conn, FILL);
+        let seen = database.head_seq();
+        database.commit_to(seen);
+        if is_in_transaction {
+            exec(&mut conn, "BEGIN");
+        }
+        let id = conn.conn.prepare(HOT_JOIN.as_bytes(), false).unwrap().id.unwrap();
+        assert!(conn.first_step(id).is_ok());
+        exec(&mut open(&database, 2), "DELETE FROM u");
+        database.commit_to(database.head_seq());
+        conn.end_run(id);
+        conn.note_versions();
+        assert!(conn.conn.cache_bytes() < 16 << 10);
+        assert_eq!(conn.read, Some(seen));
+        assert_eq!(conn.control.pinned_seq(), is_in_transaction.then_some(seen));
+        assert_eq!(query(&mut conn, HOT_JOIN), [integer(if is_in_transaction { 6000 } else { 0 })]);
+    }
+}
+
+#[test]
+fn a_reader_keeps_its_first_page_when_it_frees_its_hot_pages() {
+    let (database, mut conn) = with_table();
+    exec(&mut conn, FILL);
+    database.commit_to(database.head_seq());
+    // Such a SQLite preallocates nothing, and has one pool for all connections, which other tests empty.
+    let has_pool =
+        query(&mut conn, "SELECT sqlite_compileoption_used('ENABLE_MEMORY_MANAGEMENT')") == [integer(1)];
+    query(&mut conn, HOT_JOIN);
+    let kept = conn.conn.cache_bytes();
+    conn.conn.release_cache();
+    assert!(has_pool || conn.conn.cache_bytes() < kept);
 }
