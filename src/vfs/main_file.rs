@@ -69,6 +69,8 @@ pub(super) enum Answer {
 
 pub(super) struct MainFile {
     control: Arc<Control>,
+    /// The database's, which never changes. Each fetch needs it first.
+    page_size: u32,
     lock: Lock,
     pin: Option<Arc<Version>>,
     holds_lock: bool,
@@ -88,6 +90,7 @@ pub(super) struct MainFile {
 impl MainFile {
     pub(super) fn new(control: Arc<Control>) -> Self {
         Self {
+            page_size: control.database().page_size(),
             control,
             lock: Lock::None,
             pin: None,
@@ -104,7 +107,7 @@ impl MainFile {
     }
 
     pub(super) fn page_size(&self) -> u32 {
-        self.control.database().page_size()
+        self.page_size
     }
 
     pub(super) fn pinned(&self) -> Option<Arc<Version>> {

@@ -12,7 +12,7 @@ use crate::pages::{Changes, CommitDenied, PAGE_NO_MAX, Page, Version, page1, pen
 pub(super) fn locate(offset: u64, page_size: u32) -> (Option<PageNo>, usize) {
     debug_assert!(page_size.is_power_of_two());
     // Every page fetch calls this, so a division would be measurably slower than a shift.
-    let bits = page_size.max(1).ilog2();
+    let bits = page_size.trailing_zeros();
     let no = u32::try_from((offset >> bits) + 1).ok().filter(|no| *no <= PAGE_NO_MAX).map(PageNo);
     (no, usize::try_from(offset & ((1 << bits) - 1)).unwrap_or_default())
 }
