@@ -17,7 +17,7 @@ const HOT_VISITS: u8 = 16;
 const HOT_BYTES_MAX: u32 = 512 << 10;
 
 /// The same for all statements of the process together, and how much they have.
-const TOTAL_BYTES_MAX: u32 = 2 << 20;
+const TOTAL_BYTES_MAX: u32 = 1 << 20;
 static TOTAL_BYTES: AtomicU32 = AtomicU32::new(0);
 
 const SLOTS: usize = 512;
@@ -110,7 +110,7 @@ mod tests {
                 visits.count(0, PageNo(2 + fetch % 200), 4096);
             }
         }
-        assert_eq!(all.map(|it| it.hot_bytes >> 10), [512, 512, 512, 512, 0, 0]);
+        assert_eq!(all.map(|it| it.hot_bytes >> 10), [512, 512, 0, 0, 0, 0]);
         assert_eq!(TOTAL.load(Relaxed), 0);
     }
 
