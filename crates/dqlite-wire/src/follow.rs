@@ -142,10 +142,16 @@ pub struct Follower {
     order: Order,
     stream: Option<RecordStream>,
     next_search: Instant,
-    /// A search that waits for a slow server. It has its own thread, since it outlasts the timeouts of callers.
-    slow_search: Option<Receiver<(Servers, Found)>>,
+    slow_search: Option<SlowSearch>,
     /// Why no server was available in the last search that failed.
     reasons: Vec<String>,
+}
+
+/// A search that waits for a slow server. It has its own thread, since it outlasts the timeouts of callers.
+struct SlowSearch {
+    /// The process with the thread. A forked child would never get the result.
+    process: u32,
+    result: Receiver<(Servers, Found)>,
 }
 
 /// A stream, with the reason if it begins with a copy. `None` while an unavailable member may have the position.
@@ -240,8 +246,10 @@ impl Follower {
     /// Begins or continues a slow search, and repeats the last failure while it runs. `None` if no server is slow, or
     /// if there is no thread.
     fn search_slowly(&mut self, subscription: &Subscription, deadline: Instant) -> Option<Found> {
-        let search = self.slow_search.take().or_else(|| self.start_slow_search(subscription.clone()))?;
-        match search.recv_timeout(deadline.saturating_duration_since(Instant::now()).min(GREETING_TIMEOUT)) {
+        let running = self.slow_search.take().filter(|search| search.process == std::process::id());
+        let search = running.or_else(|| self.start_slow_search(subscription.clone()))?;
+        let timeout = deadline.saturating_duration_since(Instant::now()).min(GREETING_TIMEOUT);
+        match search.result.recv_timeout(timeout) {
             Ok((servers, found)) => {
                 self.servers = servers;
                 Some(found)
@@ -254,20 +262,20 @@ impl Follower {
         }
     }
 
-    fn start_slow_search(&self, subscription: Subscription) -> Option<Receiver<(Servers, Found)>> {
+    fn start_slow_search(&self, subscription: Subscription) -> Option<SlowSearch> {
         if !self.servers.has_slow() {
             return None;
         }
         let mut servers = self.servers.clone();
         let copy_after_gap = self.options.copy_after_gap;
-        let (sender, receiver) = channel();
+        let (sender, result) = channel();
         let search = move || {
             let found = find_stream(&mut servers, subscription, copy_after_gap);
             // The follower may have been dropped.
             let _ = sender.send((servers, found));
         };
         std::thread::Builder::new().name("dqlite-search".to_owned()).spawn(search).ok()?;
-        Some(receiver)
+        Some(SlowSearch { process: std::process::id(), result })
     }
 
     fn subscription(&self) -> Result<Subscription, Error> {
@@ -299,4 +307,33 @@ fn find_stream(servers: &mut Servers, mut subscription: Subscription, copy_after
         found = servers.subscribe(&subscription);
     }
     Ok(Some((found?, subscription.after.is_none().then_some(reason))))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::Arc;
+
+    use super::{Cluster, Duration, FollowOptions, Follower, SlowSearch, channel};
+    use crate::{Connector, Stream};
+
+    struct Refusing;
+
+    impl Connector for Refusing {
+        fn connect(&self, _: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
+            Err(io::Error::other("a new dial"))
+        }
+    }
+
+    #[test]
+    fn a_search_from_before_a_fork_is_not_awaited() {
+        for (forked, dials) in [(0, false), (1, true)] {
+            let cluster = Cluster::new(Arc::new(Refusing), &["a".to_owned()]);
+            let mut follower = Follower::new(cluster, FollowOptions::default());
+            let (_sender, result) = channel();
+            follower.slow_search = Some(SlowSearch { process: std::process::id() + forked, result });
+            let error = follower.next_event(Duration::ZERO).unwrap_err();
+            assert_eq!(error.to_string().contains("a new dial"), dials, "{error}");
+        }
+    }
 }
