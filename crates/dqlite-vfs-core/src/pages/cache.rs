@@ -131,6 +131,7 @@ impl Cache {
                 self.remove(page);
             }
         }
+        debug_assert!(self.bytes <= bytes || self.pages.len() <= 1, "only the newest page exceeds the limit");
         if self.order.len() > 2 * self.pages.len() + 64 {
             let pages = &self.pages;
             self.order.retain(|(page, number)| pages.get(page).is_some_and(|entry| entry.number == *number));

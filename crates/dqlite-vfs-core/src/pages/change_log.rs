@@ -59,6 +59,7 @@ impl ChangeLog {
         // A step that is cut short here exceeds the limit, and so leaves at once.
         let pages: Vec<_> = changed.chain(added).take(NUMBERS_MAX + 1).collect();
         self.numbers += pages.len();
+        debug_assert!(self.steps.back().is_none_or(|step| step.from < last.id.1), "steps are oldest first");
         self.steps.push_back(Step { from: last.id.1, cause, pages });
         while (self.numbers > NUMBERS_MAX || self.steps.len() > STEPS_MAX)
             && let Some(oldest) = self.steps.pop_front()
