@@ -64,7 +64,7 @@ impl EventLoop {
         self.verify_tasks.cancel_repair();
         self.core.end_snapshots();
         // Send the last messages on existing connections only: other nodes may have stopped already.
-        self.dials.stop(Duration::ZERO);
+        self.dials.close();
         self.core.handle_stop(now);
         self.execute_all(now);
         self.serve_peers(now);

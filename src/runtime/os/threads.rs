@@ -157,12 +157,16 @@ impl Calls {
         self.0.lock().running
     }
 
+    /// Prevents further calls.
+    pub fn close(&self) {
+        self.0.lock().stopped = true;
+    }
+
     /// Prevents further calls and waits for running ones: what they use may be freed with the node. After
     /// `patience` the node stops without them.
     pub fn stop(&self, patience: Duration) {
-        let mut state = self.0.lock();
-        state.stopped = true;
-        let waited = self.0.ended.wait_timeout_while(state, patience, |state| state.running > 0);
+        self.close();
+        let waited = self.0.ended.wait_timeout_while(self.0.lock(), patience, |state| state.running > 0);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if state.running > 0 {
             log::warn!("{} connect functions did not return; the node stops without them", state.running);

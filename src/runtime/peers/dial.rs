@@ -124,9 +124,15 @@ impl Dials {
         Ok(stream.into())
     }
 
+    /// Prevents further dials.
+    pub fn close(&self) {
+        self.spare.end();
+        self.calls.close();
+    }
+
     /// Prevents further dials, and waits up to `patience` for running connect functions.
     pub fn stop(&self, patience: Duration) {
-        self.spare.end();
+        self.close();
         self.calls.stop(patience);
     }
 }

@@ -176,3 +176,14 @@ def test_local_access_dials_end_with_the_node(cluster) -> None:
         node.wait_for("connect functions did not return")
         node.stop()
         assert "DIAL" not in node.output().partition("STOPPED")[2], "a call of the connect function after the stop"
+
+
+def test_a_stop_reports_a_dial_to_a_peer_only_after_waiting_for_it(cluster) -> None:
+    with start_host(cluster, LIBDQLITE_TRACE="3") as node:
+        node.call("add", id=2, address="silent/2")
+        node.call("assign", id=2, role=1)
+        node.wait_for("DIAL silent/2")
+        node.send_signal(signal.SIGUSR1)
+        node.wait_for("STOPPED 0")
+        node.stop()
+        assert node.output().count("connect functions did not return") == 1
