@@ -222,7 +222,8 @@ def test_a_spare_that_the_leader_cannot_dial_is_not_forgotten(machines):
 @pytest.mark.soak
 @pytest.mark.lasts(240)
 def test_the_preferred_voter_leads_unless_an_operator_has_chosen_another(cluster):
-    small, _, near = (cluster.grow(1, f"--lead={word}")[0] for word in ("avoid", "any", "prefer"))
+    # In this order, since the first better voter that has been healthy for a minute takes over.
+    small, near, _ = (cluster.grow(1, f"--lead={word}")[0] for word in ("avoid", "prefer", "any"))
 
     def other_leader():
         time.sleep(0.5)
