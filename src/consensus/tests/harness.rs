@@ -319,6 +319,18 @@ pub(super) fn leader() -> Node {
     node
 }
 
+/// A [`leader`] with 20 entries on its disk. Both followers have confirmed entry 2.
+pub(super) fn leader_ahead_of_followers() -> Node {
+    let mut node = leader();
+    node.receive(2, result(2, 0, 2));
+    node.receive(3, result(2, 0, 2));
+    for number in 3..=20 {
+        node.propose(number);
+    }
+    node.persist_all();
+    node
+}
+
 /// A node with this log that node 2 has just elected.
 pub(super) fn elected(stored: Stored) -> Node {
     let mut node = Node::start(config(1), stored);

@@ -145,13 +145,7 @@ fn an_append_that_begins_below_the_commit_index_adds_its_new_entries() {
 
 #[test]
 fn a_c_node_that_has_compacted_its_last_confirmed_entry_catches_up() {
-    let mut node = leader();
-    node.receive(2, result(2, 0, 2));
-    node.receive(3, result(2, 0, 2));
-    for number in 3..=20 {
-        node.propose(number);
-    }
-    node.persist_all();
+    let mut node = leader_ahead_of_followers();
     node.receive(3, result(2, 0, 15));
     // Node 2 has a snapshot at entry 15, but its acknowledgements were lost. Node 3 is silent from here on.
     node.consensus.handle_send_failed(NodeId(2));

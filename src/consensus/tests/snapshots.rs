@@ -724,13 +724,7 @@ fn a_tail_that_was_cut_off_for_a_snapshot_without_room_is_gone_here_too() {
 
 #[test]
 fn heartbeats_to_a_peer_that_the_log_has_left_behind_are_such_as_can_be_answered() {
-    let mut node = leader();
-    node.receive(2, result(2, 0, 2));
-    node.receive(3, result(2, 0, 2));
-    for number in 3..=20 {
-        node.propose(number);
-    }
-    node.persist_all();
+    let mut node = leader_ahead_of_followers();
     node.receive(2, result(2, 0, 20));
     // Node 3 has entry 2 and is down.
     node.consensus.compact(meta(20, 2, &voters(&[1, 2, 3])), Index(15));
