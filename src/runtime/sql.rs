@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::Part;
-use crate::base::limits::IDLE_CACHE_BYTES_MAX;
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage, WorkCounts};
@@ -27,6 +26,7 @@ mod compile;
 pub mod cost;
 pub mod group;
 pub mod load;
+mod page_cache;
 mod pages;
 pub mod pool;
 mod query;
@@ -327,24 +327,6 @@ impl SqlConn {
             refreshed,
             work: std::mem::take(&mut self.work),
         })
-    }
-
-    /// Any number of requests may wait for their clients or the lock, so none keeps its hot pages.
-    fn prepare_to_wait(&mut self) {
-        if !self.control.holds_lock() {
-            self.limit_cache(false);
-            self.control.forget_visits();
-        }
-    }
-
-    /// Releases a cache that is large or has hot pages, unless its transaction `is_writing` and the memory budget allows it.
-    fn limit_cache(&mut self, is_writing: bool) {
-        let excess = self.conn.cache_bytes().saturating_sub(IDLE_CACHE_BYTES_MAX);
-        let wanted = if is_writing { excess } else { 0 };
-        let fits = self.cache_share.as_mut().is_none_or(|share| share.keep(wanted));
-        if (!is_writing && self.control.take_hot_pages()) || wanted < excess || !fits {
-            self.conn.release_cache();
-        }
     }
 
     /// Ends a request that is no longer needed.

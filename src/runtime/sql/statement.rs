@@ -271,16 +271,7 @@ impl SqlConn {
             log::trace!("a read lock ended: {error}");
         }
         self.note_versions();
-        if self.control.take_hot_pages() && !self.writes(id) && !self.control.holds_lock() {
-            self.release_hot_pages();
-        }
-    }
-
-    /// Frees the copies of a query that has ended, since they no longer count towards the limit for hot pages.
-    fn release_hot_pages(&mut self) {
-        self.conn.shrink_cache();
-        // That may have pinned a newer version, of which the client sees nothing.
-        let _unseen = self.control.read_seq();
+        self.release_hot_pages(Some(id));
     }
 
     pub(super) fn note_versions(&mut self) {

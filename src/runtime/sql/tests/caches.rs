@@ -118,6 +118,24 @@ fn an_idle_reader_keeps_no_hot_pages() {
 }
 
 #[test]
+fn an_idle_writer_keeps_no_hot_pages() {
+    let write = format!("INSERT INTO t(b) {HOT_JOIN}");
+    for (sql, commits) in [
+        (write.clone(), true),
+        (format!("BEGIN IMMEDIATE; {write}; COMMIT"), true),
+        (format!("BEGIN IMMEDIATE; {write}; ROLLBACK"), false),
+    ] {
+        let (database, mut conn) = with_table();
+        exec(&mut conn, FILL);
+        database.commit_to(database.head_seq());
+        let outcome = run(&mut conn, &sql);
+        assert!(matches!(outcome.reply, Some(Reply::Result { .. })), "{sql}");
+        assert!(conn.conn.cache_bytes() < 16 << 10, "{sql}");
+        assert_eq!((outcome.published.is_some(), outcome.only_read), (commits, !commits), "{sql}");
+    }
+}
+
+#[test]
 fn a_query_frees_its_hot_pages_before_the_next_statement_and_reports_its_own_version() {
     for is_in_transaction in [false, true] {
         let (database, mut conn) = with_table();
