@@ -1,5 +1,6 @@
 //! The options of a node and of a database, from JSON objects.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
@@ -61,10 +62,9 @@ pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
 /// Whether a `&` in one of these options would override another, or a `#` would turn the later ones into a comment.
 /// Programs may rely on any other use of both.
 fn interfere(pairs: &[String]) -> bool {
-    let mut names = std::collections::BTreeSet::new();
-    let mut options = pairs.iter().flat_map(|it| it.split('&'));
-    pairs.iter().rev().skip(1).any(|it| it.contains('#'))
-        || !options.all(|it| names.insert(it.trim().split('=').next()))
+    let options: BTreeSet<_> = pairs.iter().flat_map(|it| it.split('&')).map(str::trim).collect();
+    let names: BTreeSet<_> = options.iter().map(|it| it.split('=').next()).collect();
+    names.len() < options.len() || pairs.iter().rev().skip(1).any(|it| it.contains('#'))
 }
 
 /// The options that are neither null nor an empty list. An empty list of peers is kept, so that the start can warn of

@@ -49,6 +49,8 @@ def test_an_option_of_a_path_cannot_override_or_hide_another(python):
         db, evaluate = loading_connection()
         assert "invalid-option" in str(failure(evaluate, "dqlite_database(?, 'app', ?)", node._number, '{"mode": "ro", "provisional&mode": "rw"}'))
         assert node.database("app", stale="1s&wait=2s") == node.database("app", stale="1s", wait="2s")
+        run(node.database("app", connect="5s&", wait="2s&"), "CREATE TABLE t(a)")
+        assert "readonly" in str(failure(run, node.database("app", connect="5s&mode=ro", mode="ro"), "DROP TABLE t"))
     """)
 
 
