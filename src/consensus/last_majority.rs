@@ -45,11 +45,17 @@ impl LastMajority {
         self.silent_periods += 1;
         let [Some(earlier), Some(last)] = &self.heard else { return };
         let recent = &(earlier | last) | &active;
+        // If the others may have a new leader, clients should leave this one at once.
         let may_elect = 2 * recent.len() > replica.configuration().voters().count();
-        if may_elect || self.silent_periods > EXTRA_TIMEOUTS || replica.commit_index() == replica.last_index()
-        {
+        // Without a limit, the writes of a leader that is cut off would never get an answer.
+        let has_waited_enough = self.silent_periods > EXTRA_TIMEOUTS;
+        // Stepping down then leaves no write in doubt.
+        let has_nothing_pending = replica.commit_index() == replica.last_index();
+        if may_elect || has_waited_enough || has_nothing_pending {
             return;
         }
+
+        // raft-rs checks for a majority in this tick.
         for id in last {
             replica.note_active(*id);
         }
