@@ -306,11 +306,6 @@ impl Connection {
         Ok(items.into_iter().map(|(name, value)| (string(name), string(value))).collect())
     }
 
-    /// The report, or nothing from a server of the C library, which has no such request.
-    pub fn report_if_offered(&mut self) -> Result<Vec<(String, String)>, Error> {
-        if self.has_extensions()? { self.report() } else { Ok(Vec::new()) }
-    }
-
     /// Tells the server how current the archive is. Releases before 4 refuse that, and the C library is not asked.
     pub fn tell_archived(&mut self, times: Archived, health: Option<&ArchiveHealth>) -> Result<(), Error> {
         if self.has_extensions()? {

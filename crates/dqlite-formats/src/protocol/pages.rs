@@ -289,20 +289,8 @@ impl PagesRequest {
     }
 }
 
-/// The message of a commit whose images are not in one buffer. `None` when it is too long for a header.
-pub fn encode_commit<'a>(
-    id: &CommitId,
-    n_pages: u32,
-    pages: impl Iterator<Item = (u32, &'a [u8])> + Clone,
-    keeps_lock: bool,
-) -> Option<Vec<u8>> {
-    let mut message = encode_commit_start(id, n_pages, pages.clone(), keeps_lock)?;
-    pages.for_each(|(_, image)| message.extend_from_slice(image));
-    message.resize(message.len().next_multiple_of(8), 0);
-    Some(message)
-}
-
 /// The message of a commit, without the images. They must follow in order, padded to a whole word.
+/// `None` when it is too long for a header.
 pub fn encode_commit_start<'a>(
     id: &CommitId,
     n_pages: u32,

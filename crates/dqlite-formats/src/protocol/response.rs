@@ -23,7 +23,6 @@ pub const METADATA: u8 = 10;
 pub const REPORT: u8 = crate::protocol::request::REPORT;
 pub const PART: u8 = crate::protocol::request::DUMP_PARTS;
 pub const PAGES: u8 = crate::protocol::request::PAGES;
-pub const RESTRICTED: u8 = crate::protocol::request::RESTRICT;
 
 /// Whether a list of nodes contains their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
