@@ -1,9 +1,15 @@
-//! Lets the program start with an old SQLite: see `src/sqlite/old_releases.rs`.
+//! Lets the program start with an old SQLite. The stand-ins are in C, since stable Rust has no weak symbols.
+
+const STAND_INS: &str = "src/sqlite/old_releases.c";
 
 fn main() {
-    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rerun-if-changed={STAND_INS}");
     if std::env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system != "macos") {
+        // As an object: from an archive, the linker would take nothing that libsqlite3.so defines.
+        for object in cc::Build::new().file(STAND_INS).compile_intermediates() {
+            println!("cargo::rustc-link-arg-bins={}", object.display());
+        }
         // Zig knows only this spelling.
-        println!("cargo::rustc-link-arg-bins=-Wl,-wrap,sqlite3_changes64,-wrap,sqlite3_error_offset");
+        println!("cargo::rustc-link-arg-bins=-Wl,-wrap,sqlite3_error_offset");
     }
 }

@@ -3,8 +3,6 @@
 //! Clients can write any schema. A file with a malformed or a deeply nested one is handled like all others.
 #![expect(unsafe_code, reason = "a function of SQLite has no safe wrapper")]
 
-mod old_releases;
-
 use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Read};
