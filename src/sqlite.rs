@@ -11,6 +11,7 @@ mod depth;
 mod effects;
 pub mod extensions;
 mod hooks;
+mod imports;
 mod interrupt;
 mod invalidation;
 pub mod lock;

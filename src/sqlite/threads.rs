@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use libsqlite3_sys as ffi;
 
 use super::lock::{FairLock, Held};
-use super::static_mutexes;
+use super::{imports, static_mutexes};
 use crate::base::ProcessMutex;
 
 /// The operator's setting for SQLite's threading mode: `LIBDQLITE_SQLITE_THREADS`.
@@ -62,6 +62,8 @@ pub enum ThreadsError {
     NotThreadSafe(i32),
     /// The connection that probes the mode could not be opened. Holds SQLite's result code.
     Probe(i32),
+    /// The host has its own, and exports too few of its functions.
+    TwoSqlites,
 }
 
 impl fmt::Display for ThreadsError {
@@ -71,6 +73,10 @@ impl fmt::Display for ThreadsError {
                 write!(f, "libsqlite3: must be built with SQLITE_THREADSAFE 1 or 2, found {found}")
             }
             Self::Probe(code) => write!(f, "libsqlite3: cannot open an empty database, code {code}"),
+            Self::TwoSqlites => f.write_str(
+                "the program has its own SQLite, but does not export all functions that this libdqlite calls: link \
+                 the program again with this library",
+            ),
         }
     }
 }
@@ -171,6 +177,7 @@ pub fn while_waiting<R>(wait: impl FnOnce() -> R) -> R {
 }
 
 fn decide(setting: Setting) -> Result<Mode, ThreadsError> {
+    imports::check().map_err(|imports::TwoSqlites| ThreadsError::TwoSqlites)?;
     // SAFETY: returns a constant of the build.
     let threadsafe = unsafe { ffi::sqlite3_threadsafe() };
     if threadsafe != 1 && threadsafe != 2 {
