@@ -7,6 +7,7 @@
     any(target_arch = "x86_64", target_arch = "aarch64")
 ))]
 mod dlsym;
+mod frames;
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::mem::{MaybeUninit, transmute};
@@ -64,9 +65,7 @@ fn object_at(address: *const c_void) -> Option<libc::Dl_info> {
 /// Looks up a function as our caller's shared object would see it without this library; null if there is
 /// none. The caller may be a Python module that has its own SQLite, for example.
 fn of_caller(name: &CStr) -> *mut c_void {
-    let mut frames = [std::ptr::null_mut(); 16];
-    // SAFETY: the array has 16 elements. The unused ones stay null.
-    unsafe { libc::backtrace(frames.as_mut_ptr(), 16) };
+    let frames = frames::innermost();
     let own = object_at(at_start as *const c_void).map(|object| object.dli_fbase);
     let mut callers = frames.iter().filter_map(|frame| object_at(*frame));
     let Some(caller) = callers.find(|object| Some(object.dli_fbase) != own) else {
