@@ -61,5 +61,11 @@ pub mod storage;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod vfs;
 
+#[cfg(all(feature = "unwind", panic = "abort"))]
+compile_error!(
+    "with panic=abort, an internal error would end the host program: set CARGO_PROFILE_RELEASE_PANIC=unwind, \
+     and remove -C panic=abort from RUSTFLAGS"
+);
+
 // The clock must protect the longest promise that consensus makes.
 const _: () = assert!(base::limits::PROMISE_MAX.as_nanos() <= platform::PROMISE_MAX.as_nanos());

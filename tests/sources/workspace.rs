@@ -58,6 +58,12 @@ fn the_allocator_and_the_c_api_do_not_reach_programs_that_embed_a_node() {
 }
 
 #[test]
+fn the_libraries_for_other_languages_insist_on_unwinding() {
+    assert_eq!(features_of("dqlite-lib", "dqlite"), "allocator,c-api,default,unwind");
+    assert_eq!(features_of("dqlite-lib", "dqlite-loadable"), "embedded,unwind");
+}
+
+#[test]
 fn plain_cargo_works_on_every_member() {
     let text = fs::read_to_string("Cargo.toml").unwrap();
     let list = |key: &str| -> BTreeSet<&str> {

@@ -1,3 +1,3 @@
-//! Links the C API of `dqlite-lib` into the libraries that cargo-c builds.
+//! Links the C API of `dqlite-lib` into the libraries that Cargo and cargo-c build.
 
 use dqlite as _;
