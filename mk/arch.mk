@@ -1,4 +1,4 @@
-# ARCH=: builds for another architecture of Linux, one of tools/architectures. Sets the compilers, BUILT and DIST for the Makefile.
+# ARCH=: builds for another architecture of Linux, one of tools/architectures. Sets the compilers and DIST for the Makefile.
 
 MACHINE := $(shell tools/architectures --machine)
 ARCH_ROW := $(if $(ARCH),$(shell tools/architectures '$(ARCH)'))
@@ -27,8 +27,8 @@ CC      := $(word 2,$(ARCH_ROW))-gcc
 LD      := $(word 2,$(ARCH_ROW))-ld$(if $(filter armhf-dev armhf-test,$(ARCH)-$(PROFILE)), -T mk/armhf.ld)
 AR      := $(word 2,$(ARCH_ROW))-ar
 OBJCOPY := $(word 2,$(ARCH_ROW))-objcopy
+STRIP   := $(word 2,$(ARCH_ROW))-strip
 export CARGO_BUILD_TARGET := $(word 3,$(ARCH_ROW))
-BUILT   := $(BUILT)/$(CARGO_BUILD_TARGET)
 DIST    ?= dist/$(ARCH)$(if $(filter-out release,$(PROFILE)),/$(PROFILE))
 ARCH_CARGO := CARGO_TARGET_$(shell echo $(CARGO_BUILD_TARGET) | tr a-z- A-Z_)
 export $(ARCH_CARGO)_LINKER := $(CC)

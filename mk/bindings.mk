@@ -4,10 +4,9 @@
 #   make wheel              the Python package, with that library and dqlite-node
 
 LOADABLE         := libdqliteembed.$(SO)
-LOADABLE_ARCHIVE := $(PROGRAMS_BUILT)/libdqlite_loadable.a
-LOADABLE_SQLITE  := $(PROGRAMS_BUILT)/loadable-sqlite
+LOADABLE_ARCHIVE := $(WORK)/libdqlite_loadable.a
+LOADABLE_SQLITE  := $(WORK)/sqlite
 LOADABLE_ENTRIES := sqlite3_dqliteembed_init sqlite3_dqliteembed_load_next
-RUST_TARGET       = $(or $(CARGO_BUILD_TARGET),$(shell rustc -vV | sed -n 's/^host: //p'))
 
 # Only the entry points are exported, so neither the program's SQLite nor the node's can replace a function of the other.
 ifeq ($(SYSTEM),macos)
@@ -22,31 +21,28 @@ ifneq ($(CARGO_PROFILE_PROGRAM_STRIP),none)
 LOADABLE_OPTIONS += -Wl,-S
 endif
 
-.PHONY: loadable install-loadable package-parts wheel
+.PHONY: loadable package-parts wheel
 loadable: $(DIST)/$(LOADABLE)
+	@$(MARK_BUILT)
 package-parts: loadable $(DIST)/crates.txt
 
 # The feature `bundled` would compile the library a second time, so SQLite is added only by the linker.
 $(LOADABLE_ARCHIVE): FORCE
 	@$(CHECK_TOOLS)
-	$(call BUILD_PROGRAMS,--lib)
+	$(call from_cargo,$(@F),$(call BUILD_PROGRAMS,--lib))
 
 $(LOADABLE_SQLITE)/sqlite3.c: Cargo.lock
-	@CARGO='$(CARGO)' tools/sqlite-source $(RUST_TARGET) $(@D)
+	@tools/sqlite-source $(RUST_TARGET) $(@D)
 
-$(LOADABLE_SQLITE)/sqlite3.o: $(LOADABLE_SQLITE)/sqlite3.c mk/sqlite-options.h
+$(LOADABLE_SQLITE)/sqlite3.o: $(LOADABLE_SQLITE)/sqlite3.c mk/sqlite-options.h $(DIST)/.flavour
 	$(CC) $(if $(UNOPTIMISED),-O0,-O2) -fPIC -fvisibility=hidden $(CPPFLAGS) $(CFLAGS) -include mk/sqlite-options.h -c -o $@ $<
 
 $(DIST)/$(LOADABLE): $(LOADABLE_ARCHIVE) $(LOADABLE_SQLITE)/sqlite3.o crates/dqlite-loadable/exports.map $(DIST)/.flavour
 	$(CC) -o $@ $(LDFLAGS) $(LOADABLE_OPTIONS) $(LOADABLE_SQLITE)/sqlite3.o $< $(PRIVATE_LIBS)
-
-install-loadable: $(if $(shell command -v $(CARGO) 2>/dev/null),loadable)
-	$(INSTALL) -d '$(DESTDIR)$(LIBDIR)'
-	$(INSTALL) -m 644 $(DIST)/$(LOADABLE) '$(DESTDIR)$(LIBDIR)'
 
 # After the build, which fetches the crates.
 $(DIST)/crates.txt: Cargo.lock debian/notices | $(DIST)/$(LOADABLE)
 	for crate in loadable node; do debian/notices $(RUST_TARGET) crates/dqlite-$$crate && echo || exit; done > $@
 
 wheel: programs package-parts
-	tools/wheel $(if $(CROSS),--target=$(RUST_TARGET)) $(DIST)/$(LOADABLE) $(DIST)/dqlite-node $(DIST)/crates.txt $(DIST)
+	tools/wheel $(if $(CARGO_BUILD_TARGET),--target=$(RUST_TARGET)) $(DIST)/$(LOADABLE) $(DIST)/dqlite-node $(DIST)/crates.txt $(DIST)

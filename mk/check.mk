@@ -136,7 +136,7 @@ ffi-suite-test: all
 	DQLITE_TEST_EXCEPT=example ffi-tests/run
 
 install-test: all
-	@MAKE='$(MAKE)' tests/system/install.sh
+	@MAKE='$(MAKE) PROFILE=$(PROFILE)' tests/system/install.sh
 	@MAKE='$(MAKE)' PROFILE='$(PROFILE)' tests/system/consumers.sh
 
 # Scenarios mostly wait, so more of them run at once than a small machine has processors.

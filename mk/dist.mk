@@ -26,11 +26,11 @@ ifneq ($(OLD_GLIBC),)
 export SQLITE3_NO_PKG_CONFIG := 1
 export SQLITE3_STATIC := 1
 export SQLITE3_LIB_DIR := $(abspath $(LOADABLE_SQLITE))
-server $(LOADABLE_ARCHIVE): | $(LOADABLE_SQLITE)/libsqlite3.a
+$(DIST)/dqlite-node $(LOADABLE_ARCHIVE): | $(LOADABLE_SQLITE)/libsqlite3.a
 
 # Cargo does not watch the archive, but builds a crate again if it is missing.
 $(LOADABLE_SQLITE)/libsqlite3.a: $(LOADABLE_SQLITE)/sqlite3.o
-	rm -f $@ $(PROGRAMS_BUILT)/deps/liblibsqlite3_sys-*
+	rm -f $@ '$(TARGET)'/$(CARGO_BUILD_TARGET)/*/deps/liblibsqlite3_sys-*
 	$(AR) rcs $@ $<
 
 # The static server needs musl's licence, which Rust's copy of musl lacks.

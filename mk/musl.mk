@@ -9,10 +9,12 @@
 
 MUSL_TARGET := $(if $(filter arm64,$(ARCH)),aarch64,x86_64)-unknown-linux-musl
 MUSL_DIST   := $(DIST)/musl
-MUSL_WORK   := $(abspath $(TARGET))/musl/$(ARCH)/$(PROFILE)
-MUSL_CC     := $(abspath $(TARGET))/musl/$(ARCH)/cc
+# A rule cannot name a path with a space.
+MUSL_ROOT   := $(if $(word 2,$(TARGET)),target,$(TARGET))/musl/$(ARCH)
+MUSL_WORK   := $(MUSL_ROOT)/$(PROFILE)
+MUSL_CC     := $(MUSL_ROOT)/cc
 MUSL_CFLAGS := -O2 -fPIC -ffunction-sections -fdata-sections
-MUSL_CARGO   = env CC_$(subst -,_,$(MUSL_TARGET))='$(MUSL_CC)' SQLITE3_NO_PKG_CONFIG=1 SQLITE3_LIB_DIR='$(abspath $(MUSL_DIST))/sqlite'
+MUSL_CARGO   = env CC_$(subst -,_,$(MUSL_TARGET))='$(abspath $(MUSL_CC))' SQLITE3_NO_PKG_CONFIG=1 SQLITE3_LIB_DIR='$(abspath $(MUSL_DIST))/sqlite'
 MUSL_UNWIND  = $(shell rustc --print target-libdir --target $(MUSL_TARGET))/self-contained/libunwind.a
 
 static-musl: musl-library $(MUSL_DIST)/dqlite-node
@@ -23,12 +25,17 @@ $(MUSL_CC): FORCE
 	@[ '$(SQLITE)' = system ] || { echo "make: libdqlite.a for musl has no SQLite: leave out SQLITE=$(SQLITE) and link $(MUSL_DIST)/sqlite/libsqlite3.a" >&2; exit 1; }
 	@tools/musl/compiler '$(ARCH)' '$@'
 
+$(MUSL_WORK)/libdqlite.a: $(MUSL_CC) FORCE
+	$(MUSL_CARGO) tools/cargo-file $(@F) $@ $(CARGO) rustc --locked $(REPORT_FILES) $(ONLY_LIBRARY) --target $(MUSL_TARGET)
+
+$(MUSL_WORK)/flags: FORCE
+	@$(call remember,$(CFLAGS))
+
 # The library with the unwinder, which musl lacks, and with replacements for what is slow in musl; unwind.o must be first. Without section
 # groups every symbol can be made local, so that no other Rust library in the program gets its personality routine called by our unwinder.
-$(MUSL_WORK)/all.o: $(SOURCES) $(MUSL_WORK)/unwind.o $(MUSL_WORK)/string.o $(MUSL_WORK)/sqlite_heap.o tools/musl/sections.ld
-	$(MUSL_CARGO) $(CARGO) rustc --locked -p dqlite-lib --lib --crate-type staticlib --profile $(LIBRARY_PROFILE) --target $(MUSL_TARGET)
+$(MUSL_WORK)/all.o: $(MUSL_WORK)/libdqlite.a $(MUSL_WORK)/unwind.o $(MUSL_WORK)/string.o $(MUSL_WORK)/sqlite_heap.o tools/musl/sections.ld
 	$(LD) -r -o $@ -T tools/musl/sections.ld --force-group-allocation --wrap=_Unwind_RaiseException $(filter %.o,$^) \
-		--whole-archive $(TARGET)/$(MUSL_TARGET)/$(notdir $(BUILT))/libdqlite.a --no-whole-archive '$(MUSL_UNWIND)'
+		--whole-archive $< --no-whole-archive '$(MUSL_UNWIND)'
 
 $(MUSL_WORK)/%.o: tools/musl/%.c $(MUSL_CC) | $(MUSL_WORK)/sqlite3.h
 	$(MUSL_CC) -std=gnu11 -Wall -Wextra $(MUSL_CFLAGS) -fno-builtin -fno-tree-loop-distribute-patterns -I$(@D) -c -o $@ $<
@@ -36,12 +43,12 @@ $(MUSL_WORK)/%.o: tools/musl/%.c $(MUSL_CC) | $(MUSL_WORK)/sqlite3.h
 # Only the API stays global.
 $(MUSL_DIST)/libdqlite.a: $(MUSL_WORK)/all.o
 	@mkdir -p $(@D)
-	$(OBJCOPY) --wildcard --remove-section=.llvmbc --remove-section=.llvmcmd --keep-global-symbol='dqlite_*' $< $(@D)/dqlite.o
+	$(OBJCOPY) $(KEEP_ONLY_API) $< $(@D)/dqlite.o
 	rm -f $@
 	$(AR) rcs $@ $(@D)/dqlite.o
 	rm $(@D)/dqlite.o
 
-$(MUSL_DIST)/libcowsql.a: src/ffi/cowsql.c include/cowsql.h include/dqlite.h $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
+$(MUSL_DIST)/libcowsql.a: src/ffi/cowsql.c include/cowsql.h include/dqlite.h $(MUSL_WORK)/flags $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
 	@mkdir -p $(@D)
 	$(MUSL_CC) -std=c11 -Wall -Wextra $(MUSL_CFLAGS) $(CFLAGS) -Iinclude -I$(MUSL_WORK) -c -o $(MUSL_WORK)/cowsql.o $<
 	rm -f $@
@@ -60,7 +67,7 @@ $(MUSL_DIST)/pkgconfig/%.pc: pkgconfig/%.pc.in crates/dqlite-formats/src/protoco
 $(MUSL_WORK)/sqlite3.h: Cargo.lock | $(MUSL_CC)
 	@tools/sqlite-source $(MUSL_TARGET) $(@D)
 
-$(MUSL_DIST)/sqlite/libsqlite3.a: tools/musl/sqlite.c mk/sqlite-options.h $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
+$(MUSL_DIST)/sqlite/libsqlite3.a: tools/musl/sqlite.c mk/sqlite-options.h $(MUSL_WORK)/flags $(MUSL_WORK)/sqlite3.h $(MUSL_CC)
 	$(MUSL_CC) $(MUSL_CFLAGS) $(if $(UNOPTIMISED),-O0) $(CFLAGS) -I$(MUSL_WORK) -c -o $(MUSL_WORK)/sqlite3.o $<
 	$(INSTALL) -D -m 644 $(MUSL_WORK)/sqlite3.h $(@D)/sqlite3.h
 	printf '%s\n' 'Name: SQLite' 'Description: SQL database engine' 'Libs: -L$${pcfiledir} -lsqlite3' 'Cflags: -I$${pcfiledir}' \
@@ -77,10 +84,9 @@ $(MUSL_WORK)/program/libmemory.a: $(addprefix $(MUSL_WORK)/,malloc.o string.o sq
 
 # The archives come first on the linker's command line, before musl can supply those functions. rustc brings its own musl.
 $(MUSL_DIST)/dqlite-node: $(MUSL_WORK)/program/libmemory.a $(MUSL_DIST)/sqlite/libsqlite3.a FORCE
-	$(MUSL_CARGO) DQLITE_ARCHIVES="$$(cat $(filter %.a,$^) | cksum)" \
-		$(CARGO) rustc --locked -p dqlite-node --bin dqlite-node --profile $(PROGRAMS_PROFILE) --target $(MUSL_TARGET) -- \
-		-C linker='$(CC)' -C target-feature=+crt-static -L '$(<D)' -l static:+whole-archive=memory -l static=sqlite3
-	$(INSTALL) -m 755 $(TARGET)/$(MUSL_TARGET)/$(notdir $(PROGRAMS_BUILT))/dqlite-node $@
+	$(MUSL_CARGO) DQLITE_ARCHIVES="$$(cat $(filter %.a,$^) | cksum)" tools/cargo-file $(@F) $@ \
+		$(CARGO) rustc --locked $(REPORT_FILES) -p dqlite-node --bin dqlite-node --profile $(PROGRAMS_PROFILE) --target $(MUSL_TARGET) -- \
+		-C linker='$(CC)' -C target-feature=+crt-static -L '$(abspath $(<D))' -l static:+whole-archive=memory -l static=sqlite3
 
 musl-test:
 	@$(MAKE) --no-print-directory musl-arch-test ARCH=amd64
@@ -90,7 +96,7 @@ musl-test:
 musl-arch-test: static-musl $(if $(CROSS),,vfs)
 	$(SCENARIOS) tests/system/static --musl='$(MUSL_DIST)' --musl-arch=$(ARCH) $(if $(CROSS),-k 'not memory_returns and not juju')
 	$(if $(CROSS),,$(SCENARIOS) --program='$(MUSL_DIST)/dqlite-node' tests/system/containers -m check)
-	$(if $(CROSS),,CC='$(MUSL_CC)' go-dqlite-compat/run --static '$(abspath $(MUSL_DIST))' $(or $(GO),v3))
+	$(if $(CROSS),,CC='$(abspath $(MUSL_CC))' go-dqlite-compat/run --static '$(abspath $(MUSL_DIST))' $(or $(GO),v3))
 
 musl-bench: static-musl shared programs
-	CC='$(MUSL_CC)' benches/musl '$(DIST)' $(MUSL_BENCH)
+	CC='$(abspath $(MUSL_CC))' benches/musl '$(DIST)' $(MUSL_BENCH)

@@ -4,4 +4,4 @@
 
 .PHONY: npm
 npm: programs package-parts
-	tools/npm-package $(if $(CROSS),--target=$(RUST_TARGET)) $(DIST)/$(LOADABLE) $(DIST)/dqlite-node $(DIST)/crates.txt $(DIST)
+	tools/npm-package $(if $(CARGO_BUILD_TARGET),--target=$(RUST_TARGET)) $(DIST)/$(LOADABLE) $(DIST)/dqlite-node $(DIST)/crates.txt $(DIST)

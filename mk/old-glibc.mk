@@ -7,7 +7,6 @@ $(error make dist: something that this needs is missing, see above)
 endif
 override CC := $(CROSS)/cc
 override AR := $(CROSS)/ar
-BUILT := $(BUILT)/$(CARGO_BUILD_TARGET)
 export CC_$(subst -,_,$(CARGO_BUILD_TARGET)) := $(CC)
 export AR_$(subst -,_,$(CARGO_BUILD_TARGET)) := $(AR)
 # A flag, unlike Cargo's setting `linker`, does not reach build scripts where the target is this machine's.

@@ -4,7 +4,7 @@
 #   make platforms-short    a part of that: macOS, FreeBSD, i386 and the portable layer
 #   make shipped-check      what CI runs after `make check-all`: clippy, crashes, packages, the optimised builds, large databases,
 #                           mixed clusters, LXD, operators' procedures, and the rotating checks that the seed chooses
-#   make rotating-check     all rotating checks: short tests of other platforms, the oldest compiler, other SQLites and go-dqlites
+#   make rotating-check     all rotating checks: short tests of other platforms, the oldest compiler, other SQLites, go-dqlites and builds
 #   make platform-NAME      one of PLATFORMS below, for example with PROFILE=dev
 #   make soak-portable      `make check-all` and the crash tests on the portable platform layer
 
@@ -45,7 +45,7 @@ by_seed = $(word $(shell echo $$(($(SEED) % $(words $(1)) + 1))),$(1))
 .PHONY: shipped-check rotating-check older-go-test older-go-turn shipped-build shipped-library-test shipped-programs-test \
 	other-systems-check short-platforms-test platform-tools shipped-slice-test $(ROTATING_GO) $(ROTATING_PLATFORMS)
 SHIPPED = CARGO_INCREMENTAL=0 $(SUBMAKE) PROFILE=release
-LANE_portability = 'clippy doc $(filter-out portable-short,$(call by_seed,$(ROTATING_PLATFORMS)))'
+LANE_portability = 'clippy doc $(filter-out portable-short,$(call by_seed,$(ROTATING_PLATFORMS))) $(call by_seed,$(ROTATING_BUILDS))'
 LANE_optimised   = 'shipped-programs-test shipped-slice-test' shipped-library-test
 LANE_faults      = 'crash-test $(call by_seed,$(ROTATING_GO)) locked-test sqlite-symbols-test $(call by_seed,$(ROTATING_SQLITES)) \
 	$(filter portable-short,$(call by_seed,$(ROTATING_PLATFORMS)))'
@@ -56,7 +56,7 @@ shipped-check:
 		$(if $(filter optimised,$(LANES)),shipped-build) then $(foreach lane,$(LANES),$(LANE_$(lane)))
 
 rotating-check:
-	@CI=true $(CHECK) 'platform-tools all' then '$(ROTATING_SQLITES) $(ROTATING_PLATFORMS)' '$(ROTATING_GO)'
+	@CI=true $(CHECK) 'platform-tools all' then '$(ROTATING_SQLITES) $(ROTATING_PLATFORMS)' '$(ROTATING_GO)' then '$(ROTATING_BUILDS)'
 
 # apt runs only once at a time, so the tools of the other lanes are installed before the first needs its own.
 platform-tools:

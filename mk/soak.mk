@@ -45,7 +45,7 @@ soak-file-systems soak-machines: SOAK_TOOLS := file-systems
 soak-manual: SOAK_TOOLS := languages
 
 # These parts are more than one run of pytest, and have a rule: below, in mk/dist.mk or in mk/platforms.mk.
-RULED_PARTS := archive arm64 dist embedded go large package-source package-upgrade packages portable race simulations sqlite vfs
+RULED_PARTS := archive arm64 builds dist embedded go large package-source package-upgrade packages portable race simulations sqlite vfs
 # Parts of other names run the scenarios of these folders; `make musl-test` those of static.
 DIVIDED_FOLDERS := crash foreign interop limits operations static tls verify
 

@@ -7,8 +7,11 @@ ifneq ($(words $(SYSTEM)) $(filter linux macos freebsd,$(SYSTEM)),1 $(SYSTEM))
 $(error SYSTEM: expected linux, macos or freebsd, found '$(SYSTEM)')
 endif
 
-ifeq ($(MAKELEVEL) $(if $(CARGO_BUILD_TARGET),set),0 set)
-$(error CARGO_BUILD_TARGET: unset it, and choose a target with ARCH=, SYSTEM= or make static-musl)
+# ARCH= and SYSTEM= set CARGO_BUILD_TARGET too, which a nested make must not take for its caller's.
+CALLERS_TARGET := $(filter-out $(DQLITE_MAKE_TARGET),$(CARGO_BUILD_TARGET))
+ARCH_TARGET := $(if $(and $(CALLERS_TARGET),$(call on_command_line,ARCH)),$(word 3,$(shell tools/architectures '$(ARCH)')))
+ifneq ($(filter-out $(firstword $(subst -, ,$(CALLERS_TARGET)))-%,$(ARCH_TARGET)),)
+$(error ARCH=$(ARCH) contradicts CARGO_BUILD_TARGET=$(CALLERS_TARGET): give only one)
 endif
 
 # Checked here and in mk/arch.mk, before any cross tool is installed.
@@ -21,13 +24,15 @@ endif
 OLD_GLIBC :=
 ifneq ($(OLD_GLIBC),)
 include mk/old-glibc.mk
+else ifeq ($(SYSTEM) $(if $(CALLERS_TARGET),given),$(HOST_SYSTEM) given)
+include mk/target.mk
 else ifeq ($(SYSTEM) $(HOST_SYSTEM),linux linux)
 include mk/arch.mk
 else ifeq ($(SYSTEM),$(HOST_SYSTEM))
 ifeq ($(origin ARCH),command line)
 $(error ARCH: only Linux cross-compiles, so build without it on a machine of that architecture)
 endif
-LINUX_GOALS := $(filter deps deb tarballs check check-all soak bench demo demo-programs platform% static-musl musl-%,$(MAKECMDGOALS))
+LINUX_GOALS := $(filter deps deb rpm builds tarballs check check-all soak bench demo demo-programs platform% static-musl musl-%,$(MAKECMDGOALS))
 ifneq ($(LINUX_GOALS),)
 $(error make $(firstword $(LINUX_GOALS)) runs only on Linux)
 endif
@@ -56,8 +61,8 @@ CC      := $(CROSS)/cc
 LD      := $(CROSS)/llvm/ld.lld
 AR      := $(CROSS)/llvm/llvm-ar
 OBJCOPY := $(CROSS)/llvm/llvm-objcopy
+STRIP   := $(CROSS)/llvm/llvm-strip
 INSTALL_NAME_TOOL := $(CROSS)/llvm/llvm-install-name-tool
-BUILT   := $(BUILT)/$(CARGO_BUILD_TARGET)
 DIST    ?= dist/$(SYSTEM)-$(ARCH)$(if $(filter-out release,$(PROFILE)),/$(PROFILE))
 # A program that was built here cannot run here.
 CANNOT_RUN := yes
@@ -69,6 +74,9 @@ export SDKROOT := $(wildcard $(CROSS)/sdk)
 export PKG_CONFIG_LIBDIR := $(CROSS)/pkgconfig
 export SQLITE3_LIB_DIR := $(CROSS)/lib
 endif
+ifneq ($(CROSS),)
+export DQLITE_MAKE_TARGET := $(CARGO_BUILD_TARGET)
+endif
 
 # PRIVATE_LIBS: what a program linked with the static library needs besides SQLite; `rustc --print native-static-libs` tells. The
 # library that unwinds is left to the compiler, which takes -lgcc_s or, in a static program, -lgcc_eh.
@@ -78,6 +86,7 @@ SO       := dylib
 soname    = lib$(1).0.dylib
 realname  = lib$(1).0.dylib
 PRIVATE_LIBS := -lSystem
+STRIP_LINKED := -x
 INSTALL_NAME_TOOL ?= install_name_tool
 # A program finds a library by the install name that it was linked with. That is the path in dist/, until `make install` changes it.
 shared_options = -dynamiclib -install_name '$(abspath $@)' -compatibility_version 1 -current_version 1.1 \
@@ -93,6 +102,7 @@ soname    = lib$(1).so.0
 realname  = lib$(1).so.0.0.1
 shared_options = -shared -Wl,-soname,$(call soname,$(1)) -Wl,-z,relro,-z,now $(NO_UNDEFINED) -Wl,--gc-sections
 whole_archive  = -Wl,--whole-archive $(1) -Wl,--no-whole-archive -Wl,--as-needed
+STRIP_LINKED := --strip-unneeded
 # The library's threads outlive a dlclose().
 NO_UNLOAD := -Wl,-z,nodelete
 endif
@@ -110,3 +120,4 @@ OBJCOPY ?= llvm-objcopy
 endif
 PKGCONFIGDIR ?= $(LIBDIR)/pkgconfig
 OBJCOPY ?= objcopy
+STRIP   ?= strip

@@ -11,7 +11,7 @@ fail() { echo "consumers: $*" >&2; exit 1; }
 # Runs "$@", and shows what it says where it fails.
 quietly() { "$@" >"$scratch/said" 2>&1 || { cat "$scratch/said" >&2; fail "$*"; }; }
 
-quietly "${MAKE:-make}" --no-print-directory install-libraries PREFIX="$scratch/prefix"
+quietly "${MAKE:-make}" --no-print-directory install-libraries PREFIX="$scratch/prefix" PROFILE="${PROFILE:-release}"
 export PKG_CONFIG_PATH=$scratch/prefix/lib/pkgconfig LD_LIBRARY_PATH=$scratch/prefix/lib
 cp -r examples "$scratch"
 sed -i "s|127.0.0.1:9001|@dqlite-consumers-$$|; s|/tmp/dqlite-c|$scratch/data|" "$scratch/examples/node.c"

@@ -22,18 +22,19 @@ tree() { (cd "$1" && find . \( -type f -printf '%m %P\n' \) -o \( -type l -print
 same "the installed tree" "644 usr/include/cowsql.h
 644 usr/include/dqlite.h
 644 usr/lib/$triplet/libcowsql.a
-644 usr/lib/$triplet/libcowsql.so.0.0.1
 644 usr/lib/$triplet/libdqlite.a
-644 usr/lib/$triplet/libdqlite.so.0.0.1
-644 usr/lib/$triplet/libdqlitevfs.so
 644 usr/lib/$triplet/pkgconfig/cowsql.pc
 644 usr/lib/$triplet/pkgconfig/dqlite.pc
+644 usr/share/man/man1/dqlite-run.1
 755 usr/bin/dqlite-run
+755 usr/lib/$triplet/libcowsql.so.0.0.1
+755 usr/lib/$triplet/libdqlite.so.0.0.1
+755 usr/lib/$triplet/libdqlitevfs.so
 usr/lib/$triplet/libcowsql.so -> libcowsql.so.0.0.1
 usr/lib/$triplet/libcowsql.so.0 -> libcowsql.so.0.0.1
 usr/lib/$triplet/libdqlite.so -> libdqlite.so.0.0.1
 usr/lib/$triplet/libdqlite.so.0 -> libdqlite.so.0.0.1" "$(tree "$scratch/stage")"
-same "what dqlite-run loads" "/usr/lib/$triplet/libdqlitevfs.so" "$(sed -n 's/^library=//p' "$scratch/stage/usr/bin/dqlite-run")"
+same "what dqlite-run loads" "'/usr/lib/$triplet'/libdqlitevfs.so" "$(sed -n 's/^library=//p' "$scratch/stage/usr/bin/dqlite-run")"
 same "the help of dqlite-run" "usage:" "$("$scratch/stage/usr/bin/dqlite-run" --help | awk 'NR == 1 { print $1 }')"
 ask() { PKG_CONFIG_PATH="$scratch/stage/usr/lib/$triplet/pkgconfig" pkg-config "$@" dqlite; }
 same "version of the pkg-config file" "$version" "$(ask --modversion)"

@@ -47,7 +47,7 @@ def test_pip_cannot_choose_the_build_with_seeded_bugs():
 
 def test_a_release_raises_the_version_of_the_packages_and_not_that_of_the_c_api(sources):
     locks = ["Cargo.lock", "fuzz/Cargo.lock", "benches/embedded/Cargo.lock"]
-    for name in *locks, "CHANGELOG.md", "debian/changelog":
+    for name in *locks, "CHANGELOG.md", "debian/changelog", "rpm/dqlite-rs.spec":
         (sources / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, sources / name)
     output("git", "init", "--quiet", cwd=sources)
@@ -66,3 +66,5 @@ def test_a_release_raises_the_version_of_the_packages_and_not_that_of_the_c_api(
         for before, after in zip(*((root / name).read_text().split("[[package]]") for root in (ROOT, sources))):
             assert after == (before if "source = " in before else before.replace(python_backend.version(), raised))
     assert (sources / "debian/changelog").read_text().startswith("dqlite-rs (1.18.7+rs")
+    for root, release in (ROOT, int(number)), (sources, int(number) + 1):
+        assert re.search(r"^Version: +(.*)", (root / "rpm/dqlite-rs.spec").read_text(), re.M)[1] == f"1.18.7+rs{release}"
