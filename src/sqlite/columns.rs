@@ -98,8 +98,10 @@ impl<'a> Row<'a> {
         // stepped, reset or finalized, all of which need `&mut Conn`. Texts are stored as UTF-8, so asking
         // twice converts nothing; the length is asked after the pointer, as SQLite demands.
         //
-        // The value is unprotected. SQLite documents that it equals a protected one in the single-thread and
-        // multi-thread modes, and `SQLITE_OPEN_NOMUTEX` keeps each connection in one of these.
+        // The value is unprotected, and SQLite documents that reading such a value is not thread-safe. Its
+        // source shows that this use is safe: `sqlite3_column_int64` and its siblings call these same functions
+        // under the connection's mutex. With `SQLITE_OPEN_NOMUTEX` there is no such mutex, and only one thread
+        // at a time uses a `Conn`.
         Ok(unsafe {
             let value = ffi::sqlite3_column_value(raw, column);
             match ffi::sqlite3_value_type(value) {
