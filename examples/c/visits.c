@@ -1,4 +1,4 @@
-/* Embeds a node, and queries it through SQLite's own API: see docs/coding/applications.md. */
+/* Runs a node, and queries it through SQLite's own API: see docs/coding/go-and-c.md. */
 #include <dqlite.h>
 #include <sqlite3.h>
 #include <stdio.h>
@@ -45,10 +45,10 @@ int main(void)
 {
     dqlite_server *server = NULL;
 
-    mkdir("embedded-data", 0700);
+    mkdir("visits-data", 0700);
     setenv("LIBDQLITE_PAGES", "write", 1);
     /* Further servers call dqlite_server_set_auto_join() instead of dqlite_server_set_auto_bootstrap(). */
-    int failed = dqlite_server_create("embedded-data", &server) || dqlite_server_set_address(server, "127.0.0.1:9002") ||
+    int failed = dqlite_server_create("visits-data", &server) || dqlite_server_set_address(server, "127.0.0.1:9002") ||
                  dqlite_server_set_auto_bootstrap(server, true) || dqlite_server_start(server);
     if (failed) {
         fprintf(stderr, "server: %s\n", dqlite_server_errmsg(server));
