@@ -3,6 +3,18 @@
 //! There are two implementations with the same functions. `linux` is the default on Linux. `portable` is POSIX, with
 //! a few lines for each system. macOS and FreeBSD use it, and so does Linux with the feature `portable`, where it is
 //! tested.
+//!
+//! | | Linux | macOS | FreeBSD | Portable on Linux |
+//! |---|---|---|---|---|
+//! | Sync | `fdatasync` | `F_FULLFSYNC` | `fdatasync` | `fdatasync` |
+//! | Preallocation | `fallocate` | `F_PREALLOCATE` | `posix_fallocate` | `posix_fallocate` |
+//! | Holes in the page file | `fallocate` | `F_PUNCHHOLE` | `fspacectl` | none |
+//! | Page reads that keep the loop | `RWF_NOWAIT` | none | none | none |
+//! | Holder of the directory lock | `/proc` | PID in `dqlite-lock` | the same | the same |
+//! | `@NAME` | abstract socket | socket file | socket file | both |
+//! | Peer's PID | `SO_PEERCRED` | `LOCAL_PEERPID` | `LOCAL_PEERCRED` | `SO_PEERCRED` |
+//! | Unacknowledged bytes | `TCP_USER_TIMEOUT` | `TCP_RXT_CONNDROPTIME` | `TCP_MAXUNACKTIME` | `TCP_USER_TIMEOUT` |
+//! | Clock that counts suspension | `CLOCK_BOOTTIME` | `CLOCK_MONOTONIC_RAW` | monotonic, plus forward steps of the wall clock | as FreeBSD |
 
 mod abstract_name;
 mod access_socket;
