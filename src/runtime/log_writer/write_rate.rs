@@ -1,7 +1,7 @@
 //! Write rate: decides whether segments are filled with zeros before they get entries.
 //!
-//! Zeroing saves a fixed time per sync, but doubles the bytes written. So it is worthwhile only for frequent,
-//! small writes.
+//! Syncing a block that was only reserved also writes file system metadata. Zeroing saves that fixed time per
+//! sync, but doubles the bytes written. So it is worthwhile only for frequent, small writes.
 
 use std::time::Duration;
 
