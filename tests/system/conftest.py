@@ -300,6 +300,7 @@ def folder(request):
 
 @pytest.fixture
 def chance(seed):
+    """A `random.Random` with the scenario's seed."""
     return random.Random(seed)
 
 
