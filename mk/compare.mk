@@ -1,4 +1,4 @@
-# Costs and outcomes beside the last release; docs/internals/comparison.md has the rules. The Makefile includes this file after mk/check.mk.
+# Costs and outcomes beside the last release; tests/system/comparison/accepted.txt has the rules. The Makefile includes this file after mk/check.mk.
 #
 #   make compare-release    builds the last release, and runs the same lives on both; COMPARE='--only web' for one, EARLIER=BUILD for another build
 #   make compare-record     records this build's counts for the quick form, as those of the last release; `make release` calls it
