@@ -31,17 +31,8 @@ pub(super) fn has_value_functions() -> bool {
 
 /// Runs before the first connection is opened. It does not initialise SQLite.
 pub(super) fn check() -> Result<(), TwoSqlites> {
-    // SAFETY: a null handle is that of an open without memory, whose message is a constant.
-    let constant = unsafe { ffi::sqlite3_errmsg(ptr::null_mut()) };
-    // A static program has no objects, and only one SQLite.
-    let Some(home) = Object::containing(constant.cast()) else { return Ok(()) };
-    let foreign = |functions: &[*const c_void]| {
-        let mut objects = functions.iter().filter_map(|&function| Object::containing(function));
-        objects.find(|object| !object.is(&home) && object.has_own_sqlite())
-    };
-
     // All our releases import this, and none of the C library's does.
-    if foreign(&[ffi::sqlite3_prepare_v3 as _]).is_some() {
+    if other_sqlite(&[ffi::sqlite3_prepare_v3 as _]).is_some() {
         return Err(TwoSqlites);
     }
     let of_values = [
@@ -51,12 +42,26 @@ pub(super) fn check() -> Result<(), TwoSqlites> {
         ffi::sqlite3_value_text as _,
         ffi::sqlite3_value_type as _,
     ];
-    HAS_VALUE_FUNCTIONS.store(foreign(&of_values).is_none(), Ordering::Relaxed);
-    // Each release before 6 lacks one of these. Its hosts work if both SQLites have the same structures.
-    if let Some(other) = foreign(&[ffi::sqlite3_db_status as _, ffi::sqlite3_txn_state as _]) {
+    HAS_VALUE_FUNCTIONS.store(other_sqlite(&of_values).is_none(), Ordering::Relaxed);
+    Ok(())
+}
+
+/// For hosts of releases before 6, which work if both SQLites have the same structures.
+pub fn warn_of_stray_calls() {
+    // Each of those releases lacks one of these.
+    if let Some(other) = other_sqlite(&[ffi::sqlite3_db_status as _, ffi::sqlite3_txn_state as _]) {
         log::warn!("the program has its own SQLite, but some calls reach {}: link it again", other.name());
     }
-    Ok(())
+}
+
+/// A SQLite that has one of these functions, and is not the one that connections belong to.
+fn other_sqlite(functions: &[*const c_void]) -> Option<Object> {
+    // SAFETY: a null handle is that of an open without memory, whose message is a constant.
+    let constant = unsafe { ffi::sqlite3_errmsg(ptr::null_mut()) };
+    // A static program has no objects, and only one SQLite.
+    let home = Object::containing(constant.cast())?;
+    let mut objects = functions.iter().filter_map(|&function| Object::containing(function));
+    objects.find(|object| !object.is(&home) && object.has_own_sqlite())
 }
 
 /// The program or a shared library. This library is bound to it, so it stays loaded.
