@@ -83,8 +83,11 @@ write_launcher = sed $(call fill,@LIBDIR@,$(call quote,$(1))) crates/dqlite-vfs/
 remember = mkdir -p $(@D) && text=$(call quote,$(1)) && { printf '%s\n' "$$text" | cmp -s - $@ || printf '%s\n' "$$text" > $@; }
 
 # An installation takes an explicit build as it is, unless it asks for other CHOICES: see tools/is-built.
-CHOICES := $(PROFILE) $(SQLITE) $(SYSTEM) $(PLATFORM) $(CARGO_BUILD_TARGET)
-MARK_BUILT = rm -f $(WORK)/$@.built $(if $(INSTALL_ONLY),,&& mkdir -p $(WORK) && printf '%s\n' $(CHOICES) > $(WORK)/$@.built)
+CHOICES := $(PROFILE) $(SQLITE) $(SYSTEM) $(PLATFORM) $(CARGO_BUILD_TARGET) \
+	$(foreach name,RUSTC RUSTUP_TOOLCHAIN RUSTFLAGS,$(if $(strip $($(name))),$(name)=$(subst $(space),+,$(strip $($(name))))))
+THIS_MACHINE = $(if $(filter-out $(shell uname -m)-%,$(CARGO_BUILD_TARGET)),,this-machine)
+MARK_BUILT = rm -f $(WORK)/$@.built $(if $(INSTALL_ONLY),,&& mkdir -p $(WORK) && \
+	printf '%s\n' "$$($(or $(RUSTC),rustc) -V 2>/dev/null)" $(foreach choice,$(CHOICES) $(THIS_MACHINE),$(call quote,$(choice))) > $(WORK)/$@.built)
 
 .PHONY: all help shared static vfs programs server deb rpm tarballs deps book clean FORCE
 .DELETE_ON_ERROR:
@@ -139,7 +142,7 @@ vfs: $(addprefix $(DIST)/,$(VFS) $(LAUNCHER))
 
 # What make's own steps depend on, besides their files.
 $(DIST)/.flavour: FORCE
-	@$(call remember,$(CHOICES) $(CC) $(shell LC_ALL=C $(CC) --version 2>&1 | sed 1q) $(CPPFLAGS) $(CFLAGS) $(LDFLAGS) $(LD) $(OBJCOPY))
+	@$(call remember,$(PROFILE) $(SQLITE) $(SYSTEM) $(CC) $(shell LC_ALL=C $(CC) --version 2>&1 | sed 1q) $(CPPFLAGS) $(CFLAGS) $(LDFLAGS) $(LD) $(OBJCOPY))
 
 # One optimisation of the whole program, minutes of a release build, gives both libraries.
 $(WORK)/libdqlite.a: FORCE
@@ -193,7 +196,7 @@ deb:
 	ARCH='$(ARCH)' PROFILE='$(PROFILE)' tools/package '$(DIST)/deb'
 
 rpm:
-	PROFILE='$(PROFILE)' tools/rpm-package '$(DIST)/rpm'
+	PROFILE='$(PROFILE)' tools/rpm-package '$(DIST)/rpm' $(if $(filter $(NO),$(COWSQL)),--without cowsql)
 
 tarballs:
 	tools/tarballs dist/source

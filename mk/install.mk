@@ -11,9 +11,11 @@ COMPLETIONS := bash-completion/completions/dqlite-node zsh/site-functions/_dqlit
 
 # A folder below DESTDIR, or some files in it, for the shell.
 staged = $(if $(2),$(foreach file,$(2),$(call quote,$(DESTDIR)$(1)/$(file))),$(call quote,$(DESTDIR)$(1)))
+# Only a staged installation takes a cross build without being told its target again.
+WANTED = $(CHOICES) $(if $(DESTDIR),,$(THIS_MACHINE))
 # GOAL, FILES, the goals that install them: the goal, unless a make that only installs finds its files built.
 unless_built = $(if $(and $(INSTALL_ONLY),$(filter $(3),$(MAKECMDGOALS))),$(shell \
-	CARGO=$(call quote,$(CARGO)) tools/is-built $(WORK)/$(1).built '$(CHOICES)' $(addprefix $(DIST)/,$(2)) || echo $(1)),$(1))
+	CARGO=$(call quote,$(CARGO)) tools/is-built $(WORK)/$(1).built $(call quote,$(WANTED)) $(addprefix $(DIST)/,$(2)) || echo $(1)),$(1))
 # OPTION, FILES. `install-strip` also applies to the other goals beside it.
 strip_if_asked = $(if $(filter install-strip,$(MAKECMDGOALS)),$(STRIP) $(1) $(2))
 pc_path = $(call fill,@$(1)@,$(subst $(space),\$(space),$($(1))))

@@ -39,12 +39,15 @@ endif
 $(foreach name,FEATURES PLATFORM_FEATURES CROSS CANNOT_RUN CHECK_TOOLS NO_UNLOAD NO_UNDEFINED RPATH_LINK ONLY_USED_LIBRARIES,$(eval $(name) :=))
 
 # GNU's names count on the command line.
-PREFIX     := $(if $(filter command,$(origin prefix)),$(prefix),$(if $(filter undefined,$(origin PREFIX)),/usr/local,$(PREFIX)))
-LIBDIR     := $(or $(call on_command_line,libdir),$(LIBDIR),$(PREFIX)/lib)
-INCLUDEDIR := $(or $(call on_command_line,includedir),$(INCLUDEDIR),$(PREFIX)/include)
-bindir     := $(PREFIX)/bin
-datadir    := $(PREFIX)/share
-mandir     := $(datadir)/man
+PREFIX      := $(if $(filter command,$(origin prefix)),$(prefix),$(if $(filter undefined,$(origin PREFIX)),/usr/local,$(PREFIX)))
+prefix      := $(PREFIX)
+exec_prefix := $(prefix)
+bindir      := $(exec_prefix)/bin
+datarootdir := $(prefix)/share
+datadir     := $(datarootdir)
+mandir      := $(datarootdir)/man
+LIBDIR      := $(or $(call on_command_line,libdir),$(LIBDIR),$(exec_prefix)/lib)
+INCLUDEDIR  := $(or $(call on_command_line,includedir),$(INCLUDEDIR),$(prefix)/include)
 
 CARGO      ?= cargo
 INSTALL    ?= install

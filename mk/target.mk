@@ -14,3 +14,9 @@ LD      := $(call tool_of_compiler,LD,ld)
 AR      := $(call tool_of_compiler,AR,ar)
 OBJCOPY := $(call tool_of_compiler,OBJCOPY,objcopy)
 STRIP   := $(call tool_of_compiler,STRIP,strip)
+
+# The linker notices another processor, but not another C library.
+ifneq ($(findstring -musl,$(CALLERS_TARGET)),)
+CHECK_TOOLS = ! $(CC) $(CPPFLAGS) $(CFLAGS) -E -dM -include stdio.h -x c /dev/null | grep -qw __GLIBC__ || \
+	{ echo 'make: CC compiles for glibc, but $(CALLERS_TARGET) needs a compiler for musl' >&2; exit 1; }
+endif

@@ -1,7 +1,9 @@
 //! Gives Cargo's shared library the soname and the linker options of make's, and a link with that name.
 
+use std::fs::File;
 use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 use std::{env, io};
 
 const SONAME: &str = "libdqlite.so.0";
@@ -13,25 +15,39 @@ fn main() {
     }
     println!("cargo::rustc-cdylib-link-arg=-Wl,-soname,{SONAME},-z,relro,-z,now,-z,nodelete");
     // Programs load the library by its soname. Without the link they would get the system's.
-    let folder = output_folder().ok_or_else(|| io::Error::other("Cargo's output folder is unknown"));
-    if let Err(error) = folder.and_then(|folder| symlink("libdqlite.so", folder.join(SONAME)))
-        && error.kind() != io::ErrorKind::AlreadyExists
-    {
+    if let Err(error) = add_link() {
         println!("cargo::warning=cannot create {SONAME} as a link to libdqlite.so: {error}");
     }
 }
 
-/// Where Cargo puts the library, such as `target/release`. No variable names it.
-fn output_folder() -> Option<PathBuf> {
-    let out = PathBuf::from(env::var_os("OUT_DIR")?);
-    let built = out.ancestors().find(|folder| folder.ends_with("build"))?.parent()?;
-    // With `build.build-dir`, that has only intermediate files. The search path of a native build has both folders.
-    let searched: Vec<_> = env::split_paths(&env::var_os("LD_LIBRARY_PATH").unwrap_or_default()).collect();
-    let separate = searched.windows(2).find_map(|pair| match pair {
-        [output, next] if next.starts_with(built) && output.file_name() == built.file_name() => {
-            Some(output.clone())
-        }
-        _ => None,
-    });
-    Some(separate.unwrap_or_else(|| built.to_owned()))
+fn add_link() -> io::Result<()> {
+    let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
+    let intermediate = out.ancestors().find(|folder| folder.ends_with("build")).and_then(Path::parent);
+    let intermediate = intermediate.ok_or_else(|| io::Error::other("Cargo's output folder is unknown"))?;
+    let known = output_folder(intermediate);
+    let folder = known.as_deref().unwrap_or(intermediate);
+    if let Err(error) = symlink("libdqlite.so", folder.join(SONAME))
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(error);
+    }
+    // This script runs again while the stamp is missing. Cargo cannot watch the link, whose target is always newer.
+    let stamp = folder.join("libdqlite.so.stamp");
+    println!("cargo::rerun-if-changed={}", stamp.display());
+    if known.is_some() {
+        File::create(stamp)?.set_modified(UNIX_EPOCH)?;
+    }
+    Ok(())
+}
+
+/// Where Cargo puts the library, such as `target/release`, which `build.build-dir` separates from the intermediate
+/// files. Only the search path names it, and not under `cargo check`.
+fn output_folder(intermediate: &Path) -> Option<PathBuf> {
+    let profile = intermediate.file_name()?;
+    let searched = env::var_os("LD_LIBRARY_PATH")?;
+    let of_host =
+        env::split_paths(&searched).find(|it| it.ends_with(profile) && it.join(".cargo-lock").exists())?;
+    let target = env::var_os("TARGET")?;
+    let of_target = of_host.parent()?.join(&target).join(profile);
+    Some(if intermediate.parent()?.ends_with(target) && of_target.exists() { of_target } else { of_host })
 }

@@ -6,7 +6,7 @@ fn main() {
     println!("cargo::rerun-if-changed={STAND_INS}");
     if std::env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system != "macos") {
         // As an object: from an archive, the linker would take nothing that libsqlite3.so defines.
-        for object in cc::Build::new().file(STAND_INS).compile_intermediates() {
+        for object in cc::Build::new().file(STAND_INS).flag("-fno-lto").compile_intermediates() {
             println!("cargo::rustc-link-arg-bins={}", object.display());
         }
         // Zig knows only this spelling.

@@ -103,6 +103,36 @@ def test_an_installation_rebuilds_what_is_outdated_or_warns(small, change):
     assert traits(small, "prefix/lib") == {"bundled"}
 
 
+def test_an_installation_rebuilds_for_another_compiler_or_after_another_build(small, new_compiler):
+    small.run("make shared")
+    assert small.run("rustc -V").strip() in small.run(INSTALL)
+    small.run(f"{INSTALL} RUSTFLAGS='--cfg flag'", **new_compiler)
+    assert traits(small, "prefix/lib") == {"compiler", "flag"}
+    small.run(f"make shared; make dist/libdqlite.so.0.0.1 SQLITE=bundled; {INSTALL}")
+    assert traits(small, "prefix/lib") == set()
+
+
+def test_only_a_staged_installation_takes_a_cross_build_unasked(small):
+    native_cargo = small.write("../cargo", '#!/bin/sh\nunset CARGO_BUILD_TARGET; RUSTFLAGS=--cfg=flag exec cargo "$@"\n').resolve()
+    small.run("make shared", CARGO_BUILD_TARGET="sparc64-unknown-linux-gnu", CARGO=native_cargo)
+    small.run(f"make install-libraries DESTDIR=stage; {INSTALL}")
+    assert (traits(small, "stage/usr/local/lib"), traits(small, "prefix/lib")) == ({"flag"}, set())
+
+
+@pytest.mark.parametrize("variables", [{}, {"CARGO_BUILD_BUILD_DIR": "intermediate"}], ids=["usual", "build-dir"])
+def test_cargo_keeps_the_link_with_the_soname(small, variables):
+    small.write("build.rs", (ROOT / "crates/dqlite-capi/build.rs").read_text())
+    small.write("Cargo.toml", MANIFEST.replace("[lib]", '[lib]\ncrate-type = ["cdylib"]'))
+    small.environment.update(variables)
+    for before in "cargo check", "rm target/debug/libdqlite.*", "rm -r target":
+        small.run(f"{before}; cargo build")
+        assert traits(small, "target/debug") == {"debug"}
+    assert "Compiling" not in small.run("cargo check --quiet; cargo build")
+    host = small.run("rustc --print host-tuple").strip()
+    small.run(f"cargo build --release --target {host}")
+    assert traits(small, f"target/{host}/release") == set()
+
+
 def test_only_our_variables_choose_the_build(small):
     def plan(variables="", arguments=""):
         return small.run(f"{variables} make --dry-run install {arguments} 2>/dev/null")
@@ -121,10 +151,12 @@ def test_only_our_variables_choose_the_build(small):
     for setting in "DEBUG=1 PROFILE=quick SQLITE=bundled PREFIX=/p PREFIX= LIBDIR=/l INCLUDEDIR=/i PKGCONFIGDIR=/c DESTDIR=/d DIST=d CC=c".split():
         assert plan(setting) == plan(arguments=setting) != usual, setting
     assert plan(arguments="prefix=/p libdir=/l includedir=/i") == plan(arguments="PREFIX=/p LIBDIR=/l INCLUDEDIR=/i")
+    assert plan(arguments="PREFIX=/p 'libdir=${exec_prefix}/lib64'") == plan(arguments="PREFIX=/p LIBDIR=/p/lib64")
 
 
 def test_a_target_that_cannot_be_built_is_refused(small):
     small.refuse("use SYSTEM=macos", "make", CARGO_BUILD_TARGET="aarch64-apple-darwin")
+    small.refuse("needs a compiler for musl", "make", CARGO_BUILD_TARGET="x86_64-unknown-linux-musl")
     small.refuse("give only one", "make ARCH=s390x", CARGO_BUILD_TARGET="aarch64-unknown-linux-gnu")
     small.refuse("chooses the target itself", "make static-musl", CARGO_BUILD_TARGET=f"{os.uname().machine}-unknown-linux-gnu")
 

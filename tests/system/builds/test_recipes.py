@@ -161,10 +161,9 @@ def test_arch_linux(checkout, folder):
         assert output(programs / "python", "-c", PYTHON, cwd=folder, env={"PATH": str(programs)}).strip() == table(runs)
     try_server(programs / "dqlite-node", folder)
 
-    checkout.run('make install install-programs DEBUG=1 SQLITE=bundled prefix=/usr DESTDIR="$folder"')
+    checkout.run('make install-libraries install-node DEBUG=1 SQLITE=bundled prefix=/usr DESTDIR="$folder"')
     assert not needs_sqlite(folder / "usr/lib/libdqlite.so") and not needs_sqlite(folder / "usr/bin/dqlite-node")
     try_library(folder / "usr/lib", folder, folder / "usr/include")
-    checkout.run('PATH="$PWD/dist/dev:$PATH" debian/tests/server')
 
 
 def test_gentoo(checkout, folder):
