@@ -8,6 +8,10 @@ pub struct LastWrites {
     /// The last write that this node has acknowledged. If no other node leads, it is the last applied write
     /// instead.
     pub index: Index,
+    /// The last write that was applied from the log. Unlike a snapshot, it proves a write at its index.
+    pub newest_entry: Index,
+    /// This node has acknowledged a write since its start.
+    pub has_acknowledged: bool,
     /// No write is in the log that this node may still acknowledge.
     pub is_final: bool,
     /// This node's own disk has all writes that it has applied. A majority can commit them without it.
@@ -18,22 +22,30 @@ pub struct LastWrites {
 #[derive(Default)]
 pub(super) struct WriteIndexes {
     applied: Index,
+    newest_entry: Index,
     acknowledged: Index,
 }
 
 impl WriteIndexes {
-    /// A write is applied, or a snapshot that may end with one. `is_own` means that this node acknowledges it
-    /// to a client.
+    /// A write is applied. `is_own` means that this node acknowledges it to a client.
     pub fn handle_applied(&mut self, index: Index, is_own: bool) {
         self.applied = index;
+        self.newest_entry = index;
         if is_own {
             self.acknowledged = index;
         }
     }
 
+    /// A snapshot is applied, which may end with a write.
+    pub fn handle_restored(&mut self, index: Index) {
+        self.applied = index;
+    }
+
     pub fn last(&self, has_other_leader: bool, in_flight: usize, durable: Index) -> LastWrites {
         LastWrites {
             index: if has_other_leader { self.acknowledged } else { self.applied },
+            newest_entry: self.newest_entry,
+            has_acknowledged: self.acknowledged > Index(0),
             is_final: in_flight == 0,
             is_durable: self.applied <= durable,
         }

@@ -211,7 +211,7 @@ impl DataReplica {
     pub fn handle_restored(&mut self, applied: (Index, Term)) {
         self.applier = Applier::default();
         self.applied = applied;
-        self.writes.handle_applied(applied.0, false);
+        self.writes.handle_restored(applied.0);
         self.verification.handle_restored(applied.0);
     }
 

@@ -31,6 +31,11 @@ pub trait Store: Send + Sync {
 
     /// The path or URL of an object or folder, for messages.
     fn describe(&self, name: &str) -> String;
+
+    /// Whether a failed request may succeed later. If not, the first failure is reported as a problem.
+    fn can_recover(&self) -> bool {
+        true
+    }
 }
 
 /// How long a remote store may fail before its caller learns of it.

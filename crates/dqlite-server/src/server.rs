@@ -169,6 +169,8 @@ impl Plan {
         if let Some(archive) = &mut archive {
             if let Some((original, path)) = settings.original.clone().zip(archive_owner) {
                 archive.leave_to(original, path, &mut notes);
+            } else if !start.is_first() {
+                archive.note_takeover(&settings, kept, &mut notes);
             }
             if let Some(old) = &ended_archive {
                 archive.note_move(old, &mut notes);

@@ -1,6 +1,7 @@
 """Deployments and moves of a directory: every commit reaches the archive, or the program is told."""
 
 import os
+import re
 
 import pytest
 from bindings.test_starts import SITE
@@ -56,22 +57,59 @@ def test_an_unusable_archive_does_not_keep_a_node_from_being_ready(python):
 
 
 @pytest.mark.parametrize("removal", ["mv site fallback", "rm -r site/data/*"])
-def test_a_stop_after_a_move_fails_until_the_original_is_gone(python, removal):
+def test_a_stop_after_a_move_fails_until_a_start_finds_the_original_gone(python, removal):
     program = """
         shutil.copytree("site", "moved")
         for word in "first", "second":
             node = start("moved")
             run(node.database("app"), f"INSERT INTO t VALUES ('{word}')")
             error = str(failure(node.stop))
-            assert "another archive" in error and error.endswith("rename or delete that"), error
+            assert "another archive" in error and error.endswith("rename or delete that, and restart the node"), error
+        # This run writes nothing, but the commits of the earlier ones are still in no archive.
+        node = start("moved")
+        assert len(run(node.database("app"), "SELECT * FROM t")) == 3
+        subprocess.run(sys.argv[1], shell=True, check=True)
+        assert "archives nothing" in str(failure(node.stop))
         assert archived() == ["real"]
-        with start("moved") as node:
-            subprocess.run(sys.argv[1], shell=True, check=True)
-            if sys.argv[1].startswith("mv"):
-                until(lambda: node.health().healthy)
+        for _ in range(2):
+            start("moved").stop()
         assert archived() == ["real", "first", "second"]
     """
-    python(SITE + program, removal)
+    assert len(re.findall(r"takes over the archive \S+ from its original \S+/site/data", python(SITE + program, removal).stderr)) == 1
+
+
+def test_a_running_trial_leaves_the_archive_to_a_restore_of_production(python):
+    program = """
+        shutil.copytree("site", "trial")
+        trial = start("trial")
+        run(trial.database("app"), "UPDATE t SET a = 'trial'")
+        os.rename("site/data", "broken")
+        with start("site", restore_if_empty=True) as production:
+            assert run(production.database("app"), "SELECT * FROM t") == ["real"]
+            assert "archives nothing" in str(failure(trial.stop))
+        assert archived() == ["real"]
+    """
+    assert "takes over the archive" not in python(SITE + program).stderr
+
+
+@pytest.mark.parametrize("original", ["stopped", "killed"])
+def test_a_copy_reports_its_archive_at_once_and_its_stop_fails_only_after_a_write(python, original):
+    program = """
+        if sys.argv[1] == "killed":
+            agent = Agent()
+            agent("run((node := Node('site/data')).database('app'), 'CREATE TABLE u (a)')")
+            agent.kill()
+        subprocess.run(["cp", "-a", "site", "report"], check=True)
+        for _ in range(2):
+            # An ordinary failure of the store becomes a problem only after this interval.
+            with start("report", archive_interval="10m") as copy:
+                assert run(copy.database("app"), "SELECT * FROM t") == ["real"]
+                until(lambda: "archives nothing" in str(copy.health().problems))
+        copy = start("report")
+        run(copy.database("app"), "DELETE FROM t")
+        assert "archives nothing" in str(failure(copy.stop))
+    """
+    python(SITE + program, original)
 
 
 @pytest.mark.parametrize("original", ["runs", "has run", "runs later", "was killed"])

@@ -125,7 +125,15 @@ impl Context {
         journal.handle_start(world.wall(), keep_for);
         world.save_journal(&journal.encode(&location));
         let identity = options.identity.clone();
-        let config = HealthConfig { writer, host: name, location, identity, interval, keep_for };
+        let config = HealthConfig {
+            writer,
+            host: name,
+            location,
+            identity,
+            interval,
+            keep_for,
+            can_recover: store.can_recover(),
+        };
         let state = Mutex::new(State {
             health: ArchiverHealth::new(config),
             clock: SteadyClock::new(keep_for, world.wall()),

@@ -85,6 +85,8 @@ pub struct HealthConfig {
     pub identity: Option<String>,
     pub interval: Duration,
     pub keep_for: Duration,
+    /// A failure of the store may be a brief outage.
+    pub can_recover: bool,
 }
 
 struct Failure {
@@ -392,7 +394,9 @@ impl ArchiverHealth {
     }
 
     fn problem(&self, now: Duration) -> Option<String> {
-        let lasts = |it: &Failure| now.saturating_sub(it.since) >= self.config.interval + FAILOVER_GRACE;
+        let lasts = |it: &Failure| {
+            !self.config.can_recover || now.saturating_sub(it.since) >= self.config.interval + FAILOVER_GRACE
+        };
         // A failure to store commits comes first, since it explains all others.
         let stuck = self.failing.iter().filter(|it| it.activity == Activity::Store);
         let failure = stuck.chain(&self.failing).find_map(|it| it.problem(lasts(it)));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use dqlite::admin::LastWrites;
 use dqlite_archive::{Archiver, ArchiverOptions, RestoreOrigin, RunsIn, Store, forget_archive};
 use dqlite_formats::settings::{
     ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT, RESTORE_IDENTITY,
@@ -20,7 +21,7 @@ use crate::archive::{
 use crate::files;
 use crate::messages::log;
 use crate::settings::{KEPT, Original, Settings};
-use withheld::{Verdict, WithheldStore};
+use withheld::WithheldStore;
 
 /// The value that clears a stored option.
 const OFF: &str = "off";
@@ -124,6 +125,26 @@ impl ArchivePlan {
         self.store = store;
     }
 
+    /// Names the directory that had this archive, if this one is a copy of it and no longer finds it.
+    pub fn note_takeover(&self, settings: &Settings, kept: &Settings, notes: &mut Vec<String>) {
+        let Some(own) = &settings.home else { return };
+        let location = &self.options.location;
+        let recorded = kept.original.as_ref().map(|it| (&it.home, it.archive.as_deref()));
+        let source = kept.home.as_ref().map(|home| (home, kept.options.text(&ARCHIVE)));
+        let owner = recorded.into_iter().chain(source).find(|(home, archive)| {
+            // Some sandboxes give a directory another inode at each start.
+            let is_other = home.differs_from(own) && home.path() != own.path();
+            let is_found = settings.original.as_ref().is_some_and(|it| it.home == **home);
+            is_other && !is_found && archive.is_some_and(|it| Location::is_same(it, location))
+        });
+        if let Some(path) = owner.and_then(|(home, _)| home.path()) {
+            notes.push(format!(
+                "--archive: this node takes over the archive {location} from its original {}, which it no longer finds",
+                path.display()
+            ));
+        }
+    }
+
     /// A relative location changes with the current directory, which the operator may not expect.
     pub fn note_move(&self, old: &str, notes: &mut Vec<String>) {
         let new = &self.options.location;
@@ -187,6 +208,10 @@ impl Store for Forbidden {
     fn describe(&self, _: &str) -> String {
         self.location.clone()
     }
+
+    fn can_recover(&self) -> bool {
+        false
+    }
 }
 
 /// Resolves a relative `archive` in the configuration `file` against the folder of `path`, if the node in `data`
@@ -224,18 +249,14 @@ pub struct HostedArchiver {
 }
 
 impl HostedArchiver {
-    /// Succeeds once the archive has all entries up to this index.
-    pub fn finish(self, index: u64, limit: Duration) -> anyhow::Result<()> {
+    /// Succeeds once the archive has these writes. Without them, the archiver stores what it has received.
+    pub fn finish(self, last: Option<LastWrites>, limit: Duration) -> anyhow::Result<()> {
+        let index = last.map_or(0, |last| last.index.0);
         let Destination::Withheld(store) = &self.destination else {
             return self.archiver.finish(index, limit);
         };
-        let verdict = store.verdict();
-        if verdict == Some(Verdict::Moved) {
-            return self.archiver.finish(index, limit);
-        }
         // Finishing cannot succeed, so this only stops the archiver.
         let _ = self.archiver.finish(index, Duration::ZERO);
-        // The commits of a proven copy do not belong in the archive. Those of a moved directory do.
-        if verdict == Some(Verdict::Copied) { Ok(()) } else { store.refuse() }
+        last.map_or(Ok(()), |last| store.check_stop(last))
     }
 }

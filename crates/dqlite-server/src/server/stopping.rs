@@ -100,7 +100,7 @@ fn finish_archive(archiver: HostedArchiver, gate: &WriteGate, begun: Instant) ->
         }
     };
     // Even if the node does not answer, the archiver stores what it has received.
-    archiver.finish(last.map_or(0, |last| last.index.0), left(ARCHIVE_TIMEOUT))?;
+    archiver.finish(last, left(ARCHIVE_TIMEOUT))?;
     ensure!(last.context("the node does not answer")?.is_final, "a commit is still in progress");
     Ok(())
 }

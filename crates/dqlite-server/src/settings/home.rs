@@ -49,6 +49,11 @@ impl LogEnd {
         let (index, has_open_segment) = dqlite::admin::inspect::listed_log_end(directory).ok()?;
         Some(Self { index: index.0, has_open_segment })
     }
+
+    /// Whether the log provably ended before this entry. The name of an open segment does not tell its entries.
+    pub fn is_before(self, index: u64) -> bool {
+        !self.has_open_segment && self.index < index
+    }
 }
 
 impl Home {
@@ -62,6 +67,11 @@ impl Home {
     /// Compares the inode and the creation time. The path and the device are ignored, since both change with mounts.
     pub fn differs_from(&self, other: &Self) -> bool {
         self.inode != other.inode || (self.created != other.created && self.created.min(other.created) > 0)
+    }
+
+    /// Where the directory was when its options were stored.
+    pub fn path(&self) -> Option<&Path> {
+        self.path.as_deref()
     }
 
     /// Its path, if the same directory is still there.

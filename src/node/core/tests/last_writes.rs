@@ -22,7 +22,10 @@ fn a_write_in_the_log_is_still_acknowledged_and_a_later_one_never_enters_it() {
     assert_eq!(world.answers(A), ["result 1"]);
     assert!(world.answers(B).is_empty());
     assert_eq!(world.core.consensus.last_index(), index);
-    assert_eq!(world.core.last_writes(), LastWrites { index, is_final: true, is_durable: true });
+    assert_eq!(
+        world.core.last_writes(),
+        LastWrites { index, newest_entry: index, has_acknowledged: true, is_final: true, is_durable: true }
+    );
 }
 
 #[test]
@@ -34,5 +37,8 @@ fn a_full_disk_still_has_the_writes_that_it_took() {
     let ticket = world.disk.pop_front().unwrap();
     let lacks = crate::base::Resource::DiskSpace;
     world.core.handle_persist_failed(ticket, Some(lacks), "no space left", world.now);
-    assert_eq!(world.core.last_writes(), LastWrites { index, is_final: true, is_durable: true });
+    assert_eq!(
+        world.core.last_writes(),
+        LastWrites { index, newest_entry: index, has_acknowledged: true, is_final: true, is_durable: true }
+    );
 }

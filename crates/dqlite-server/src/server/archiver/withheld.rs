@@ -1,105 +1,92 @@
-//! The store of a copied directory whose original has the same archive. It refuses all requests while that original
-//! may still need the archive.
+//! The store of a copied directory whose original has the same archive. It refuses all requests until the node stops.
 //!
-//! A copy for staging and a move to another disk look the same at first. Only the original tells them apart, by running
-//! again or by going away. A verdict lasts until the node stops, so staging never takes the archive over because
-//! production has lost its disk meanwhile.
+//! A copy for a trial and a move to another disk look the same, even after the original has disappeared: it may be
+//! unmounted, or put aside for a restore. So only a start takes the archive over.
 
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::bail;
+use dqlite::admin::LastWrites;
 use dqlite_archive::Store;
 use dqlite_os::access::caller;
 
 use crate::settings::{LogEnd, Original};
 
-/// What the original has proven about this directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// The original runs, or has run since it was copied.
-    Copied,
-    /// The original is gone.
-    Moved,
-    /// The original could not be read at the start. It may run unnoticed, so its removal proves no move.
-    Unreadable,
-}
-
 pub struct WithheldStore {
     store: Arc<dyn Store>,
     original: Original,
     path: PathBuf,
-    verdict: OnceLock<Verdict>,
+    /// The original runs, or has run since it was copied. So this directory has not replaced it.
+    is_proven_copy: AtomicBool,
 }
 
 impl WithheldStore {
     /// `path` is where the `original` was found.
     pub fn new(store: Arc<dyn Store>, original: Original, path: PathBuf) -> Self {
-        let verdict = if LogEnd::of(&path).is_some() { OnceLock::new() } else { Verdict::Unreadable.into() };
-        Self { store, original, path, verdict }
-    }
-
-    /// Inspects the original, unless there is a verdict already.
-    pub fn verdict(&self) -> Option<Verdict> {
-        if let Some(known) = self.verdict.get() {
-            return Some(*known);
-        }
-        let found = if self.original.home.is_gone() {
-            Verdict::Moved
-        } else if self.has_original_run() {
-            Verdict::Copied
-        } else {
-            return None;
-        };
-        Some(*self.verdict.get_or_init(|| found))
+        let store = Self { store, original, path, is_proven_copy: AtomicBool::new(false) };
+        store.inspect_original();
+        store
     }
 
     /// Why the node archives nothing, with both remedies.
     pub fn reason(&self) -> String {
-        let restart = match self.verdict() {
-            Some(Verdict::Copied | Verdict::Unreadable) => ", and restart the node",
-            Some(Verdict::Moved) | None => "",
-        };
         format!(
             "its directory is a copy of {}, which has the same archive. Give the copy another archive, or turn it off. \
-             If the copy replaces the original, rename or delete that{restart}",
+             If the copy replaces the original, rename or delete that, and restart the node",
             self.path.display()
         )
     }
 
-    pub fn refuse<T>(&self) -> anyhow::Result<T> {
+    /// Fails if the directory has commits of its own, and may have replaced its original. Those of a proven copy do not
+    /// belong in the archive.
+    pub fn check_stop(&self, last: LastWrites) -> anyhow::Result<()> {
+        self.inspect_original();
+        let has_commits = last.has_acknowledged
+            || self.original.copied_at.is_some_and(|end| end.is_before(last.newest_entry.0));
+        if has_commits && !self.is_proven_copy.load(Ordering::Relaxed) { self.refuse() } else { Ok(()) }
+    }
+
+    /// Each refusal inspects the original, since the proof may be gone by the time of the stop.
+    fn refuse<T>(&self) -> anyhow::Result<T> {
+        self.inspect_original();
         bail!("this node archives nothing, since {}", self.reason())
     }
 
     /// This does not probe the original's lock, which could make its start fail.
-    fn has_original_run(&self) -> bool {
-        self.original.copied_at.is_some_and(|then| LogEnd::of(&self.path) > Some(then))
-            || matches!(caller::open(&self.path), Ok(Some(_)))
-    }
-
-    fn released(&self) -> anyhow::Result<&dyn Store> {
-        if self.verdict() == Some(Verdict::Moved) { Ok(self.store.as_ref()) } else { self.refuse() }
+    fn inspect_original(&self) {
+        if self.is_proven_copy.load(Ordering::Relaxed) || self.original.home.is_gone() {
+            return;
+        }
+        let has_run = self.original.copied_at.is_some_and(|then| LogEnd::of(&self.path) > Some(then))
+            || matches!(caller::open(&self.path), Ok(Some(_)));
+        self.is_proven_copy.fetch_or(has_run, Ordering::Relaxed);
     }
 }
 
 impl Store for WithheldStore {
-    fn create(&self, name: &str, bytes: &[u8]) -> anyhow::Result<bool> {
-        self.released()?.create(name, bytes)
+    fn create(&self, _: &str, _: &[u8]) -> anyhow::Result<bool> {
+        self.refuse()
     }
 
-    fn read(&self, name: &str, limit: usize) -> anyhow::Result<Option<Vec<u8>>> {
-        self.released()?.read(name, limit)
+    fn read(&self, _: &str, _: usize) -> anyhow::Result<Option<Vec<u8>>> {
+        self.refuse()
     }
 
-    fn list(&self, folder: &str) -> anyhow::Result<Vec<String>> {
-        self.released()?.list(folder)
+    fn list(&self, _: &str) -> anyhow::Result<Vec<String>> {
+        self.refuse()
     }
 
-    fn delete(&self, names: &[String]) -> anyhow::Result<()> {
-        self.released()?.delete(names)
+    fn delete(&self, _: &[String]) -> anyhow::Result<()> {
+        self.refuse()
     }
 
     fn describe(&self, name: &str) -> String {
         self.store.describe(name)
+    }
+
+    fn can_recover(&self) -> bool {
+        false
     }
 }
