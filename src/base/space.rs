@@ -33,6 +33,8 @@ pub struct FileUsage {
     pub straddling: u64,
     /// The newest snapshot, unless it is a page table.
     pub snapshot: u64,
+    /// That snapshot is uncompressed, and another of its size does not fit.
+    pub needs_compression: bool,
     /// The size of a whole segment.
     pub segment: u64,
 }

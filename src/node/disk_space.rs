@@ -311,7 +311,9 @@ impl DiskSpace {
         let disk_usage = self.disk_usage(situation.data);
         let failed = self.failed;
         let form = match round.cause {
-            Cause::Growth => Some(disk_usage.form()).filter(|form| disk_usage.is_due(*form)),
+            Cause::Growth => Some(disk_usage.form()).filter(|form| {
+                disk_usage.is_due(*form) || (failed.is_none() && disk_usage.may_fit_compressed(*form))
+            }),
             Cause::Refusal => disk_usage.last_resort(failed.map(|it| it.form), round.is_unexplained),
         };
         // Skip the backoff if a snapshot has better chances now: writers would use up the space in the

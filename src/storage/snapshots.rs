@@ -7,14 +7,15 @@ use std::io::{self, Read, Write};
 use std::ops::Deref;
 
 use super::io::{Io, StorageError};
-use crate::base::Part;
 use crate::base::crc::checksum;
+use crate::base::{Part, Resource};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
 use crate::format::names::{self, FileName, SnapshotName};
 use crate::format::snapshot::{DataForm, SnapshotReader};
 use crate::format::{lz4, snapshot};
 
+mod fallback;
 mod receive;
 mod scrub;
 mod source;
@@ -115,11 +116,30 @@ impl FinishedSnapshot {
     }
 }
 
-/// Writes a snapshot of `databases` to temporary files.
+/// Writes a snapshot of `databases` to temporary files. If disk space is short, it is compressed even without `compress`.
 ///
 /// # Errors
 /// As [`StorageError`] says; the temporary files are gone then.
 pub fn write_snapshot<D: Disk, S: PageSource>(
+    disk: &mut D,
+    header: &SnapshotHeader,
+    databases: &[S],
+    compress: bool,
+) -> Result<FinishedSnapshot, StorageError> {
+    if compress {
+        return write_pages(disk, header, databases, true);
+    }
+    if fallback::fits_uncompressed(disk, PayloadReader::new(databases).len()) {
+        match write_pages(disk, header, databases, false) {
+            // A quota does not show in the free space.
+            Err(StorageError::NoSpace { lacks: Resource::DiskSpace, .. }) => {}
+            written => return written,
+        }
+    }
+    write_pages(disk, header, databases, true).inspect(|_| fallback::report(header))
+}
+
+fn write_pages<D: Disk, S: PageSource>(
     disk: &mut D,
     header: &SnapshotHeader,
     databases: &[S],
@@ -132,6 +152,12 @@ pub fn write_snapshot<D: Disk, S: PageSource>(
     };
     let check = |file: &mut dyn Read, len| if compress { check_frame(file, len) } else { Ok(()) };
     write_files(disk, header, stream, check).map(|(files, ())| files)
+}
+
+/// Whether this snapshot can be read, and has its pages without compression.
+pub(super) fn is_uncompressed<D: Disk>(disk: &mut D, name: SnapshotName) -> bool {
+    let form = disk.open(&names::snapshot_name(name)).and_then(|file| data_form(disk, &file));
+    form.is_ok_and(|form| form == DataForm::Uncompressed)
 }
 
 fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<()> {

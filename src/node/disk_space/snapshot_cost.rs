@@ -81,6 +81,12 @@ impl DiskUsage {
         is_short && self.gain(form) >= (self.cost(form) / GAIN_DIVISOR).min(slack).max(self.gain_min())
     }
 
+    /// Whether to try a snapshot that does not seem to fit. It will be compressed, so an uncompressed predecessor says
+    /// nothing about its size, and waiting only lets the log take the space.
+    pub(super) fn may_fit_compressed(&self, form: SnapshotForm) -> bool {
+        form == SnapshotForm::Pages && self.files.needs_compression && !self.fits(form) && self.uncovered > 0
+    }
+
     /// The snapshot to try after a write was refused, whether it seems to fit or not. `failed`: the form of
     /// the last attempt, if that failed. `is_unexplained`: the refusal may have had another cause.
     pub(super) fn last_resort(
@@ -148,7 +154,7 @@ impl DiskUsage {
         match (form, self.files.snapshot) {
             (SnapshotForm::Table, _) => table_bytes(self.data).saturating_add(self.unwritten()),
             (SnapshotForm::Pages, 0) => self.data.bytes,
-            // The newest one may be compressed.
+            // The newest one may be compressed. So is the next one, unless there is plenty of space.
             (SnapshotForm::Pages, newest) => self.data.bytes.min(newest.saturating_add(self.uncovered)),
         }
     }

@@ -222,3 +222,14 @@ fn half_of_the_space_beyond_the_ample_amount_is_spare_also_once_the_log_has_take
         assert_eq!(node.space.spare(node.data), spare * MIB, "{free} MiB free");
     }
 }
+
+#[test]
+fn an_uncompressed_snapshot_without_space_for_a_second_gets_one_early_attempt() {
+    let mut node = Fixed::new(100, 70, false);
+    node.files.snapshot = 100 * MIB;
+    assert_eq!(node.apply(8 * MIB), None);
+    node.files.needs_compression = true;
+    assert_eq!(node.apply(8 * MIB), Some(Pages));
+    node.space.handle_snapshot_ended(false);
+    assert_eq!((node.run(), node.apply(8 * MIB)), (None, None));
+}

@@ -180,3 +180,35 @@ fn a_snapshot_of_many_small_databases_checks_for_cancellation_once_per_database(
     write_snapshot(&mut SimulatedDisk::new(1), &header(), &databases, false).unwrap();
     assert_eq!(checks.get(), 100);
 }
+
+#[test]
+fn a_snapshot_is_compressed_if_it_would_leave_no_space_for_the_next() {
+    let raw = written(false);
+    let len = raw.len() as u64;
+    // Free space in halves of the snapshot.
+    for (free, has_predecessor, is_raw) in [
+        (1, false, false),
+        (1, true, false),
+        (3, true, false),
+        (5, false, false),
+        (5, true, true),
+        (7, false, true),
+    ] {
+        for is_received in [false, true] {
+            let mut disk = SimulatedDisk::new(1);
+            if has_predecessor {
+                disk.put("snapshot-1-1-1", &raw);
+                disk.put("snapshot-1-1-1.meta", b"meta");
+            }
+            disk.set_capacity(Some(disk.used_bytes() + len * free / 2));
+            if is_received {
+                receive_snapshot(&mut disk, &header(), &raw[..], len, false, Ok, |_| Ok(())).unwrap();
+            } else {
+                write_snapshot(&mut disk, &header(), &[Pages(1), Pages(300), Pages(70)], false).unwrap();
+            }
+            let found = disk.content("tmp-snapshot-2-9-1").unwrap();
+            assert_eq!(found == raw, is_raw, "{free} {has_predecessor} {is_received}");
+            assert_eq!(decode_data(found.as_slice(), found.len() as u64).unwrap().len(), 3);
+        }
+    }
+}

@@ -8,7 +8,7 @@ use crate::format::names::{self, FileName, SnapshotName};
 use crate::format::segment::SEGMENT_HEADER;
 use crate::storage::io::StorageError;
 use crate::storage::segment_file::{OpenSegment, first_that_fits};
-use crate::storage::snapshots::complete_snapshots;
+use crate::storage::snapshots::{complete_snapshots, is_uncompressed};
 
 /// The segment in use keeps this fraction of a segment when the log releases its preallocated space: a new leader needs
 /// its first entry stored before it serves reads.
@@ -135,6 +135,8 @@ impl<D: Disk> DirectoryWriter<D> {
                 _ => {}
             }
         }
+        usage.needs_compression =
+            usage.free < usage.snapshot && newest.is_some_and(|name| is_uncompressed(self.io.disk(), name));
         Ok(usage)
     }
 
