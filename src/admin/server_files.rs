@@ -20,14 +20,14 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 pub fn read_or_create(directory: &Path, name: &str) -> io::Result<String> {
     let path = directory.join(name);
     let file = OpenOptions::new().read(true).create(true).append(true).mode(0o664).open(&path)?;
-    let mut text = String::new();
-    if file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)? as u64 > FILE_BYTES_MAX {
+    let mut bytes = Vec::new();
+    if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
             "at most 16 MiB expected, found a larger file",
         ));
     }
-    Ok(text)
+    dqlite_formats::text::decode(&bytes)
 }
 
 /// Replaces the content of a file atomically, so that neither a crash nor a reader ever finds half of it. It

@@ -8,3 +8,4 @@ pub mod btree;
 pub mod cluster;
 pub mod protocol;
 pub mod settings;
+pub mod text;

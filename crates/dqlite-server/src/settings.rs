@@ -103,7 +103,7 @@ impl Settings {
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
         let settings = Self::parse(&text).with_context(|| path.display().to_string())?;
-        Ok((settings, text.starts_with(HEAD)))
+        Ok((settings, has_head(&text)))
     }
 
     /// Reads a configuration file. A relative path of a TLS file or `restore-identity` that is not found in the current
@@ -136,17 +136,18 @@ impl Settings {
 
     fn parse(text: &str) -> anyhow::Result<Self> {
         let known = Self::keys();
-        let (text, later) = if text.starts_with(HEAD) {
+        let (text, later) = if has_head(text) {
             (&*compatibility::uncomment(text), LaterOptions::find(text, &known))
         } else {
             (text, LaterOptions::default())
         };
         let entries: BTreeMap<Spanned<String>, Value> =
             toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
+        let mut table = Table::new();
         // Check each entry separately, since an error for the whole table does not name the key.
         for (key, value) in &entries {
             let line = text_file::line_after(text.get(..key.span().start).unwrap_or_default());
-            let key = key.get_ref();
+            let key = known.iter().find(|it| letters(it) == letters(key.get_ref())).unwrap_or(key.get_ref());
             ensure!(
                 known.contains(key) || later.keys().contains(key),
                 "line {line}: one of {} expected, found '{:.80}'",
@@ -161,8 +162,10 @@ impl Settings {
             Table::from_iter([(key.clone(), value.clone())])
                 .try_into::<Self>()
                 .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
+            let is_new = table.insert(key.clone(), value.clone()).is_none();
+            ensure!(is_new, "line {line}: one {key} expected, found it in two spellings");
         }
-        let settings: Self = toml::from_str(text).map_err(|error| in_one_line(text, &error))?;
+        let settings: Self = table.try_into().map_err(|error| in_one_line(text, &error))?;
         let home = Home::parse(text);
         let original = Original::parse(text);
         Self { origins: Origins::parse(text), later, home, original, ..settings }.checked()
@@ -206,7 +209,7 @@ impl Settings {
 
     /// Whether a start has kept settings in this directory. The user may have a file of the same name there.
     pub fn are_kept(directory: &Path) -> bool {
-        text_file::read(&directory.join(KEPT)).is_ok_and(|text| text.starts_with(HEAD))
+        text_file::read(&directory.join(KEPT)).is_ok_and(|text| has_head(&text))
     }
 
     /// Writes the settings into the node's directory.
@@ -224,6 +227,17 @@ impl Settings {
         }
         files::replace(&path, text.as_bytes(), 0o600)
     }
+}
+
+/// Whether the text begins with [`HEAD`], however an editor has saved it. Otherwise the options in its comments, such as
+/// the archive, would be dropped.
+fn has_head(text: &str) -> bool {
+    text.trim_start().starts_with(HEAD.trim_end())
+}
+
+/// A key without what distinguishes `log-level`, `LOG_LEVEL` and `logLevel`.
+fn letters(key: &str) -> String {
+    key.replace(['-', '_'], "").to_ascii_lowercase()
 }
 
 /// Formats a TOML error as one line with its line number. The parser's own message spans several lines.
@@ -320,5 +334,35 @@ mod tests {
         settings.keep(place.path()).unwrap();
         assert_eq!(Settings::read(&place.path().join(KEPT), false).unwrap(), settings);
         assert_eq!(Settings::read(&place.path().join("none"), true).unwrap(), Settings::default());
+    }
+
+    #[test]
+    fn a_value_with_one_reading_equals_its_clean_form() {
+        for (clean, typed) in [
+            ("voters = 5", "voters = ' 5'|voters = 5.0|Voters = 5"),
+            ("log-level = 'warn'", "log_level = 'WARN'|logLevel = 'Warning '"),
+            ("defensive = true", "defensive = 'True'|defensive = 'yes'|defensive = 1"),
+            ("insecure = false", "insecure = 'false'|insecure = 'off'|insecure = 0"),
+        ] {
+            for text in typed.split('|') {
+                assert_eq!(Settings::parse(text).unwrap(), Settings::parse(clean).unwrap(), "{text}");
+            }
+        }
+        for text in ["voters = 3.5", "insecure = 2", "insecure = ''", "voters = 3\nVoters = 5"] {
+            Settings::parse(text).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn stored_options_keep_their_archive_when_an_editor_saves_them() {
+        let place = tempfile::tempdir().unwrap();
+        let path = place.path().join(KEPT);
+        let mut settings = Settings::parse("archive = '/backups'\nvoters = 5\nreads = 'local'").unwrap();
+        settings.home = Home::of(place.path());
+        for end in ["\r\n", " \n", "\n\n"] {
+            settings.keep(place.path()).unwrap();
+            std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace('\n', end)).unwrap();
+            assert_eq!(Settings::read_kept(place.path()).unwrap(), (settings.clone(), true));
+        }
     }
 }

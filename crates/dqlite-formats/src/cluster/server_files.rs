@@ -31,7 +31,22 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// Parser of lines, as strict as C's: a file that this does not understand must not be overwritten.
+/// Parses the text as it is, since an address may have any characters. If that fails, parses it without what editors add: a
+/// byte-order mark, other line ends, blank lines, and spaces around lines.
+fn parse_edited<T>(text: &str, parse: fn(&str) -> Result<T, Malformed>) -> Result<Option<T>, Malformed> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let parsed = parse(text).or_else(|_| {
+        let lines = text.trim_start_matches('\u{feff}').split_inclusive(['\r', '\n']);
+        let lines = lines.filter(|line| !line.trim_ascii().is_empty());
+        let end = |line: &str| if line.ends_with(['\r', '\n']) { "\n" } else { "" };
+        parse(&lines.flat_map(|line| [line.trim_ascii(), end(line)]).collect::<String>())
+    });
+    parsed.map(Some)
+}
+
+/// Parser of lines. A file that this does not understand must not be overwritten.
 struct Lines<'a> {
     file: &'static str,
     rest: &'a str,
@@ -52,13 +67,20 @@ impl<'a> Lines<'a> {
     }
 
     fn next(&mut self, expected: &'static str) -> Result<&'a str, Malformed> {
-        let (line, rest) = self.rest.split_once('\n').ok_or_else(|| self.malformed(expected, self.rest))?;
+        if self.rest.is_empty() {
+            return Err(self.malformed(expected, ""));
+        }
+        let (line, rest) = self.rest.split_once('\n').unwrap_or((self.rest, ""));
         self.rest = rest;
         Ok(line)
     }
 
     fn id(&mut self) -> Result<NodeId, Malformed> {
         const EXPECTED: &str = "an id in decimal digits";
+        // A truncated file would give another valid id.
+        if !self.rest.contains('\n') {
+            return Err(self.malformed("an id and a line end after it", self.rest));
+        }
         let line = self.next(EXPECTED)?;
         let digits = !line.is_empty() && line.bytes().all(|byte| byte.is_ascii_digit());
         match line.parse() {
@@ -70,11 +92,11 @@ impl<'a> Lines<'a> {
     fn role(&mut self) -> Result<Role, Malformed> {
         const EXPECTED: &str = "voter, standby or spare";
         let line = self.next(EXPECTED)?;
-        match line {
+        match line.to_ascii_lowercase().as_str() {
             "voter" => Ok(Role::Voter),
-            "standby" => Ok(Role::StandBy),
+            "standby" | "stand-by" => Ok(Role::StandBy),
             "spare" => Ok(Role::Spare),
-            other => Err(self.malformed(EXPECTED, other)),
+            _ => Err(self.malformed(EXPECTED, line)),
         }
     }
 }
@@ -83,16 +105,17 @@ impl ServerInfo {
     /// Parses `server-info`; `None` for an empty text, which means that the server was never started.
     ///
     /// # Errors
-    /// The text is not exactly the three lines that [`Self::encode`] writes.
+    /// The text is not the three lines that [`Self::encode`] writes.
     pub fn decode(text: &str) -> Result<Option<Self>, Malformed> {
-        if text.is_empty() {
-            return Ok(None);
-        }
+        parse_edited(text, Self::parse)
+    }
+
+    fn parse(text: &str) -> Result<Self, Malformed> {
         let mut lines = Lines::new(SERVER_INFO, text)?;
         let address = lines.next("an address")?.to_owned();
         let id = lines.id()?;
         if lines.rest.is_empty() {
-            Ok(Some(Self { address, id }))
+            Ok(Self { address, id })
         } else {
             Err(lines.malformed("the end of the file", lines.rest))
         }
@@ -109,9 +132,10 @@ impl ServerInfo {
 /// # Errors
 /// The text is not as [`encode_store`] writes it.
 pub fn decode_store(text: &str) -> Result<Option<Vec<Member>>, Malformed> {
-    if text.is_empty() {
-        return Ok(None);
-    }
+    parse_edited(text, parse_store)
+}
+
+fn parse_store(text: &str) -> Result<Vec<Member>, Malformed> {
     let mut lines = Lines::new(NODE_STORE, text)?;
     let mut members = Vec::new();
     while !lines.rest.is_empty() {
@@ -119,7 +143,7 @@ pub fn decode_store(text: &str) -> Result<Option<Vec<Member>>, Malformed> {
         let id = lines.id()?;
         members.push(Member { id, address, role: lines.role()? });
     }
-    Ok(Some(members))
+    Ok(members)
 }
 
 /// The text of `node-store`.
@@ -166,20 +190,34 @@ mod tests {
     fn anything_else_is_refused_with_the_reason() {
         for (text, reason) in [
             ("v2\na\n1\n", "server-info: the version v1 expected, found 'v2'"),
-            ("v1\na\n1", "server-info: an id in decimal digits expected, found '1'"),
+            ("v1\na\n1", "server-info: an id and a line end after it expected, found '1'"),
             ("v1\na\n+1\n", "server-info: an id in decimal digits expected, found '+1'"),
             (
                 "v1\na\n18446744073709551616\n",
                 "server-info: an id in decimal digits expected, found '18446744073709551616'",
             ),
-            ("v1\na\n1\n\n", "server-info: the end of the file expected, found '\n'"),
+            ("v1\na\n1\nb", "server-info: the end of the file expected, found 'b'"),
         ] {
             assert_eq!(ServerInfo::decode(text).unwrap_err().to_string(), reason);
         }
         for text in
-            ["v1", "v1\na\n", "v1\na\n1\n", "v1\na\n1\nVoter\n", "v1\na\n1\nvoter\n\n", "v1\na\n\nvoter\n"]
+            ["\n", "v1\na\n", "v1\na\n1\n", "v1\na\n1\nvote", "v1\na\n1\nvoter\nb", "v1\na\n\nvoter\n"]
         {
             decode_store(text).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn what_an_editor_saves_gives_the_same_members() {
+        let info = "v1\na:1\n7\n";
+        for start in ["", "\u{feff}", "\n"] {
+            for end in ["\n", "\r\n", "\r", " \n", "\n\n", "\n\t"] {
+                let saved = |text: &str| format!("{start}{}", text.replace('\n', end));
+                assert_eq!(ServerInfo::decode(&saved(info)), ServerInfo::decode(info));
+                for text in [STORE, STORE.trim_end(), &STORE.replace("voter", "Voter")] {
+                    assert_eq!(decode_store(&saved(text)), decode_store(STORE), "{:?}", saved(text));
+                }
+            }
         }
     }
 }

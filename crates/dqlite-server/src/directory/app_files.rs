@@ -131,7 +131,8 @@ impl<'a> Events<'a> {
         Ok(Member {
             id: id.context("the node has no ID")?,
             address: address.context("the node has no Address")?,
-            role: role.context("the node has no Role: 0 (voter), 1 (stand-by) or 2 (spare) expected")?,
+            // As in go-dqlite, the default is a voter.
+            role: role.unwrap_or(0),
         })
     }
 
@@ -209,9 +210,9 @@ mod tests {
         let second = expected(13_394_524_248_352_739_267, 9002, 2);
         let members = vec![expected(3_297_041_220_608_546_238, 9001, 0), second.clone()];
         assert_eq!(read(&info, &cluster).unwrap(), (second, members));
-        std::fs::write(&cluster, "- ID: 1\n  Address: a\n").unwrap();
+        std::fs::write(&cluster, "- ID: 1\n  Role: 0\n").unwrap();
         let error = format!("{:#}", read(&info, &cluster).unwrap_err());
-        assert!(error.contains("cluster.yaml: line 1: the node has no Role"), "{error}");
+        assert!(error.contains("cluster.yaml: line 1: the node has no Address"), "{error}");
         assert!(!error.contains("info.yaml"), "{error}");
         std::fs::write(&cluster, "- {ID: 0, Address: a, Role: 0}").unwrap();
         assert!(read(&info, &cluster).unwrap_err().to_string().ends_with("--join a"));
@@ -226,6 +227,7 @@ mod tests {
         ] {
             assert_eq!(parse_info(text).unwrap(), Member { id: 16, address: "a:1".to_owned(), role: 1 });
         }
+        assert_eq!(parse_info("ID: 1\nAddress: a:1").unwrap().role, 0);
         for text in ["", "[]", "null", "# none\n"] {
             assert_eq!(parse_cluster(text).unwrap(), []);
         }

@@ -29,7 +29,9 @@ impl LaterOptions {
     /// Finds the options of later releases in the text of a stored file.
     pub fn find(text: &str, known: &[String]) -> Self {
         let mut blocks = BTreeMap::<&str, String>::new();
-        for (prefix, line) in text.lines().filter(|line| *line != LOCAL_READS.1).filter_map(split_prefix) {
+        for (prefix, line) in
+            text.lines().filter(|line| line.trim_end() != LOCAL_READS.1).filter_map(split_prefix)
+        {
             blocks.entry(prefix).or_default().extend([line, "\n"]);
         }
         let mut later = Self::default();

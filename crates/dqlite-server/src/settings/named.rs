@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::{self, Debug, Formatter};
 
-use anyhow::{Context, anyhow, bail, ensure};
-use dqlite_formats::settings::{ALL, Setting, Values};
-use toml::{Table, Value};
+use anyhow::{Context, anyhow, ensure};
+use toml::Table;
 
 use super::Settings;
-use crate::files::text_file::excerpt;
 
 /// Substrings that identify keys in PEM, in PEM that is encoded with Base64, and in the format of age.
 const KEY_MARKS: [&str; 4] = ["-----BEGIN", "PRIVATE KEY", "LS0tLS1CRUdJT", "AGE-SECRET-KEY-"];
@@ -54,10 +52,7 @@ impl NamedOptions {
                 !KEY_MARKS.iter().any(|mark| text.contains(mark)),
                 "{name}: found the text of a key or a certificate: options take those only as the names of files"
             );
-            let row = ALL.iter().find(|setting| setting.key() == key);
-            let value = row.map_or_else(|| Ok(text.into()), |row| typed(row, text));
-            let value = value.map_err(|error| anyhow!("{name}: {error}, found {}", excerpt(text)))?;
-            let entry = Table::from_iter([(key.clone(), value)]);
+            let entry = Table::from_iter([(key.clone(), text.into())]);
             entry.clone().try_into::<Settings>().map_err(|error| anyhow!("{name}: {}", error.message()))?;
             table.extend(entry);
         }
@@ -87,21 +82,6 @@ impl Debug for NamedOptions {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
     }
-}
-
-/// The value as a configuration file would have it.
-fn typed(row: &Setting, text: &str) -> anyhow::Result<Value> {
-    let word = text.trim().to_ascii_lowercase();
-    Ok(match row.values {
-        Values::Switch => match word.as_str() {
-            "true" | "1" | "on" | "yes" => true.into(),
-            "false" | "0" | "off" | "no" => false.into(),
-            _ => bail!("true or false expected"),
-        },
-        Values::Odd(_) => word.parse::<u32>().ok().context("an odd number expected")?.into(),
-        Values::Words(_) => word.into(),
-        _ => text.into(),
-    })
 }
 
 #[cfg(test)]

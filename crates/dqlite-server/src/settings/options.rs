@@ -9,6 +9,8 @@ use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
+use crate::files::text_file::excerpt;
+
 /// The options that were given, by name. Each value has the type of its row.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Table")]
@@ -120,12 +122,28 @@ fn code(name: &str) -> u64 {
 
 /// Checks the type of a value, and returns its usual spelling.
 fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
+    let expected =
+        |what, text: &str| toml::de::Error::custom(format!("{what} expected, found {}", excerpt(text)));
     Ok(match (setting.values, value) {
+        (Values::Switch, Value::String(text)) => match text.trim().to_ascii_lowercase().as_str() {
+            "true" | "1" | "on" | "yes" => true.into(),
+            "false" | "0" | "off" | "no" => false.into(),
+            _ => return Err(expected("true or false", &text)),
+        },
+        (Values::Switch, Value::Integer(number @ 0..=1)) => (number == 1).into(),
         (Values::Switch, value) => value.try_into::<bool>()?.into(),
         // Stored as a bare number, which all releases read.
         (Values::Number(..) | Values::ZeroOr(..), Value::String(text)) => {
             let refuse = |error| toml::de::Error::custom(format!("{error}, found {text:?}"));
-            setting.parse_option(&text).map_err(refuse)?.into()
+            setting.parse_option(text.trim()).map_err(refuse)?.into()
+        }
+        (Values::Odd(_), Value::String(text)) => {
+            text.trim().parse::<u32>().map_err(|_| expected("an odd number", &text))?.into()
+        }
+        (Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_), Value::Float(number))
+            if number.fract() == 0.0 =>
+        {
+            typed(setting, number.to_string().into())?
         }
         (Values::Number(..) | Values::ZeroOr(..) | Values::Odd(_), value) => value.try_into::<u32>()?.into(),
         (Values::Text, list @ Value::Array(_))
@@ -139,7 +157,7 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
             absolute_paths(list.try_into::<Vec<String>>()?.iter().map(String::as_str))?
         }
         (Values::Words(words), value) => {
-            let given: String = value.try_into()?;
+            let given = value.try_into::<String>()?.trim().to_ascii_lowercase();
             let word = setting.synonym.filter(|(other, _)| *other == given).map_or(&*given, |(_, word)| word);
             if !words.contains(&word) {
                 return Err(toml::de::Error::unknown_variant(word, words));
