@@ -191,6 +191,14 @@ impl ManagedServer {
             info.id = self.known_as(&info.address)?.unwrap_or(info.id);
         }
         self.id = info.id;
+        // The search for the cluster would fail too, but only after the node has run and changed its log.
+        if !new && store.is_none() && self.auto_join.is_empty() && !BOOTSTRAP_IDS.contains(&info.id) {
+            let ServerInfo { address, id } = info;
+            return Err(format!(
+                "a server to ask expected, none is known: {NODE_STORE} is empty. Give a member to join, or for an only \
+                 member write the four lines v1, {address}, {id} and voter into it"
+            ).into());
+        }
         // Check this before the node starts: the leader of another cluster may send to this address, which
         // stores its term.
         let was_empty = !METADATA.iter().any(|name| self.directory.join(name).exists());

@@ -105,6 +105,7 @@ impl Refusal {
             | Self::OriginalRuns { .. }
             | Self::CannotMerge { .. } => ErrorKind::Directory,
             Self::StrayLog { .. }
+            | Self::LostIdentity { .. }
             | Self::JoinsSeveralClusters { .. }
             | Self::JoinsOtherCluster { .. }
             | Self::AddressTaken { .. }

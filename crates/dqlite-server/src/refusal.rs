@@ -61,6 +61,9 @@ pub enum Refusal {
         directory: String,
         file: String,
     },
+    LostIdentity {
+        directory: String,
+    },
     NoAddress,
     /// The message of the check that has failed.
     InvalidAddress(String),
@@ -224,8 +227,14 @@ impl Refusal {
                  {data} {above}"
             ),
             Self::StrayLog { directory, file } => {
-                format!("{directory} has a log ({file}) but no node: empty it to join the cluster")
+                format!(
+                    "{directory} has a log ({file}) but no node: keep a copy, and empty it to join the cluster"
+                )
             }
+            Self::LostIdentity { directory } => format!(
+                "{directory} has a node whose file server-info is empty or missing: write three lines into it: v1, the \
+                 node's address, and the ID that follows this address in the file node-store"
+            ),
             Self::NoAddress => {
                 format!("the address by which other nodes reach this one expected ({address} HOST:PORT)")
             }

@@ -76,7 +76,11 @@ fn of_directory() -> Examples {
         ),
         (
             Refusal::StrayLog { directory: directory(), file: "SEGMENT".into() },
-            "The file `server-info` was deleted, and the old entries could pass for the cluster's.",
+            "Both `server-info` and `node-store` were lost, and the old entries could pass for the cluster's.",
+        ),
+        (
+            Refusal::LostIdentity { directory: directory() },
+            "The node still has its data, and its place in the cluster.",
         ),
     ]
 }

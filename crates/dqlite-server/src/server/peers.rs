@@ -81,8 +81,10 @@ pub fn wait(
                 return founding.finish(plan);
             }
             Step::AskLeader(nodes) => {
+                // Refuse first, since the next step may remove the member that this log belongs to.
+                refuse_stray_log(plan)?;
                 match follow_leader(&mut replacement, &connector, &nodes, begun, timeout) {
-                    Ok(None) => return refuse_stray_log(plan).map(|()| Start::Join),
+                    Ok(None) => return Ok(Start::Join),
                     Ok(Some(reason)) => reason,
                     Err(error) => Wait::NoLeader(error.to_string()),
                 }

@@ -112,6 +112,11 @@ type Rule = fn(&Facts, &Choice) -> Result<Option<Step>, Refusal>;
 /// The part of the decision that needs only the options and the directory.
 pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
     let is_empty = facts.directory.content == Content::Nothing;
+    // The library refuses such a directory too, but only after a join has removed the member at its address. A process
+    // that attaches may see the files of an unused node while another deletes them.
+    if is_empty && facts.directory.stored_members > 0 && facts.caller != Caller::Attaching {
+        return Err(Refusal::LostIdentity { directory: facts.directory.name() });
+    }
     let mut settings = inherit(facts)?;
     if !settings.peers.is_empty() {
         settings.join.clone_from(&settings.peers);
