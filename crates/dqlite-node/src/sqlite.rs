@@ -76,6 +76,22 @@ pub fn schema_error(path: &Path) -> anyhow::Result<Option<String>> {
     })
 }
 
+/// The first complaint of `PRAGMA quick_check`. This evaluates the constraints and generated columns of the schema.
+pub fn quick_check(path: &Path) -> anyhow::Result<Option<String>> {
+    /// Bounds the memory for generated columns that expand exponentially.
+    const INSTRUCTIONS_MAX: i32 = 10_000_000;
+    with_deep_stack(&|| {
+        // In a read-only database, SQLite ignores CHECK constraints.
+        let database = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        database.pragma_update(None, "query_only", true)?;
+        // SAFETY: the connection is open, and only this thread uses it.
+        unsafe { ffi::sqlite3_limit(database.handle(), ffi::SQLITE_LIMIT_VDBE_OP, INSTRUCTIONS_MAX) };
+        let found = database.query_row("PRAGMA quick_check(1)", [], |row| row.get(0));
+        let found: String = found.unwrap_or_else(|error| error.to_string());
+        Ok((found != "ok").then(|| found.replace(char::is_control, " ")))
+    })
+}
+
 /// Runs `work` on a thread with a large stack: SQLite expands a schema recursively, without a limit.
 pub fn with_deep_stack<T: Send>(work: &(impl Fn() -> anyhow::Result<T> + Sync)) -> anyhow::Result<T> {
     thread::scope(|scope| {

@@ -1,5 +1,7 @@
 //! Loads an SQLite file into a running cluster: one transaction replaces all pages of a database.
 
+mod c_members;
+
 use std::fs::{File, Permissions};
 use std::io::Seek;
 use std::os::unix::fs::PermissionsExt;
@@ -19,6 +21,7 @@ use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
 use crate::terminal::{print, print_error};
 use crate::{connect, sqlite};
+use c_members::CMembers;
 
 /// How many times to send the file if the leader is lost before committing it. The load itself may cause those
 /// failures.
@@ -42,6 +45,10 @@ pub struct Options {
     /// Replace a database that has tables; all its content is lost. Then restart programs that cache its data
     #[arg(long)]
     replace: bool,
+    /// Skip PRAGMA quick_check, which is run if a member may use the C library. From 1.18.3 on, that library cannot restart
+    /// with a database that fails it
+    #[arg(long)]
+    no_quick_check: bool,
     /// The database to create or replace
     database: String,
     /// The SQLite file, which is only read
@@ -60,10 +67,15 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let failed = || format!("cannot load {} into '{}'", options.file.display(), options.database);
     let bytes = Progress::during("connecting", |progress| {
         let old_encoding = encoding(target.begin(bytes).with_context(failed)?.0);
+        let c_members = if options.no_quick_check {
+            CMembers::default()
+        } else {
+            target.c_members().with_context(failed)?
+        };
         let private = Permissions::from_mode(0o700);
         let place = tempfile::Builder::new().prefix("dqlite-load.").permissions(private).tempdir();
         let place = place.context("cannot make a temporary directory: set TMPDIR")?;
-        let (file, new_encoding) = prepare(&options.file, bytes, place.path(), progress)?;
+        let (file, new_encoding) = prepare(&options.file, bytes, place.path(), c_members, progress)?;
         // So a kill leaves no copy. NFS refuses this while the file is open, and then the drop of `place` deletes it.
         let _ = std::fs::remove_dir_all(place.path());
         let shown = progress.clone();
@@ -97,6 +109,7 @@ fn prepare(
     source: &Path,
     bytes: u64,
     place: &Path,
+    c_members: CMembers,
     progress: &Progress,
 ) -> anyhow::Result<(File, &'static str)> {
     let source = source.to_owned();
@@ -109,6 +122,7 @@ fn prepare(
         if let Some(flaw) = import.prepare(&progress)? {
             bail!("{}: {flaw}", source.display());
         }
+        c_members.check(import.path(), &progress).with_context(|| source.display().to_string())?;
         Ok((File::open(import.path())?, header::encoding(&sqlite::read_header(import.path())?)))
     })
 }
@@ -153,6 +167,11 @@ impl Target {
     fn begin(&self, bytes: u64) -> anyhow::Result<(Connection, PageSet)> {
         let load = Load { bytes, replace: self.replace };
         self.ask_leader(|leader| leader.check_load(load))
+    }
+
+    fn c_members(&self) -> anyhow::Result<CMembers> {
+        let (leader, members) = self.ask_leader(Connection::servers)?;
+        CMembers::find(&self.cluster, &leader, members)
     }
 
     /// Whether a load whose answer was lost has succeeded. If not, it never will.
