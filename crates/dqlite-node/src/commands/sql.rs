@@ -6,6 +6,7 @@
 mod command;
 mod dump;
 mod float;
+mod foreign_keys;
 mod import;
 mod literal;
 mod output;
@@ -43,6 +44,9 @@ pub struct Options {
     /// The encoding of standard input, such as windows-1252, or "bytes" to send it unchecked [default: UTF-8 or UTF-16]
     #[arg(long, value_name = "NAME")]
     encoding: Option<Encoding>,
+    /// Begin with foreign keys off, as sqlite3 does; Python's dumps need that
+    #[arg(long)]
+    no_foreign_keys: bool,
     /// The database; it is created with its first table
     database: String,
     /// Statements or a dot command to run; without them, standard input is read or a shell starts
@@ -53,8 +57,11 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let is_shell = options.sql.is_none() && io::stdin().is_terminal();
     // Outside the shell, Ctrl-C ends the program, and the server stops the statement when the client disconnects.
     let flag = if is_shell { Some(cancel::interrupt_flag()?) } else { None };
-    let session =
+    let mut session =
         Session::new(options.cluster.cluster()?, options.cluster.patience(), &options.database, flag);
+    if options.no_foreign_keys {
+        session.execute(dump::FOREIGN_KEYS_OFF)?;
+    }
     // In these cases no work is lost by stopping when the output pipe closes, as with `| head`.
     let may_end_early = is_shell || options.sql.as_deref().is_some_and(state::is_one_select);
     let out: Box<dyn io::Write> = if may_end_early { Box::new(StrictStdout) } else { Box::new(Stdout) };

@@ -11,6 +11,7 @@ mod cancel;
 mod dump;
 mod import;
 mod output;
+mod round_trip;
 mod scripts;
 mod terminal;
 mod top;

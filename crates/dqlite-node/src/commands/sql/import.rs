@@ -1,9 +1,11 @@
 //! `.import`: adds the rows of a CSV file to a table atomically. Ambiguous input is rejected with its line number.
 
 mod column;
+mod convert;
 mod csv;
 mod date;
 mod layout;
+mod number;
 mod outliers;
 
 use std::path::PathBuf;
@@ -16,8 +18,8 @@ use super::session::{RolledBack, Session, refusal};
 use super::source::{Encoding, Source};
 use crate::terminal::warn;
 use column::{Column, is_number};
+use convert::Converter;
 use csv::{Reader, Row};
-use date::Dates;
 use layout::Layout;
 use outliers::Outliers;
 
@@ -103,7 +105,7 @@ fn import(
     let mut labelled = None;
     let mut outliers = Outliers::default();
     let sqlite = rusqlite::Connection::open_in_memory()?;
-    let mut dates = Dates::new(&sqlite)?;
+    let mut converter = Converter::new(&sqlite, options, reader.separator(), layout.is_padded())?;
     let mut read_ahead = [Ok(Some(first)), second].into_iter().skip(layout.has_header().into());
     while let Some(row) = read_ahead.next().unwrap_or_else(|| reader.next_row())? {
         let line = row.line;
@@ -125,10 +127,8 @@ fn import(
             labelled = Some(line);
         }
         outliers.handle_row(&row, options.null.as_deref());
-        dates.begin_row(line);
-        let values = layout
-            .values(row, options, reader.separator(), &mut dates)
-            .with_context(|| format!("line {line}"))?;
+        converter.begin_row(line);
+        let values = layout.values(row, &mut converter).with_context(|| format!("line {line}"))?;
         batch.push(session, line, values)?;
     }
     warnings
@@ -143,9 +143,9 @@ fn import(
             "line {line}: the first field has no name, and is left out as a row label; name it to import it"
         )
     }));
-    warnings.extend(dates.warning());
+    warnings.extend(converter.warnings());
     if !options.as_is {
-        warnings.extend(outliers.warning());
+        warnings.extend(outliers.warning(layout.numeric_fields()));
     }
     batch.flush(session)
 }

@@ -37,7 +37,8 @@ pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow
     if names.is_empty() {
         return Ok(());
     }
-    let mut losses = Losses { format, names: &names, rows: 0, warnings: Vec::new() };
+    let mut losses =
+        Losses { format, names: &names, rows: 0, warnings: Vec::new(), like_blobs: BTreeSet::new() };
     let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row, rows.cut_column())));
     print_rows(&names, &mut next, format, out)?;
     // Warn after the rows, so that the two do not interleave on a terminal.
@@ -79,16 +80,18 @@ enum Loss {
     Infinity,
     NotUtf8,
     LoneNull,
+    LoneBlanks,
     LikeBlob,
     Cut,
 }
 
-/// Finds the first loss of each kind.
+/// Finds the first loss of each kind. A text that `.import` would take for a blob is reported for each column.
 struct Losses<'a> {
     format: Format,
     names: &'a [String],
     rows: u64,
     warnings: Vec<(Loss, String)>,
+    like_blobs: BTreeSet<&'a str>,
 }
 
 impl Losses<'_> {
@@ -112,7 +115,8 @@ impl Losses<'_> {
                 self.warnings.push((Loss::SameName, text));
             }
             let Some(loss) = loss(value, is_json, row.len()) else { continue };
-            if self.warnings.iter().all(|(known, _)| *known != loss) {
+            let is_new_column = loss == Loss::LikeBlob && self.like_blobs.insert(name);
+            if is_new_column || self.warnings.iter().all(|(known, _)| *known != loss) {
                 let what = match value {
                     Value::Float(number) => format!("JSON has no {number}, and shows null; use --format csv"),
                     Value::Text(text) if loss == Loss::NotUtf8 => {
@@ -121,6 +125,9 @@ impl Losses<'_> {
                             "{} is not UTF-8, and shows as U+FFFD; select hex() of it",
                             bytes.unwrap_or_default()
                         )
+                    }
+                    _ if loss == Loss::LoneBlanks => {
+                        "blanks as the only field show like an empty line; use --format json".to_owned()
                     }
                     Value::Null => {
                         "NULL as the only field shows like an empty text; use --format json".to_owned()
@@ -138,6 +145,14 @@ fn loss(value: &Value, is_json: bool, columns: usize) -> Option<Loss> {
         Value::Float(number) if is_json && !number.is_finite() => Some(Loss::Infinity),
         Value::Text(text) if is_json && str::from_utf8(text).is_err() => Some(Loss::NotUtf8),
         Value::Text(text) if literal::is_blob(text) => Some(Loss::LikeBlob),
+        Value::Text(text)
+            if !is_json
+                && columns == 1
+                && !text.is_empty()
+                && text.iter().all(|byte| b" \t\x0c".contains(byte)) =>
+        {
+            Some(Loss::LoneBlanks)
+        }
         Value::Null if !is_json && columns == 1 => Some(Loss::LoneNull),
         _ => None,
     }

@@ -13,7 +13,7 @@ use super::reason::Reason;
 use super::session::{Session, refusal};
 use super::source::Source;
 use super::split::{Piece, Splitter};
-use super::{dump, import};
+use super::{dump, foreign_keys, import};
 use crate::terminal::warn;
 
 /// The maximum nesting depth of `.read`, as in SQLite's shell.
@@ -101,7 +101,14 @@ impl Interpreter {
                 continue;
             }
             self.flush(inserts)?;
-            if self.run_piece(&piece).with_context(|| place(piece.line))? == Flow::Quit {
+            let ran = self.run_piece(&piece).map_err(|error| {
+                if piece.is_command() {
+                    error
+                } else {
+                    foreign_keys::explain(&mut self.session, &piece.text, error)
+                }
+            });
+            if ran.with_context(|| place(piece.line))? == Flow::Quit {
                 return Ok(Flow::Quit);
             }
             self.loads_dump |= before == Kind::MaybeDump && kind.is_dump();

@@ -182,3 +182,24 @@ fn the_schema_and_the_databases_are_listed() {
     assert_eq!(scene.csv("CREATE TEMP TABLE s(a);\n.tables s%"), "name,type\ns,table\nsqliteish,table\n");
     assert_eq!(quiet(&scene.script("unwritten", ".tables\n.databases")), "name,type\nname\n\"a,%2C\"\napp\n");
 }
+
+#[test]
+fn a_dump_that_needs_foreign_keys_off_names_the_option_that_loads_it() {
+    let scene = Scene::new();
+    let child = "CREATE TABLE [a b](id REFERENCES p(id)); INSERT INTO \"a b\" VALUES(1);";
+    let parent = "CREATE TABLE p(id);";
+    let index = "CREATE UNIQUE INDEX i ON p(id);";
+    let row = "INSERT INTO p VALUES(1);";
+    for (database, order) in [
+        ("table", [child, parent, row, index]),
+        ("index", [parent, row, child, index]),
+        ("row", [parent, index, child, row]),
+    ] {
+        let dump = format!("BEGIN TRANSACTION;\n{}\nCOMMIT;\n", order.join("\n"));
+        assert!(refused(&scene.script(database, dump)).contains("--no-foreign-keys"), "{database}");
+        quiet(&scene.command("sql", &["--no-foreign-keys", database, ".read script"]).output().unwrap());
+        for other in ["INSERT INTO missing VALUES(1)", "INSERT INTO [a b] VALUES(1, 2)"] {
+            assert!(!refused(&scene.script(database, format!("BEGIN; {other};"))).contains("foreign"));
+        }
+    }
+}

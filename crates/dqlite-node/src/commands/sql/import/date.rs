@@ -1,7 +1,9 @@
 //! Validates the dates in a CSV file with a local SQLite, whose date functions return NULL for an invalid one. A value
 //! that only looks like a date, such as a time in milliseconds, is imported unchanged with a warning.
 
-use anyhow::ensure;
+mod spelling;
+
+use anyhow::Context;
 use rusqlite::{Connection, Statement};
 
 use super::column::{excerpt, is_number};
@@ -45,7 +47,10 @@ impl<'a> Dates<'a> {
         if let Some(date) = self.valid(field)? {
             return Ok(date);
         }
-        ensure!(looks_like_date(field), EXPECTED);
+        if !looks_like_date(field) {
+            let iso = spelling::to_iso(field)?.context(EXPECTED)?;
+            return self.valid(&iso)?.context(EXPECTED);
+        }
         self.invalid_count += 1;
         self.first_invalid.get_or_insert_with(|| (self.line, excerpt(field.as_bytes())));
         Ok(field.to_owned())
@@ -121,7 +126,10 @@ mod tests {
                 format!("2024-12-31 23:59{expected}")
             );
         }
-        for field in "2024-12-31 11:59 PM|31/12/2024|now|23:59:59.000|45321|20241231|inf|NaN".split('|') {
+        for field in "2024-12-31 13:59 PM|03/04/2026|4 Mar 26|30 Feb 2026|Mon 4 Mar 2026|Mar 2026|2026/13/04|\
+                      4 Mar 2026 9:00 CET|now|23:59:59.000|45321|20241231|inf|NaN"
+            .split('|')
+        {
             assert!(dates.check(field).is_err(), "{field}");
         }
         assert_eq!(dates.warning(), None);
@@ -138,6 +146,24 @@ mod tests {
             let mut dates = Dates::new(&sqlite).unwrap();
             assert_eq!(dates.check(field).unwrap(), field);
             assert!(dates.warning().unwrap().contains(field));
+        }
+    }
+
+    #[test]
+    fn a_date_with_one_reading_equals_its_clean_form() {
+        let sqlite = Connection::open_in_memory().unwrap();
+        let mut dates = Dates::new(&sqlite).unwrap();
+        for (clean, typed) in [
+            ("2026-03-04", "2026/03/04|2026.3.4|2026-3-4|2026年3月4日|4 Mar 2026|04-MAR-2026"),
+            ("2026-08-01", "August 1st, 2026|Saturday, 1 August 2026|2026-Aug-01"),
+            ("2026-09-30", "30/09/2026|9/30/2026|30.9.2026|Sept. 30, 2026"),
+            ("2026-05-05", "5/5/2026|5 May 2026"),
+            ("2026-03-04 00:05", "2026-03-04 12:05 AM|2026-03-04 0:05|2026/03/04T00:05"),
+            ("2026-03-04 21:05:07Z", "Wed, 04 Mar 2026 21:05:07 GMT|Mar 4, 2026 at 9:05:07\u{202f}pm UTC"),
+        ] {
+            for field in typed.split('|') {
+                assert_eq!(dates.check(field).expect(field), clean, "{field}");
+            }
         }
     }
 }

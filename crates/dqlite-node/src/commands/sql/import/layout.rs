@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::{Context, bail, ensure};
 
 use super::Options;
-use super::column::{Column, excerpt, is_number};
+use super::column::{Column, Kind, excerpt, is_number};
+use super::convert::Converter;
 use super::csv::{Field, Row};
-use super::date::Dates;
 use crate::commands::sql::literal::{self, sql};
 
 pub struct Layout {
@@ -51,6 +51,11 @@ impl Layout {
         };
         let has_name = first.fields.iter().any(|field| find(&field.text).is_some());
         let has_number = first.fields.iter().any(|field| is_number(&field.text));
+        let is_padded = first.fields.iter().any(|field| {
+            !field.is_quoted
+                && field.text.trim_ascii() != field.text
+                && table.iter().all(|it| it.name() != field.text)
+        });
         let (header, columns) = if options.no_header || !has_name && (options.skip > 0 || has_number) {
             ensure!(
                 first.fields.len() == table.len(),
@@ -77,11 +82,10 @@ impl Layout {
             }
             (names, columns)
         };
-        let is_padded = |field: &Field| !field.is_quoted && field.text.trim_ascii() != field.text;
         Ok(Self {
             columns,
             first_line: first.line,
-            is_padded: !header.is_empty() && first.fields.iter().any(is_padded),
+            is_padded: !header.is_empty() && is_padded,
             quotes_all: first.fields.iter().all(|field| field.is_quoted),
             header,
         })
@@ -89,6 +93,15 @@ impl Layout {
 
     pub fn has_header(&self) -> bool {
         !self.header.is_empty()
+    }
+
+    pub fn is_padded(&self) -> bool {
+        self.is_padded
+    }
+
+    /// For each field, whether its column accepts no text.
+    pub fn numeric_fields(&self) -> impl Iterator<Item = bool> {
+        self.columns.iter().map(|it| matches!(it, Some(Column { kind: Kind::Integer | Kind::Number, .. })))
     }
 
     pub fn has_one_field(&self) -> bool {
@@ -117,13 +130,7 @@ impl Layout {
     }
 
     /// The row as SQL.
-    pub fn values(
-        &self,
-        mut row: Row,
-        options: &Options,
-        separator: Option<u8>,
-        dates: &mut Dates<'_>,
-    ) -> anyhow::Result<Vec<u8>> {
+    pub fn values(&self, mut row: Row, converter: &mut Converter<'_>) -> anyhow::Result<Vec<u8>> {
         let expected = self.columns.len();
         let found = row.fields.len();
         let first = self.first_line;
@@ -142,7 +149,7 @@ impl Layout {
                 field.text = field.text.trim_ascii().to_vec();
             }
             match column {
-                Some(column) => values.push(column.literal(field, options, separator, dates)?),
+                Some(column) => values.push(converter.literal(column, field)?),
                 None => ensure!(
                     number == 1 || field.text.trim_ascii().is_empty(),
                     "field {number} has a value, but no name in line {first}: name it, or leave out a title with --skip"

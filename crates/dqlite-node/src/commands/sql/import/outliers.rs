@@ -46,12 +46,17 @@ impl Outliers {
         self.totals = label.is_some_and(is_total).then_some(row.line);
     }
 
-    /// The warning to print after the last row, if any.
-    pub fn warning(&self) -> Option<String> {
+    /// The warning to print after the last row, if any. The `numeric` fields were all converted, however they look.
+    pub fn warning(&self, numeric: impl Iterator<Item = bool>) -> Option<String> {
         if let Some(line) = self.totals {
             return Some(format!("line {line} looks like totals, but is imported as a row"));
         }
-        let mut odd = self.fields.iter().filter(|counts| counts.others == 1 && counts.numbers >= NUMBERS_MIN);
+        let unchecked = self
+            .fields
+            .iter()
+            .zip(numeric)
+            .filter_map(|(counts, is_numeric)| (!is_numeric).then_some(counts));
+        let mut odd = unchecked.filter(|counts| counts.others == 1 && counts.numbers >= NUMBERS_MIN);
         let (line, text) = odd.next()?.first_other.as_ref()?;
         Some(format!("line {line} is imported, but has {text} where all other rows have a number"))
     }

@@ -1,0 +1,157 @@
+//! Converts a CSV field into a value for its column. SQLite would store `1,5` or `31/12/2024` as text even in a numeric
+//! or date column, which breaks sums and comparisons, so such fields are rewritten or rejected.
+//!
+//! Invariant: a value that `--format csv` has printed without a warning returns unchanged to a column of the same type,
+//! or a message names that column.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail};
+use rusqlite::{Connection, Statement};
+
+use super::Options;
+use super::column::{Column, Kind, excerpt, is_number};
+use super::csv::Field;
+use super::date::Dates;
+use super::number::Numbers;
+use crate::commands::sql::float;
+use crate::commands::sql::literal::{self, sql};
+
+/// Why a stored value may differ from the one that was exported. CSV has no types.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    MayBeBlob,
+    MayBeInfinity,
+    MayBeText,
+}
+
+pub struct Converter<'a> {
+    options: &'a Options,
+    /// The file has the layout of `--format csv`, so a field such as `yes` may have been stored as that text.
+    may_be_export: bool,
+    numbers: Numbers,
+    dates: Dates<'a>,
+    to_real: Statement<'a>,
+    line: u64,
+    /// The first warning of each kind, for each column.
+    doubts: BTreeMap<(Vec<u8>, Doubt), String>,
+}
+
+impl<'a> Converter<'a> {
+    pub fn new(
+        sqlite: &'a Connection,
+        options: &'a Options,
+        separator: Option<u8>,
+        is_padded: bool,
+    ) -> rusqlite::Result<Self> {
+        Ok(Self {
+            options,
+            may_be_export: matches!(separator, None | Some(b',')) && !is_padded,
+            numbers: Numbers::new(options.decimal, separator),
+            dates: Dates::new(sqlite)?,
+            to_real: sqlite.prepare("SELECT CAST(?1 AS REAL)")?,
+            line: 0,
+            doubts: BTreeMap::new(),
+        })
+    }
+
+    pub fn begin_row(&mut self, line: u64) {
+        self.line = line;
+        self.dates.begin_row(line);
+    }
+
+    pub fn warnings(self) -> Vec<String> {
+        self.dates.warning().into_iter().chain(self.doubts.into_values()).collect()
+    }
+
+    /// The field as SQL.
+    pub fn literal(&mut self, column: &Column, field: &Field) -> anyhow::Result<Vec<u8>> {
+        let text = if column.kind.takes_any_text() { &field.text } else { field.text.trim_ascii() };
+        let is_empty_text = field.is_quoted || (column.is_required && column.kind.takes_any_text());
+        let is_null = self.options.null.as_ref().is_some_and(|null| null.as_bytes() == text);
+        if is_null || (field.text.is_empty() && !is_empty_text) {
+            return Ok(sql!("NULL"));
+        }
+        let name = || excerpt(column.name());
+        let (value, doubt) = self
+            .convert(column.kind, field)
+            .with_context(|| format!("column {}, value {}", name(), excerpt(text)))?;
+        if let Some(doubt) = doubt {
+            self.doubts.entry((column.name().to_vec(), doubt)).or_insert_with(|| {
+                let outcome = match doubt {
+                    Doubt::MayBeBlob => "text, but may have been a blob".to_owned(),
+                    Doubt::MayBeInfinity => "text, but may have been a number".to_owned(),
+                    Doubt::MayBeText if text.is_empty() => "NULL; --null '' confirms that".to_owned(),
+                    Doubt::MayBeText => {
+                        format!("{:.60}; --as-is keeps such text", String::from_utf8_lossy(&value))
+                    }
+                };
+                format!(
+                    "line {}, column {}: {} is stored as {outcome}",
+                    self.line,
+                    name(),
+                    excerpt(&field.text)
+                )
+            });
+        }
+        Ok(value)
+    }
+
+    fn convert(&mut self, kind: Kind, field: &Field) -> anyhow::Result<(Vec<u8>, Option<Doubt>)> {
+        let unchanged = literal::text(&field.text);
+        if literal::is_blob(&field.text) {
+            let stays_text = self.options.as_is || kind == Kind::Text;
+            return Ok(if stays_text {
+                (unchanged, Some(Doubt::MayBeBlob))
+            } else {
+                (field.text.clone(), None)
+            });
+        }
+        let text = String::from_utf8_lossy(&field.text);
+        let trimmed = text.trim_ascii();
+        let value = match kind {
+            _ if trimmed.is_empty() && !kind.takes_any_text() => sql!("NULL"),
+            _ if self.options.as_is => return Ok((unchanged, None)),
+            Kind::Text | Kind::TextOrBlob => return Ok((unchanged, None)),
+            Kind::Untyped | Kind::Mixed if !field.is_quoted && is_printed_number(&text) => {
+                return Ok((self.exact(&text)?, (kind == Kind::Untyped).then_some(Doubt::MayBeText)));
+            }
+            Kind::Untyped | Kind::Mixed => {
+                return Ok((unchanged, matches!(&*text, "inf" | "-inf").then_some(Doubt::MayBeInfinity)));
+            }
+            Kind::Integer => self.numbers.integer(trimmed)?.into(),
+            Kind::Number => self.numbers.real(trimmed).and_then(|number| self.exact(&number))?,
+            Kind::Date => match self.dates.check(trimmed)? {
+                number if is_number(number.as_bytes()) => self.exact(&number)?,
+                date => literal::text(date.as_bytes()),
+            },
+            Kind::Boolean => boolean(trimmed)?,
+        };
+        // These columns have numeric affinity, so they cannot have held a number as text.
+        let is_rewritten = value != unchanged && !is_number(&field.text);
+        Ok((value, (is_rewritten && self.may_be_export).then_some(Doubt::MayBeText)))
+    }
+
+    /// The number as SQL. SQLite reads some decimal fractions with an error in the last bit.
+    fn exact(&mut self, number: &str) -> anyhow::Result<Vec<u8>> {
+        let real: f64 = number.parse()?;
+        let is_misread = number.parse::<i64>().is_err()
+            && real.is_finite()
+            && self.to_real.query_row([number], |row| row.get::<_, f64>(0))? != real;
+        Ok(if is_misread { float::binary_expression(real).into() } else { number.into() })
+    }
+}
+
+/// Whether the output formats print a finite number exactly like this. Others, such as `007`, would lose their spelling.
+fn is_printed_number(text: &str) -> bool {
+    text.parse().is_ok_and(|number: i64| number.to_string() == text)
+        || text.parse().is_ok_and(|number: f64| number.is_finite() && format!("{number:?}") == text)
+}
+
+fn boolean(text: &str) -> anyhow::Result<Vec<u8>> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "true" | "t" | "yes" | "y" => Ok(sql!("1")),
+        "0" | "false" | "f" | "no" | "n" => Ok(sql!("0")),
+        _ => bail!("1, 0, true, false, yes or no expected: see --null and --as-is"),
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads numbers as people and spreadsheets write them. A field is tried with each decimal mark, and must have one value.
+
+use anyhow::{bail, ensure};
+
+use super::column::is_number;
+
+/// The signs between groups of digits.
+const GROUP_MARKS: [char; 8] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}'];
+
+/// The numbers of one file.
+pub struct Numbers {
+    /// The decimal mark, if the user has named it.
+    decimal: Option<char>,
+    /// Locales that separate fields with semicolons use the comma as the decimal mark.
+    has_semicolons: bool,
+    /// The first field that needs a decimal comma.
+    with_comma: Option<String>,
+    /// The first field like `1.234`, whose point was taken for the decimal mark.
+    with_point: Option<String>,
+}
+
+impl Numbers {
+    pub fn new(decimal: Option<char>, separator: Option<u8>) -> Self {
+        Self { decimal, has_semicolons: separator == Some(b';'), with_comma: None, with_point: None }
+    }
+
+    /// The field as an SQL number.
+    pub fn real(&mut self, field: &str) -> anyhow::Result<String> {
+        if matches!(field, "inf" | "Inf" | "-inf" | "-Inf") {
+            return Ok(if field.starts_with('-') { "-9e999" } else { "9e999" }.to_owned());
+        }
+        let plain = self.plain(field, !self.has_semicolons)?;
+        ensure!(plain.parse().is_ok_and(f64::is_finite), "a number below 1.8e308 expected");
+        Ok(plain)
+    }
+
+    pub fn integer(&mut self, field: &str) -> anyhow::Result<String> {
+        let plain = self.plain(field, false)?;
+        let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
+        // Reject exponents: spreadsheets write long integers that way, and drop digits when they do.
+        match whole.parse::<i64>() {
+            Ok(integer) if fraction.bytes().all(|byte| byte == b'0') => Ok(integer.to_string()),
+            _ => bail!("an integer of at most 64 bits expected, with all its digits: see --as-is"),
+        }
+    }
+
+    /// `trusts_point` says whether `1.234` is a fraction, as programs write it.
+    fn plain(&mut self, field: &str, trusts_point: bool) -> anyhow::Result<String> {
+        let text = field.trim().chars().map(ascii_form).collect::<String>();
+        let read = |mark| if self.decimal.is_none_or(|it| it == mark) { reading(&text, mark) } else { None };
+        let plain = match (read('.'), read(',')) {
+            (None, None) => bail!("a number without units expected: see --decimal, --null and --as-is"),
+            (Some(point), Some(comma)) if point != comma => {
+                ensure!(
+                    trusts_point && point == text,
+                    "the mark may separate thousands or decimals: name the decimal mark with --decimal . or --decimal ,"
+                );
+                self.with_point.get_or_insert(text);
+                point
+            }
+            (Some(point), _) => point,
+            (None, Some(comma)) => {
+                self.with_comma.get_or_insert(text);
+                comma
+            }
+        };
+        if let (Some(point), Some(comma)) = (&self.with_point, &self.with_comma) {
+            bail!(
+                "the point in {point} may separate thousands, since the file also has {comma:.60}: confirm it with --decimal ,"
+            );
+        }
+        Ok(plain)
+    }
+}
+
+/// Replaces typographic minus signs, and the full-width characters of East Asian keyboards.
+fn ascii_form(sign: char) -> char {
+    const FULL_WIDTH_OFFSET: u32 = '０' as u32 - '0' as u32;
+    match sign {
+        '\u{2212}' | '\u{2013}' => '-',
+        '＋'..='９' => char::from_u32(u32::from(sign) - FULL_WIDTH_OFFSET).unwrap_or(sign),
+        _ => sign,
+    }
+}
+
+/// The number without groups and with a decimal point, if it is valid with this decimal mark.
+fn reading(text: &str, decimal: char) -> Option<String> {
+    let (whole, fraction) = text.split_at(text.find(decimal).unwrap_or(text.len()));
+    if let Some(mark) = whole.chars().find(|it| GROUP_MARKS.contains(it))
+        && !is_grouped(whole.trim_start_matches(['+', '-']), mark)
+    {
+        return None;
+    }
+    let plain = whole.replace(GROUP_MARKS, "") + &fraction.replacen(decimal, ".", 1);
+    is_number(plain.as_bytes()).then_some(plain)
+}
+
+/// Whether the digits are grouped in thousands, or in India's lakhs and crores.
+fn is_grouped(digits: &str, mark: char) -> bool {
+    let lengths: Vec<usize> = digits.split(mark).map(str::len).collect();
+    let [first, middle @ .., 3] = lengths.as_slice() else { return false };
+    let has_groups_of = |size| (1..=size).contains(first) && middle.iter().all(|length| *length == size);
+    !digits.starts_with('0')
+        && digits.chars().all(|it| it == mark || it.is_ascii_digit())
+        && (has_groups_of(3) || (mark == ',' && has_groups_of(2)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Numbers;
+
+    #[test]
+    fn a_number_with_one_reading_equals_its_clean_form() {
+        for (clean, typed) in [
+            ("1234.5", "1,234.5|1.234,5|1234,5|1 234,5|1\u{202f}234.5|1'234.5"),
+            ("-1234567", "-1,234,567|\u{2212}1.234.567|-1\u{a0}234\u{a0}567|-12,34,567"),
+            ("0.125", "0,125|０．１２５"),
+            ("1234.567", "1234,567|1,234.567|1.234,567"),
+            ("1.5e-3", "1,5e-3"),
+            ("1.234", "1.234"),
+        ] {
+            for field in typed.split('|') {
+                assert_eq!(Numbers::new(None, None).real(field).unwrap(), clean, "{field}");
+            }
+        }
+        for field in
+            "1,234|-12,345|1,2,3|12 34|1.2.3|1,23.4|1,234 567|1.234,5.6|5%|$5|,|--1|10.10.10.100".split('|')
+        {
+            Numbers::new(None, None).real(field).expect_err(field);
+        }
+    }
+
+    #[test]
+    fn the_decimal_mark_settles_the_others() {
+        for (mark, expected) in [('.', ["1234", "1.234"]), (',', ["1.234", "1234"])] {
+            let mut numbers = Numbers::new(Some(mark), Some(b';'));
+            assert_eq!(["1,234", "1.234"].map(|field| numbers.real(field).unwrap()), expected);
+        }
+        Numbers::new(Some(','), None).real("1.5").unwrap_err();
+    }
+
+    #[test]
+    fn a_decimal_comma_anywhere_in_the_file_makes_a_point_doubtful() {
+        for [first, second] in [["1.234", "1,5"], ["1,5", "1.234"], ["1.234.567", "1.234"]] {
+            let mut numbers = Numbers::new(None, Some(b'\t'));
+            numbers.real(first).unwrap();
+            numbers.real(second).unwrap_err();
+        }
+    }
+}
