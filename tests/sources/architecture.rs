@@ -192,7 +192,7 @@ const VFS_SOURCES: &str = "crates/dqlite-vfs-core/src";
 
 /// The modules of other crates, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
-    (FORMATS_SOURCES, &["btree", "settings", "cluster", "protocol", "lib"]),
+    (FORMATS_SOURCES, &["text", "btree", "settings", "cluster", "protocol", "lib"]),
     (OS_SOURCES, &["mutex", "platform", "resolver", "dial", "access", "lib"]),
     (
         VFS_SOURCES,

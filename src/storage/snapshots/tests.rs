@@ -126,8 +126,18 @@ fn a_failure_in_the_middle_of_the_stream_keeps_its_kind() {
     for (fault, no_space) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
         let disk = SimulatedDisk::new(1);
         disk.fail_at(2, fault);
-        let failed = write_snapshot(&mut disk.clone(), &header(), &[Pages(300)], false).unwrap_err();
+        let failed = write_pages(&mut disk.clone(), &header(), &[Pages(300)], false).unwrap_err();
         assert_eq!(matches!(failed, StorageError::NoSpace { .. }), no_space, "{failed:?}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_exceeds_a_quota_is_written_again_with_compression() {
+    for (fault, is_repeated) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
+        let mut disk = SimulatedDisk::new(1);
+        disk.fail_at(2, fault);
+        let written = write_snapshot(&mut disk, &header(), &[Pages(300)], false);
+        assert_eq!(written.ok().map(|files| files.bytes < 150 * 4096), is_repeated.then_some(true));
     }
 }
 

@@ -121,7 +121,9 @@ def test_a_proven_copy_stops_without_an_error_and_never_takes_the_archive(python
         # A running node's temporary files may vanish.
         subprocess.run(["cp", "-a", "site", "staging"], check=sys.argv[1] != "runs")
         if sys.argv[1] == "runs later":
-            failure(start("staging").stop)
+            early = start("staging")
+            run(early.database("app"), "UPDATE t SET a = 'early'")
+            failure(early.stop)
         if sys.argv[1] == "was killed":
             agent = Agent()
             agent("Node('site/data').wait_until_ready()")

@@ -17,12 +17,12 @@ use super::number::Numbers;
 use crate::commands::sql::float;
 use crate::commands::sql::literal::{self, sql};
 
-/// Why a stored value may differ from the one that was exported. CSV has no types.
+/// What the exported value may have been instead of the stored one. CSV has no types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Doubt {
-    MayBeBlob,
-    MayBeInfinity,
-    MayBeText,
+    Blob,
+    Infinity,
+    Text,
 }
 
 pub struct Converter<'a> {
@@ -79,10 +79,10 @@ impl<'a> Converter<'a> {
         if let Some(doubt) = doubt {
             self.doubts.entry((column.name().to_vec(), doubt)).or_insert_with(|| {
                 let outcome = match doubt {
-                    Doubt::MayBeBlob => "text, but may have been a blob".to_owned(),
-                    Doubt::MayBeInfinity => "text, but may have been a number".to_owned(),
-                    Doubt::MayBeText if text.is_empty() => "NULL; --null '' confirms that".to_owned(),
-                    Doubt::MayBeText => {
+                    Doubt::Blob => "text, but may have been a blob".to_owned(),
+                    Doubt::Infinity => "text, but may have been a number".to_owned(),
+                    Doubt::Text if text.is_empty() => "NULL; --null '' confirms that".to_owned(),
+                    Doubt::Text => {
                         format!("{:.60}; --as-is keeps such text", String::from_utf8_lossy(&value))
                     }
                 };
@@ -101,11 +101,7 @@ impl<'a> Converter<'a> {
         let unchanged = literal::text(&field.text);
         if literal::is_blob(&field.text) {
             let stays_text = self.options.as_is || kind == Kind::Text;
-            return Ok(if stays_text {
-                (unchanged, Some(Doubt::MayBeBlob))
-            } else {
-                (field.text.clone(), None)
-            });
+            return Ok(if stays_text { (unchanged, Some(Doubt::Blob)) } else { (field.text.clone(), None) });
         }
         let text = String::from_utf8_lossy(&field.text);
         let trimmed = text.trim_ascii();
@@ -114,10 +110,10 @@ impl<'a> Converter<'a> {
             _ if self.options.as_is => return Ok((unchanged, None)),
             Kind::Text | Kind::TextOrBlob => return Ok((unchanged, None)),
             Kind::Untyped | Kind::Mixed if !field.is_quoted && is_printed_number(&text) => {
-                return Ok((self.exact(&text)?, (kind == Kind::Untyped).then_some(Doubt::MayBeText)));
+                return Ok((self.exact(&text)?, (kind == Kind::Untyped).then_some(Doubt::Text)));
             }
             Kind::Untyped | Kind::Mixed => {
-                return Ok((unchanged, matches!(&*text, "inf" | "-inf").then_some(Doubt::MayBeInfinity)));
+                return Ok((unchanged, matches!(&*text, "inf" | "-inf").then_some(Doubt::Infinity)));
             }
             Kind::Integer => self.numbers.integer(trimmed)?.into(),
             Kind::Number => self.numbers.real(trimmed).and_then(|number| self.exact(&number))?,
@@ -129,7 +125,7 @@ impl<'a> Converter<'a> {
         };
         // These columns have numeric affinity, so they cannot have held a number as text.
         let is_rewritten = value != unchanged && !is_number(&field.text);
-        Ok((value, (is_rewritten && self.may_be_export).then_some(Doubt::MayBeText)))
+        Ok((value, (is_rewritten && self.may_be_export).then_some(Doubt::Text)))
     }
 
     /// The number as SQL. SQLite reads some decimal fractions with an error in the last bit.
