@@ -3,7 +3,7 @@
 //! Servers are asked one at a time on the caller's thread, so a single-threaded program stays single-threaded.
 //! Connections are reused in the next round, which makes polling cheap enough to find a new leader soon after its
 //! election. An unresponsive server gets a short timeout at first, and is asked less often than those that answer. If
-//! the servers reject the client, for example for its certificate, the search fails without waiting.
+//! all running servers reject the client, for example for its certificate, the search fails without waiting.
 //!
 //! A slow dial goes on while other servers are asked, as long as one of them names that server as the leader. If that
 //! is the local member, nobody else is dialled meanwhile: it learns of the next leader as soon as they do.
@@ -147,9 +147,12 @@ impl Cluster {
                     Err(error) => search.note_failure(connection.address(), error),
                 }
             }
-            search.check_refusals()?;
             let pause = (begun.elapsed() / PAUSE_DIVISOR).clamp(PAUSES.0, PAUSES.1);
-            if Instant::now() + pause >= search.deadline {
+            let is_over = Instant::now() + pause >= search.deadline;
+            if is_over || !search.may_get_answer() {
+                search.check_refusals()?;
+            }
+            if is_over {
                 return Err(Error::NoLeader(search.candidates.iter().map(Candidate::report).collect()));
             }
             #[expect(clippy::disallowed_methods, reason = "no server tells a client when there is a leader")]
@@ -323,12 +326,18 @@ impl Search {
         self.candidates.iter().any(|candidate| candidate.last_answer.is_ok())
     }
 
+    /// A refusal says nothing about the other servers, since the fault may be in that server's own certificate.
+    fn may_get_answer(&self) -> bool {
+        self.candidates
+            .iter()
+            .any(|candidate| candidate.last_answer.as_ref().is_err_and(Error::may_yet_answer))
+    }
+
     /// Fails if no server answers and at least one rejects this client permanently.
     fn check_refusals(&mut self) -> Result<(), Error> {
         if self.has_answer() {
             return Ok(());
         }
-        // Servers that cannot be reached would refuse, too.
         let refuses =
             |candidate: &Candidate| candidate.last_answer.as_ref().is_err_and(Error::is_refusal_for_good);
         match self.candidates.iter().position(refuses).map(|at| self.candidates.swap_remove(at).last_answer) {

@@ -36,6 +36,13 @@ impl Error {
         }
     }
 
+    /// Whether the server may only be slow: it has refused neither the connection nor this client.
+    pub(crate) fn may_yet_answer(&self) -> bool {
+        let is_closed =
+            matches!(self, Self::Io { error, .. } if error.kind() == io::ErrorKind::ConnectionRefused);
+        !is_closed && !self.is_refusal_for_good()
+    }
+
     /// Whether a write may have been committed despite the error.
     pub fn is_in_doubt(&self) -> bool {
         matches!(

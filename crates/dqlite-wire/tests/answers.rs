@@ -293,6 +293,40 @@ fn a_cluster_that_expects_tls_is_told_at_once_from_one_without_a_leader() {
     assert_eq!(error.to_string(), "a:1 expects TLS: give a certificate");
 }
 
+/// The certificate of `bad:1` is refused, and the first dials to the leader `a:1` time out.
+struct OneBadCertificate(Mutex<usize>);
+
+impl OneBadCertificate {
+    fn cluster(timeouts: usize) -> Cluster {
+        Cluster::new(Arc::new(Self(Mutex::new(timeouts))), &["a:1".to_owned(), "bad:1".to_owned()])
+    }
+}
+
+impl Connector for OneBadCertificate {
+    fn connect(&self, address: &str, _: Duration) -> io::Result<Box<dyn Stream>> {
+        if address == "bad:1" {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut timeouts = self.0.lock().unwrap();
+        if *timeouts > 0 {
+            *timeouts -= 1;
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        let answers = [server(1, "a:1"), message(2, &[&number(0)])].concat();
+        Ok(Box::new(Scripted { answers: Cursor::new(answers), closes: true }))
+    }
+}
+
+#[test]
+fn one_bad_certificate_ends_no_search_while_another_server_may_answer() {
+    let found = OneBadCertificate::cluster(3).leader(Duration::from_secs(60));
+    assert_eq!(found.unwrap().address(), "a:1");
+    let silent = OneBadCertificate::cluster(usize::MAX);
+    assert!(silent.leader(Duration::from_secs(2)).is_err_and(|error| error.is_refusal_for_good()));
+    let event = Follower::new(silent, FollowOptions::default()).next_event(Duration::from_millis(150));
+    assert!(matches!(event, Err(FollowError::Unavailable(_))), "{event:?}");
+}
+
 /// A server that has closed its socket with a request unread, so that the system resets the connection.
 #[derive(Clone)]
 struct Resetting {

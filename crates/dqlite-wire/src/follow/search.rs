@@ -242,7 +242,8 @@ fn verdict(mut failures: Vec<(String, Error)>) -> FollowError {
     let code_of = |error: &Error| if let Error::Refused { code, .. } = error { Some(*code) } else { None };
     let find = |wanted: u64| failures.iter().position(|(_, error)| code_of(error) == Some(wanted));
     let has_answer = failures.iter().any(|(_, error)| code_of(error).is_some());
-    let for_good = failures.iter().position(|(_, error)| !has_answer && error.is_refusal_for_good());
+    let is_final = !failures.iter().any(|(_, error)| error.may_yet_answer());
+    let for_good = failures.iter().position(|(_, error)| is_final && error.is_refusal_for_good());
     if let Some(at) = find(code::NOT_AUTHORIZED).or(for_good) {
         FollowError::Refused(failures.swap_remove(at).1)
     } else if let Some(at) = find(TOO_OLD) {
