@@ -1,5 +1,6 @@
 //! Cluster of a managed server, seen as a client: finds the leader, joins, and refreshes the list of servers.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +49,7 @@ const MISSED_MAX: u32 = 2;
 
 /// Connects to the leader, adds `own`, if given, to its cluster if necessary, and gets the list of servers.
 /// Transient errors are retried as long as the budget lasts, since after each start there is no leader for a
-/// moment. A leader that was found in time gets [`ADD_BUDGET`] to add the server, as long as it still leads.
+/// moment. Once a leader is found, it and its successors get [`ADD_BUDGET`] to add the server.
 pub fn join(
     describe: &DescribeClient,
     known: Known<'_>,
@@ -59,32 +60,45 @@ pub fn join(
         kind: ServerErrorKind::NotAdded,
         text: format!("joining the cluster: {why}"),
     };
+    let (Known::All(given) | Known::Some(given)) = known;
+    let mut client = describe.find_leader(known, budget)?;
+    let adding = describe.budget(ADD_BUDGET);
+    let mut voters = Vec::new();
     loop {
-        let mut client = describe.find_leader(known, budget)?;
-        let text = match try_join(describe, &mut client, own, budget) {
+        let (is_busy, text) = match try_join(describe, &mut client, own, &mut voters, budget, &adding) {
             Ok(members) => return Ok((client, members)),
             Err(error) if !error.is_transient() => return Err(not_added(error.to_string())),
-            // After a broken connection the server may have been added anyway. The next attempt finds out.
-            Err(AskError::Refused { text, .. } | AskError::Broken(text)) => text,
+            Err(AskError::Refused { code, text }) => (code == code::BUSY, text),
+            // The server may have been added anyway. The next attempt finds out.
+            Err(AskError::Broken(text)) => (false, text),
         };
-        wait(budget).ok_or_else(|| not_added(text))?;
+        client = if is_busy || voters.is_empty() {
+            wait(budget).ok_or_else(|| not_added(text))?;
+            describe.find_leader(known, budget)?
+        } else {
+            wait(&adding).ok_or_else(|| not_added(text))?;
+            // The lost leader may be the only server that was given.
+            let all: BTreeSet<_> = given.iter().chain(&voters).cloned().collect();
+            describe.find_leader(Known::All(&Vec::from_iter(all)), &adding)?
+        };
     }
 }
 
+/// Sets `voters` to the addresses of the voters before it asks the leader to add the server.
 fn try_join(
     describe: &DescribeClient,
     client: &mut Client,
     own: Option<&Member>,
+    voters: &mut Vec<Vec<u8>>,
     budget: &Budget,
+    adding: &Budget,
 ) -> Result<Vec<Member>, AskError> {
     let members = client.cluster(&describe.budget(BUDGET))?;
     let Some(own) = own.filter(|own| members.iter().all(|it| it.id != own.id)) else { return Ok(members) };
-    let voters: Vec<_> =
-        members.into_iter().filter(|it| it.role == Role::Voter).map(|it| it.address).collect();
-    let find_leader = || describe.find_leader(Known::All(&voters), &budget.renewed()).ok();
-    let adding = describe.budget(ADD_BUDGET);
+    *voters = members.into_iter().filter(|it| it.role == Role::Voter).map(|it| it.address).collect();
+    let find_leader = || describe.find_leader(Known::All(voters), &budget.renewed()).ok();
     loop {
-        match add(client, own, find_leader, budget, &adding) {
+        match add(client, own, find_leader, budget, adding) {
             Ok(Addition::Done) => break,
             Ok(Addition::OtherLeader(leader)) => {
                 *client = leader;
@@ -99,7 +113,7 @@ fn try_join(
                 {
                     return Err(error);
                 }
-                wait(&adding).ok_or(error)?;
+                wait(adding).ok_or(error)?;
             }
         }
     }
@@ -114,8 +128,7 @@ enum Addition {
     OtherLeader(Client),
 }
 
-/// Asks the leader to add a server. The wait outlasts `budget` only while searches find the same leader, which tells a
-/// slow commit from a silent leader.
+/// Asks the leader to add a server. After `budget`, searches tell a slow commit from a leader that was replaced.
 fn add(
     leader: &mut Client,
     own: &Member,
@@ -126,11 +139,8 @@ fn add(
     let mut period = adding.at_most(budget.left().unwrap_or_default().max(LEADER_CHECK_PERIOD));
     let mut answer = leader.add(own.id, &own.address, &period);
     while matches!(answer, Err(AskError::Broken(_))) && period.left().is_none() && adding.left().is_some() {
-        match find_leader() {
-            Some(found) if found.address() == leader.address() => {}
-            Some(found) => return Ok(Addition::OtherLeader(found)),
-            // The answer may have arrived during the search.
-            None => return leader.await_change(&adding.at_most(RETRY)).map(|()| Addition::Done),
+        if let Some(found) = find_leader().filter(|found| found.address() != leader.address()) {
+            return Ok(Addition::OtherLeader(found));
         }
         period = adding.at_most(LEADER_CHECK_PERIOD);
         answer = leader.await_change(&period);

@@ -209,6 +209,22 @@ fn a_join_goes_on_with_the_successor_of_a_silent_leader() {
 }
 
 #[test]
+fn a_join_outlasts_a_search_that_finds_no_leader() {
+    let next = answering(vec![server(3, "c"), list(3, "c"), Response::Empty, joined()]);
+    let electing = answering(vec![server(0, "")]);
+    assert_eq!(join_unanswered(|_| in_turn(vec![electing, next])).unwrap().address(), "c");
+}
+
+#[test]
+fn a_join_asks_the_voters_if_the_only_given_server_dies() {
+    let dying = answering(vec![server(1, "a"), list(3, "c")]);
+    let next = answering(vec![server(3, "c"), list(3, "c"), Response::Empty, joined()]);
+    let describe = DescribeClient::new(by_address(vec![("a", dying), ("c", next)]));
+    let found = join(&describe, Known::Some(&addresses(&["a"])), Some(&own()), &Budget::new(BUDGET));
+    assert_eq!(found.unwrap().0.address(), "c");
+}
+
+#[test]
 fn a_server_that_a_silent_leader_has_added_is_not_added_again() {
     let next = answering(vec![server(3, "c"), joined(), joined()]);
     assert_eq!(join_unanswered(|_| next).unwrap().address(), "c");
