@@ -13,6 +13,7 @@ use super::cluster::client::{AskError, Budget, Client, Member};
 use super::cluster::describe::{ANSWER_TIMEOUT, DescribeClient, Known};
 use super::event_loop::{LoopHandle, Message};
 use crate::base::{NodeId, Role};
+use crate::codec::client::report::item;
 use crate::codec::membership::{Configuration, Server};
 use crate::node::effect::HandoverStep;
 use crate::roles::{self, NodeMetadata};
@@ -29,6 +30,9 @@ const STAYING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a follower waits for a leader that is stopping too. That leader may be transferring leadership to
 /// this follower.
 const LEADER_CHANGE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long the other voters have to answer a new leader, before this node gives its vote away.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The node that hands over.
 pub struct Handover {
@@ -83,10 +87,13 @@ impl Handover {
         unknown.servers.retain(|server| configuration.get(server.id).is_none());
         answers.extend(self.ask(&unknown));
         let servers = view(&led, &answers);
-        if self.role_grace.is_some_and(|it| !it.is_zero()) && roles::has_majority_without(&servers, self.id) {
+        let successors = roles::successors(&servers, self.id);
+        if self.role_grace.is_some_and(|it| !it.is_zero())
+            && roles::has_majority_without(&servers, self.id)
+            && (successors.is_empty() || !self.is_needed_by(&leader, &led))
+        {
             return Ok(());
         }
-        let successors = roles::successors(&servers, self.id);
         let successor = successors.first().ok_or("a server to take the vote expected, none answers")?;
         let others = led.servers.iter().filter(|server| server.id != self.id);
         let others: Vec<Vec<u8>> = others.map(|server| server.address.clone().into_bytes()).collect();
@@ -131,6 +138,28 @@ impl Handover {
 
     fn patience(&self) -> Duration {
         self.election_timeout.clamp(Duration::from_secs(1), ANSWER_TIMEOUT)
+    }
+
+    /// Whether the leader reports that it hears no majority without this voter. A voter that answers requests may be cut
+    /// off from the leader, or unable to store its term.
+    fn is_needed_by(&self, leader: &str, members: &Configuration) -> bool {
+        if members.voters().all(|it| it.id != self.id) {
+            return false;
+        }
+        let budget = self.describe.budget(CONTACT_TIMEOUT);
+        let Ok(mut client) = Client::connect(self.describe.connector(), leader, &budget) else {
+            return false;
+        };
+        let mut is_needed = false;
+        while let Some(heard) = client.node_report(&budget).ok().and_then(|it| it.get(item::IN_CONTACT)) {
+            let others = members.voters().filter(|it| it.id != self.id && heard.contains(&it.id.0));
+            is_needed = others.count() <= members.voters().count() / 2;
+            if !is_needed {
+                break;
+            }
+            std::thread::park_timeout(RETRY);
+        }
+        is_needed
     }
 
     /// The leader's list of servers: a follower may not have the last change yet.
