@@ -22,6 +22,7 @@
 //! | `Persistence` | `ready` | work for the disk, and the messages that wait for that work |
 //! | `Application` | `application` | how far committed entries are handed out and applied |
 //! | `StallDetector` | `disk_stall` | how long disk and SQLite have made no progress |
+//! | `CommitWatch` | `commit_watch` | since when the leader's entries wait for a commit |
 //! | `Addresses` | `addresses` | the addresses of callers and of moved members |
 //!
 //! # Contract with the disk
@@ -58,6 +59,7 @@
 mod adapter;
 mod addresses;
 mod application;
+mod commit_watch;
 mod common_prefix;
 mod disk_stall;
 mod divergence;

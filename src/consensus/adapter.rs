@@ -14,6 +14,7 @@ use raft::RawNode;
 
 use super::addresses::Addresses;
 use super::application::Application;
+use super::commit_watch::CommitWatch;
 use super::disk_stall::StallDetector;
 use super::inbound::Follower;
 use super::leader::Leader;
@@ -45,6 +46,7 @@ pub struct Consensus {
     persistence: Persistence,
     application: Application,
     stalls: StallDetector,
+    commits: CommitWatch,
     addresses: Addresses,
     effects: VecDeque<Effect>,
 }
@@ -61,7 +63,8 @@ impl Consensus {
         let lineage = restored.lineage;
         let (replica, start) = RaftReplica::new(config, restored, clock.tick())?;
         let mut consensus = Self {
-            stalls: StallDetector::new(replica.raft_config().election_tick, clock.tick()),
+            stalls: StallDetector::new(&replica),
+            commits: CommitWatch::default(),
             replica,
             clock,
             role: VisibleRole::new(start.term),

@@ -8,11 +8,12 @@
 //!   until the disk responds.
 //! - Any other disk operation that does not return, such as a spill or the read of a page: leadership goes to another
 //!   voter, and this one starts no election meanwhile.
+//! - Hung voters: if the only majority that answers this leader needs one of them, it leaves as for a hung disk of its own.
 //! - Blocked SQLite: where all of SQLite is behind one lock, one function that SQLite cannot interrupt blocks
 //!   all statements. Then leadership goes to another voter, and this one starts no election before a
 //!   statement gets the lock. Storing entries and voting need no SQL.
 //!
-//! A leader leaves because of its disk only if the other voters do better: see `other_disks`. A follower whose answers
+//! A leader leaves because of a disk only if the other voters may do better: see `other_disks`. A follower whose answers
 //! wait for its disk sends receipts meanwhile, so that its leader does not take it for dead.
 //!
 //! Health reports show these stalls for any node. A leader's report also shows members that have stalled.
@@ -20,9 +21,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::leader::Standing;
 use super::other_disks::OtherDisks;
 use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
+use super::timer::tick_length;
 use crate::base::health::ProblemKind;
 use crate::base::{Index, NodeId};
 
@@ -45,6 +48,18 @@ const MUCH_SLOWER: u64 = 4;
 /// The limit of the backoff between handovers, as a multiple of the first delay. Without a backoff, leadership would
 /// rotate forever if it is the leader's own load that makes a disk slow.
 const BACKOFF_MAX: usize = 64;
+
+/// Ticks for which one disk operation may run: 9 s by default.
+pub(super) fn stall_ticks(replica: &RaftReplica) -> usize {
+    let least = OPERATION_TIME_MIN.as_nanos() / tick_length(replica.config().heartbeat).as_nanos();
+    usize::try_from(least).unwrap_or(0).max(TIMEOUTS * replica.raft_config().election_tick)
+}
+
+/// Ticks after which a stall justifies a step that may be needless: 13.5 s by default. That is longer than the slowest
+/// syncs with which elections succeed.
+pub(super) fn long_stall_ticks(replica: &RaftReplica) -> usize {
+    stall_ticks(replica) + replica.raft_config().election_tick * 3 / 2
+}
 
 /// How far the disk of this leader is behind the others'.
 #[derive(Debug, Default)]
@@ -113,7 +128,7 @@ impl Stall {
     }
 
     /// Whether the work with this mark has made no progress for more than `ticks_max` ticks.
-    fn exceeds(&self, mark: Option<u64>, ticks_max: usize) -> bool {
+    pub(super) fn exceeds(&self, mark: Option<u64>, ticks_max: usize) -> bool {
         self.mark == mark && self.ticks > ticks_max
     }
 }
@@ -134,6 +149,10 @@ pub(super) enum Remedy {
 pub(super) struct StallDetector {
     /// The oldest outstanding log write.
     disk: Stall,
+    /// The same, counted only while another leader commits without this node.
+    left_behind: Stall,
+    /// This leader's oldest uncommitted entry.
+    commit: Stall,
     /// Statements that wait for SQLite.
     sql: Stall,
     sql_mark: Option<u64>,
@@ -153,15 +172,17 @@ pub(super) struct StallDetector {
 }
 
 impl StallDetector {
-    pub(super) fn new(election_ticks: usize, tick: Duration) -> Self {
-        let least = OPERATION_TIME_MIN.as_nanos().checked_div(tick.as_nanos()).unwrap_or(0);
+    pub(super) fn new(replica: &RaftReplica) -> Self {
+        let election_ticks = replica.raft_config().election_tick;
         Self {
             disk: Stall::default(),
+            left_behind: Stall::default(),
+            commit: Stall::default(),
             sql: Stall::default(),
             sql_mark: None,
             operation: Stall::default(),
             operation_mark: None,
-            operation_ticks_max: usize::try_from(least).unwrap_or(usize::MAX).max(TIMEOUTS * election_ticks),
+            operation_ticks_max: stall_ticks(replica),
             election_ticks,
             late_ticks_max: LATE_TIMEOUTS * election_ticks,
             last_indexes: VecDeque::new(),
@@ -181,6 +202,20 @@ impl StallDetector {
     /// Whether a stall has made this node unfit to lead.
     pub(super) fn is_blocked(&self) -> bool {
         self.sql_overdue().is_some() || self.operation_overdue().is_some()
+    }
+
+    /// Whether this node's disk has kept work waiting for an election timeout.
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        self.disk.ticks.max(self.operation.ticks) >= self.election_ticks
+    }
+
+    /// Whether a log write has hung for long while the cluster went on. A stall that a majority shares does not count.
+    pub(super) fn hangs_alone(&self, replica: &RaftReplica, oldest_ticket: Option<u64>) -> bool {
+        self.left_behind.exceeds(oldest_ticket, long_stall_ticks(replica))
+    }
+
+    pub(super) fn others(&self) -> &OtherDisks {
+        &self.others
     }
 
     fn sql_overdue(&self) -> Option<usize> {
@@ -231,19 +266,27 @@ impl StallDetector {
         self.last_indexes.push_back(replica.last_index());
     }
 
-    /// Checks for stalls once per tick. `oldest_ticket` is the first work for the disk that is not done.
-    pub(super) fn check_stalls(
-        &mut self,
-        replica: &RaftReplica,
-        oldest_ticket: Option<u64>,
-        transferring: bool,
-        is_in_contact: impl Fn(NodeId) -> bool,
-    ) -> Option<Remedy> {
+    /// Counts one tick. `oldest_ticket` is the first work for the disk that is not done.
+    pub(super) fn tick(&mut self, replica: &RaftReplica, oldest_ticket: Option<u64>, is_committing: bool) {
         self.has_sent_receipt = false;
         self.disk.tick(oldest_ticket);
         self.sql.tick(self.sql_mark);
         self.operation.tick(self.operation_mark);
+        if is_committing && !replica.leads() {
+            self.left_behind.tick(oldest_ticket);
+        }
+        let committed = replica.commit_index();
+        self.commit.tick((replica.leads() && committed < replica.last_index()).then_some(committed.0));
         self.note_last_index(replica);
+    }
+
+    /// Decides after each tick whether this node should go on leading.
+    pub(super) fn check_stalls(
+        &mut self,
+        replica: &RaftReplica,
+        transferring: bool,
+        standing: impl Fn(NodeId) -> Standing,
+    ) -> Option<Remedy> {
         // The only voter has no successor, so it keeps waiting.
         let has_successors =
             replica.raw()?.raft.prs().conf().voters().ids().iter().any(|id| id != replica.id().0);
@@ -252,7 +295,8 @@ impl StallDetector {
             return None;
         }
 
-        if self.others.tick(replica, self.disk.ticks.max(self.operation.ticks), is_in_contact) {
+        let blocked_ticks = if needs_hung_voter(replica, &standing) { self.commit.ticks } else { 0 };
+        if self.others.tick(replica, self.disk.ticks.max(self.operation.ticks).max(blocked_ticks), standing) {
             return Some(Remedy::TestOthers);
         }
         let outdone_for = if replica.has_bug(SeededBug::LeavesWithoutSuccessor) {
@@ -263,9 +307,8 @@ impl StallDetector {
         if let Some((overdue, outdone)) =
             self.disk.ticks_beyond(TIMEOUTS * self.election_ticks).zip(outdone_for)
         {
-            // If the others commit without this disk, a handover saves the waiting writes, and needs little time.
-            let others_commit = replica.commit_index() > replica.durable_commit_index();
-            if others_commit && overdue.min(outdone) <= self.election_ticks / 3 {
+            // A handover saves an election timeout, and the waiting writes if the others commit them.
+            if overdue.min(outdone) < self.election_ticks / 3 {
                 return (!transferring).then_some(Remedy::HandOver(HUNG));
             }
             let why = format!("the disk has not finished a write for {TIMEOUTS} election timeouts");
@@ -275,9 +318,12 @@ impl StallDetector {
             return None;
         }
 
-        let (why, ticks) = match self.operation_overdue().zip(outdone_for) {
-            Some((overdue, outdone)) => (HUNG, overdue.min(outdone)),
-            None => ("one statement blocks all others", self.sql_overdue()?),
+        let (why, ticks) = match (self.operation_overdue(), outdone_for) {
+            (Some(overdue), Some(outdone)) => (HUNG, overdue.min(outdone)),
+            (None, Some(outdone)) if blocked_ticks > 0 => {
+                ("too few of the voters that answer store entries", outdone)
+            }
+            _ => ("one statement blocks all others", self.sql_overdue()?),
         };
         // Step down if a handover has not succeeded within an election timeout.
         Some(if ticks > self.election_ticks { Remedy::GiveUp(why.to_owned()) } else { Remedy::HandOver(why) })
@@ -298,4 +344,13 @@ impl StallDetector {
         self.late_ticks_max = (self.late_ticks_max * 2).min(least * BACKOFF_MAX);
         true
     }
+}
+
+/// Whether the voters that answer this leader are a majority only with those that have hung.
+fn needs_hung_voter(replica: &RaftReplica, standing: impl Fn(NodeId) -> Standing) -> bool {
+    let voters = || replica.configuration().voters().map(|it| it.id);
+    let working = voters().filter(|id| *id == replica.id() || standing(*id) > Standing::Hung);
+    working.count() <= voters().count() / 2
+        && voters().any(|id| standing(id) == Standing::Hung)
+        && !replica.has_bug(SeededBug::AnswersAreProgress)
 }

@@ -14,6 +14,7 @@ mod append_results;
 mod appends;
 mod reads;
 mod snapshots;
+mod standing;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use raft::{GetEntriesContext, ProgressState};
 
 use self::snapshots::Delivery;
 pub use self::snapshots::snapshot_pause;
-use super::disk_stall::Lag;
+pub(super) use self::standing::Standing;
+use super::disk_stall::{Lag, Stall};
 use super::known_peers::KnownPeers;
 use super::lease::Lease;
 use super::membership::is_voter;
@@ -66,6 +68,8 @@ pub(super) struct Leadership {
     /// The commit index at the last tick.
     committed_at_tick: Index,
     lag: Lag,
+    /// This node's own disk stalled at the last tick.
+    is_disk_stalled: bool,
     /// Disk reads in progress for lagging peers, keyed by first index: the last index, and raft-rs's waiting requests.
     reading: BTreeMap<Index, (Index, Vec<GetEntriesContext>)>,
 }
@@ -83,6 +87,8 @@ struct PeerProgress {
     heard: Option<Time>,
     /// The same without receipts, which a peer sends even if its disk hangs.
     replicated: Option<Time>,
+    /// For how long the peer has answered without storing the entries that it lacks.
+    storing: Stall,
     /// Consecutive responses in which the peer lacked entries that it had acknowledged.
     denials: u32,
     copies: Copies,
@@ -134,6 +140,7 @@ impl Leader {
             grants: Grants::default(),
             committed_at_tick: Index(0),
             lag: Lag::default(),
+            is_disk_stalled: false,
             reading: BTreeMap::new(),
         });
 
@@ -253,11 +260,6 @@ impl Leadership {
     /// Whether the peer has responded within two heartbeat intervals.
     pub(super) fn is_up(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
         self.has_heard(id, 2 * replica.config().heartbeat, now)
-    }
-
-    /// Whether the peer has answered within this time, with more than a receipt.
-    pub(super) fn has_replicated(&self, id: NodeId, within: Duration, now: Time) -> bool {
-        self.peers.get(&id).and_then(|peer| peer.replicated).is_some_and(|at| now.since(at) < within)
     }
 
     /// Whether this leader cannot commit because voters that answer do not store its entries (see [`Copies`]).

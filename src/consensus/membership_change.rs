@@ -9,9 +9,9 @@ mod commit_time;
 use std::time::Duration;
 
 use self::commit_time::CommitTime;
-use super::leader::Leadership;
+use super::leader::{Leadership, Standing};
 use super::membership::{self, CatchUp, ChangeError, Promotion, transfer_target};
-use super::other_disks::is_commit_pending;
+use super::other_disks::OtherDisks;
 use super::replica::RaftReplica;
 use super::{ConsensusError, Reads};
 use crate::base::{Index, NodeId, Role, Term, Time};
@@ -68,7 +68,7 @@ struct Transfer {
     target: NodeId,
     term: Term,
     begun: Time,
-    /// The target has answered since the start. No other gets more time than an election timeout.
+    /// The target has answered since the start, and has not hung. No other gets more time than an election timeout.
     has_answered: bool,
     /// `TimeoutNow` waits for the voters to confirm the release of their promises, but no longer than until this time.
     releases_until: Option<Time>,
@@ -179,14 +179,16 @@ impl PendingChanges {
         &mut self,
         replica: &mut RaftReplica,
         leadership: Option<&Leadership>,
+        others: &OtherDisks,
         now: Time,
     ) {
         let Some((deadline, transfer)) = self.transfer_deadline(replica).zip(self.transfer.as_mut()) else {
             return;
         };
         let target = transfer.target;
-        transfer.has_answered |=
-            leadership.is_some_and(|it| it.has_heard(target, now.since(transfer.begun), now));
+        transfer.has_answered |= leadership.is_some_and(|it| {
+            it.standing_within(replica, target, now.since(transfer.begun), now) > Standing::Hung
+        });
 
         let Some(until) = transfer.releases_until else {
             // raft-rs drops a transfer after an election timeout, when a slow target may still be catching up.
@@ -205,7 +207,8 @@ impl PendingChanges {
             return;
         }
         // raft-rs waits only for the target, whose election would leave an uncommitted write in doubt.
-        if is_commit_pending(replica, |id| leadership.is_some_and(|it| it.is_in_contact(replica, id, now))) {
+        let standing = |id| leadership.map_or(Standing::Silent, |it| it.standing(replica, id, now));
+        if others.is_commit_pending(replica, standing) {
             return;
         }
         // A slow target is silent while it stores its vote, so only an earlier answer tells it from a dead one.
@@ -253,10 +256,9 @@ pub(super) fn choose_successor(
     now: Time,
 ) -> Result<NodeId, ChangeError> {
     // In an idle cluster a voter that is down has all entries, too.
-    let is_up = |id| leadership.is_some_and(|it| it.is_up(replica, id, now));
-    // One that sends only receipts could not store its vote.
-    let stores = |id| leadership.is_some_and(|it| it.has_replicated(id, 2 * replica.config().heartbeat, now));
-    let rank = |id| (stores(id), is_up(id), !tried.contains(&id), replica.stored_by(id));
+    let period = 2 * replica.config().heartbeat;
+    let standing = |id| leadership.map(|it| it.standing_within(replica, id, period, now));
+    let rank = |id| (standing(id), !tried.contains(&id), replica.stored_by(id));
     transfer_target(replica.configuration(), replica.id(), wanted, rank)
 }
 

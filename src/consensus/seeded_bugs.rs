@@ -113,6 +113,12 @@ pub enum SeededBug {
     LeavesWithoutSuccessor,
     /// The election timeout runs while votes are being stored.
     FixedElectionTimeout,
+    /// A stalled leader takes every voter that it does not hear for dead.
+    SilentVotersAreDead,
+    /// A leader whose own disk works stays as long as a majority answers.
+    AnswersAreProgress,
+    /// A leader of the C library gets receipts that it reads as rejections.
+    ReceiptsAsRejections,
 }
 
 impl SeededBug {

@@ -9,7 +9,7 @@
 //!   a silence do not count.
 //!
 //! Two cases are not detected: a message delayed by less than an election timeout, and a deposed leader during the
-//! election timeout that it takes to notice.
+//! election timeouts that it takes to notice.
 
 use std::time::Duration;
 

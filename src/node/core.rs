@@ -182,6 +182,7 @@ impl Core {
                 break;
             }
         }
+        self.consensus.watch_commits(now);
         if !still_serves {
             self.databases.limit_transactions(self.consensus.transaction_max());
             if let Some(conn) = self.intake.cancel_if_abandoned(&mut self.consensus, &mut self.outbox, now) {

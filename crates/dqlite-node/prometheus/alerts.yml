@@ -9,6 +9,7 @@ groups:
     rules:
       # A ready node is in contact with a leader, even if that is a C node without metrics.
       # The first term keeps the alert while all nodes are down, also if new instances have replaced them.
+      # The last term finds a leader that commits nothing, as when the disks of most voters hang.
       - alert: DqliteNoLeader
         expr: |
           count by (job, namespace, cluster) (
@@ -16,11 +17,12 @@ groups:
             or (up == 0 and on (job, namespace, cluster) last_over_time(dqlite_up[1d]))
           )
           unless on (job, namespace, cluster) (dqlite_leader == 1 or dqlite_ready == 1)
+          or count by (job, namespace, cluster) (dqlite_problem{problem="no_commits"} == 1)
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: The dqlite cluster of job {{ $labels.job }} has no leader.
+          summary: The dqlite cluster of job {{ $labels.job }} has no leader that commits writes.
           runbook_url: '{{ or $externalLabels.dqlite_manual "file:///usr/share/doc/dqlite-doc/html/docs" }}/troubleshooting.html#no-leader'
 
       - alert: DqliteNodeDown

@@ -52,7 +52,7 @@ pub enum State {
     Healthy = 0,
     /// The cluster serves requests, but something needs attention.
     Degraded = 1,
-    /// No leader or no majority was found, so nothing can be read or written.
+    /// No leader or no majority was found, or writes do not commit.
     Down = 2,
 }
 
@@ -148,6 +148,7 @@ impl Status {
 
     /// `outage` says why the cluster is down, if it is.
     fn of(survey: Survey, outage: Option<String>) -> Self {
+        let outage = outage.or_else(|| survey.stalled_commits());
         let lasting = survey.problems();
         let transient = survey.transient_problems();
         let archives = survey.archives();

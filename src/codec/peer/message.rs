@@ -79,9 +79,17 @@ impl AppendResult {
     /// the end of the whole log. The lower half stays 0, for flags that the C library may define.
     pub const EXACT: u64 = u64::from_le_bytes(*b"\0\0\0\0XACT");
 
-    /// The value of `rejected` in a *receipt*, by which a follower reports that a long append is still arriving. It
-    /// cannot be mistaken for a log index or a read-index probe.
+    /// The value of `rejected` in a *receipt*, by which a follower reports that a long append is still arriving, or
+    /// that its answers wait for its disk. It cannot be mistaken for a log index or a read-index probe.
     pub const RECEIPT: u64 = 3 << 62;
+
+    /// The `features` value of a receipt whose sender waits for its disk. Releases before 10 ignore it.
+    pub const AWAITS_DISK: u64 = 0;
+
+    /// Whether this is a receipt whose sender waits for its disk.
+    pub fn awaits_disk(&self) -> bool {
+        self.rejected == Self::RECEIPT && self.features == Some(Self::AWAITS_DISK)
+    }
 
     /// Whether the answer has the features [`Self::EXACT`], or an echo, which implies them.
     pub fn is_exact(&self) -> bool {

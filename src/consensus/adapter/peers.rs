@@ -7,6 +7,7 @@ use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot, Message, ReadLeaseRequest};
 use crate::consensus::divergence::Decision;
 use crate::consensus::inbound::{INVALID_TERMS_FROM, READ_PROBES_FROM};
+use crate::consensus::leader::Standing;
 use crate::consensus::lineage::Verdict;
 use crate::consensus::outbound::OutboundMessage;
 use crate::consensus::partial_appends::commit_for;
@@ -70,6 +71,9 @@ impl Consensus {
         {
             return;
         }
+        self.commits.handle_append(&append, now);
+        let is_this_library =
+            append.summary.is_some() || append.tag.is_some_and(|it| it.is_of(from, append.term));
         let features = self.elections.handle_append(&self.replica, from, &append, now);
         match self.follower.lineage_mut().handle_append(&self.replica, from, &append, now) {
             Verdict::Take(effect) => self.effects.extend(effect),
@@ -88,7 +92,14 @@ impl Consensus {
             && self.stalls.take_receipt(self.persistence.oldest_ticket())
             && !self.has_bug(SeededBug::SilentWhileStoring)
         {
-            self.send_receipt(from);
+            if is_this_library || self.has_bug(SeededBug::ReceiptsAsRejections) {
+                return self.send_receipt(from, AppendResult::AWAITS_DISK);
+            }
+            // A C leader would read a receipt as a rejection, and send all unacknowledged entries again. An
+            // acknowledgement of nothing only counts as contact there.
+            let features = Some(AppendResult::EXACT);
+            let result = AppendResult { term: self.term(), rejected: 0, last_index: Index(0), features };
+            self.send([OutboundMessage { to: from, message: Message::AppendResult(result) }]);
         }
     }
 
@@ -218,16 +229,15 @@ impl Consensus {
         self.addresses.note_caller(from, from_address);
         self.elections.handle_leader_heard();
         self.replica.follow(from, term);
-        self.send_receipt(from);
+        self.send_receipt(from, AppendResult::EXACT);
         self.role.check_other_leader(&self.replica);
     }
 
     /// Tells the leader that this node follows it, and acknowledges no entry.
-    fn send_receipt(&mut self, leader: NodeId) {
+    fn send_receipt(&mut self, leader: NodeId, features: u64) {
         let receipt = AppendResult::RECEIPT;
         let durable = self.persistence.durable_term();
-        let answer =
-            self.follower.answer_read_probe(&mut self.replica, leader, receipt, AppendResult::EXACT, durable);
+        let answer = self.follower.answer_read_probe(&mut self.replica, leader, receipt, features, durable);
         self.send(answer);
     }
 
@@ -329,13 +339,13 @@ impl Consensus {
         })
     }
 
-    /// Those of [`Self::in_contact`] that have sent more than receipts. Only they should get a vote or the leadership.
+    /// Those of [`Self::in_contact`] that store entries. Only they should get a vote or the leadership.
     pub fn replicating(&self) -> impl Iterator<Item = NodeId> {
         let leadership = self.leader.current();
-        let within = self.replica.config().election_timeout;
         self.in_contact().filter(move |&id| {
             id == self.replica.id()
-                || leadership.is_some_and(|it| it.has_replicated(id, within, self.clock.now()))
+                || leadership
+                    .is_some_and(|it| it.standing(&self.replica, id, self.clock.now()) > Standing::Slow)
         })
     }
 

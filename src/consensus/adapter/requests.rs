@@ -294,7 +294,12 @@ impl Consensus {
     }
 
     pub(super) fn advance_transfer(&mut self) {
-        self.changes.advance_transfer(&mut self.replica, self.leader.current(), self.clock.now());
+        self.changes.advance_transfer(
+            &mut self.replica,
+            self.leader.current(),
+            self.stalls.others(),
+            self.clock.now(),
+        );
     }
 
     /// Reports the end of a transfer. If this node still leads, its lease resumes.

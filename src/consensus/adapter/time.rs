@@ -5,6 +5,7 @@ use crate::base::health::ProblemKind;
 use crate::base::{EntryKind, NodeId, Time};
 use crate::consensus::SeededBug;
 use crate::consensus::disk_stall::Remedy;
+use crate::consensus::leader::Standing;
 use crate::consensus::log_view::barrier;
 
 impl Consensus {
@@ -84,6 +85,21 @@ impl Consensus {
         found
     }
 
+    /// Whether this node's disk hangs while the cluster goes on, so that another member should get its role.
+    pub fn hangs_alone(&self) -> bool {
+        self.stalls.hangs_alone(&self.replica, self.persistence.oldest_ticket())
+    }
+
+    /// Notes whether entries wait for a commit. Call it after the events of each moment.
+    pub fn watch_commits(&mut self, now: Time) {
+        self.commits.observe(&self.replica, now);
+    }
+
+    /// Whether the cluster has a leader, but has long committed none of its waiting entries.
+    pub fn commits_nothing(&self, now: Time) -> bool {
+        self.commits.is_outage(&self.replica, now)
+    }
+
     /// Whether a member has taken too long to store one of this leader's entries.
     pub fn lags(&self, id: NodeId) -> bool {
         self.stalls.lags(&self.replica, id)
@@ -125,12 +141,16 @@ impl Consensus {
     }
 
     fn check_stalls(&mut self) {
-        let oldest = self.persistence.oldest_ticket();
-        let transferring = self.changes.is_transferring();
+        let now = self.clock.now();
+        self.watch_commits(now);
+        let is_committing = self.commits.is_committing(&self.replica, now);
+        self.stalls.tick(&self.replica, self.persistence.oldest_ticket(), is_committing);
+        if let Some(leadership) = self.leader.current_mut() {
+            leadership.tick(&self.replica, self.stalls.is_disk_stalled(), now);
+        }
         let leadership = self.leader.current();
-        let is_in_contact =
-            |id| leadership.is_some_and(|it| it.is_in_contact(&self.replica, id, self.clock.now()));
-        match self.stalls.check_stalls(&self.replica, oldest, transferring, is_in_contact) {
+        let standing = |id| leadership.map_or(Standing::Silent, |it| it.standing(&self.replica, id, now));
+        match self.stalls.check_stalls(&self.replica, self.changes.is_transferring(), standing) {
             Some(Remedy::TestOthers) => {
                 if let Err(refused) = self.propose(EntryKind::Barrier, barrier()) {
                     log::debug!("no barrier tests the other voters' disks: {refused:?}");

@@ -44,7 +44,11 @@ impl Leadership {
         // A receipt only keeps this leader from stepping down. Its sender's disk may hang, so it must not
         // count as replication.
         if is_member && result.rejected == AppendResult::RECEIPT {
-            self.peer(from).heard = Some(now);
+            let peer = self.peer(from);
+            peer.heard = Some(now);
+            if !result.awaits_disk() {
+                peer.storing.tick(None);
+            }
             replica.note_active(from);
             return None;
         }

@@ -240,7 +240,7 @@ impl Leadership {
         let Some(progress) = replica.progress(from) else { return };
         let peer = self.peer(from);
         let last = answer.last_index;
-        if progress.state == ProgressState::Snapshot {
+        if progress.state == ProgressState::Snapshot && answer.rejected != AppendResult::RECEIPT {
             // The peer may be sent nothing but read-index probes, whose answers do not count elsewhere.
             peer.note_answer(now);
         }

@@ -22,12 +22,19 @@ pub(super) struct Cluster {
     pub(super) wire: VecDeque<Packet>,
     /// Nodes without any connection.
     pub(super) cut: Vec<u64>,
+    /// Pairs of nodes that do not reach each other.
+    pub(super) cut_links: Vec<[u64; 2]>,
 }
 
 impl Cluster {
     pub(super) fn new(configuration: &Configuration, count: u64) -> Self {
         let start = |id| Node::start(config(id), Stored::fresh(configuration));
-        Self { nodes: (1..=count).map(start).collect(), wire: VecDeque::new(), cut: Vec::new() }
+        Self {
+            nodes: (1..=count).map(start).collect(),
+            wire: VecDeque::new(),
+            cut: Vec::new(),
+            cut_links: Vec::new(),
+        }
     }
 
     pub(super) fn node(&mut self, id: u64) -> &mut Node {
@@ -47,7 +54,8 @@ impl Cluster {
     pub(super) fn deliver(&mut self, packet: Packet) {
         let Packet { from, to, message } = packet;
         let known = usize::try_from(to).unwrap() <= self.nodes.len();
-        if known && !self.cut.contains(&from) && !self.cut.contains(&to) {
+        let is_cut = self.cut_links.iter().any(|link| link.contains(&from) && link.contains(&to));
+        if known && !is_cut && !self.cut.contains(&from) && !self.cut.contains(&to) {
             self.node(to).receive(from, message);
         }
     }

@@ -8,6 +8,7 @@ pub(super) mod checker;
 pub(super) mod disk;
 mod followers;
 mod leases;
+mod liveness;
 mod machines;
 mod net;
 pub(super) mod ours;
@@ -82,6 +83,7 @@ struct SimulatedNode {
     slow_disk: bool,
     /// What each sync adds to a write, until the test changes it.
     sync_time: u64,
+    defect: Option<liveness::Defect>,
     tick_at: u64,
     reads: BTreeMap<ReadIndexId, Read>,
     /// When it had left each term, as others can see it.
@@ -127,13 +129,18 @@ struct Simulation {
     /// Outside of faults: the last entry that went from one node to another.
     sent: Option<BTreeMap<(u64, u64), u64>>,
     scenario: scenario::Scenario,
+    traffic: liveness::Traffic,
     done: Done,
 }
 
 impl Simulation {
     fn new(seed: u64, seeded_bugs: Option<SeededBug>, scenario: scenario::Scenario) -> Self {
         let mut prng = Prng::new(seed);
-        let ids: Vec<u64> = (1..=scenario.voters).collect();
+        let count = scenario.voters + if scenario.has_stand_bys { scenario.extra } else { 0 };
+        let mut members = voters(&Vec::from_iter(1..=count));
+        for server in members.servers.iter_mut().filter(|it| it.id.0 > scenario.voters) {
+            server.role = crate::base::Role::StandBy;
+        }
         let mut simulation = Self {
             now: 0,
             numbers: 0,
@@ -148,14 +155,15 @@ impl Simulation {
             calm: false,
             traced: 0,
             sent: None,
+            traffic: liveness::Traffic::default(),
             done: Done::default(),
             scenario,
             prng: Prng::new(prng.next_u64()),
         };
-        let first = Stored::fresh(&voters(&ids));
+        let first = Stored::fresh(&members);
         simulation.checker.applied(&first.entries[0]).unwrap();
         for id in 1..=simulation.scenario.voters + simulation.scenario.extra {
-            let member = id <= simulation.scenario.voters;
+            let member = id <= count;
             let disk = Disk::new(if member { first.clone() } else { Stored::default() });
             let kind = simulation.scenario.kind(&mut prng);
             simulation.places.push(SimulatedNode {
@@ -169,6 +177,7 @@ impl Simulation {
                 disk_busy: false,
                 slow_disk: false,
                 sync_time: 0,
+                defect: None,
                 tick_at: u64::MAX,
                 reads: BTreeMap::new(),
                 left: BTreeMap::new(),

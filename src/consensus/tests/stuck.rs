@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use super::harness::*;
 use crate::base::health::ProblemKind;
 use crate::base::{EntryKind, NodeId, Prng};
-use crate::codec::peer::Message;
+use crate::codec::peer::{AppendResult, Message};
 use crate::consensus::log_view::barrier;
 
 /// Time passes; the disk of node `frozen` does nothing.
@@ -163,17 +163,75 @@ fn a_leader_whose_disk_hangs_gives_up_and_another_leads_until_it_answers() {
 
 #[test]
 fn a_leader_without_which_nothing_can_be_committed_waits_for_its_disk() {
-    for count in [2, 3] {
+    // A third voter may only be cut off, so that wait has a limit.
+    for (count, stall) in [(2, 10 * ELECTION), (3, 4 * ELECTION + 2 * HEARTBEAT)] {
         let (mut cluster, leader) = led(count);
         if count == 3 {
             cluster.cut.push(leader % 3 + 1);
         }
         cluster.node(leader).take_news();
         cluster.node(leader).propose(7);
-        wait_frozen(&mut cluster, leader, 10 * ELECTION);
+        wait_frozen(&mut cluster, leader, stall);
         cluster.settle();
         assert_eq!(cluster.node(leader).take_news(), []);
         assert_eq!(cluster.node(leader).applied_numbers(), [7]);
+    }
+}
+
+#[test]
+pub(super) fn a_hung_leader_makes_way_for_a_majority_that_it_does_not_reach() {
+    let (mut cluster, old) = led(3);
+    cluster.cut_links.push([old, old % 3 + 1]);
+    cluster.wait(2 * ELECTION);
+    cluster.node(old).propose(7);
+    wait_frozen(&mut cluster, old, 4 * ELECTION + 4 * HEARTBEAT);
+    let new = cluster.leader().unwrap();
+    assert_eq!(cluster.node(new).applied_numbers(), [7]);
+}
+
+#[test]
+fn a_stall_that_the_last_follower_shares_deposes_nobody() {
+    for is_shared in [false, true] {
+        let (mut cluster, leader) = led(3);
+        cluster.cut.push(leader % 3 + 1);
+        cluster.node(leader).take_news();
+        cluster.node(leader).propose(7);
+        let frozen = Vec::from_iter((1..=3).filter(|id| is_shared || *id != leader));
+        wait_all_frozen(&mut cluster, &frozen, 20 * ELECTION);
+        wait_frozen(&mut cluster, leader, ELECTION / 2);
+        cluster.settle();
+        assert_eq!(cluster.node(leader).take_news(), []);
+        assert_eq!(cluster.node(leader).applied_numbers(), [7]);
+    }
+}
+
+#[test]
+pub(super) fn a_leader_leaves_a_majority_with_a_hung_voter_but_not_one_with_a_slow_link() {
+    for (features, stays) in [(AppendResult::EXACT, true), (AppendResult::AWAITS_DISK, false)] {
+        let (mut cluster, leader) = led(5);
+        cluster.cut.extend((1..=5).filter(|id| *id != leader).take(3));
+        let late = cluster.cut[0];
+        let term = cluster.node(leader).consensus.term();
+        let last_index = cluster.node(late).consensus.last_index();
+        let receipt =
+            AppendResult { term, rejected: AppendResult::RECEIPT, last_index, features: Some(features) };
+        cluster.node(leader).propose(7);
+        for _ in 0..10 * TICKS {
+            cluster.node(leader).receive(late, Message::AppendResult(receipt));
+            cluster.wait(HEARTBEAT / 5);
+        }
+        assert_eq!(cluster.node(leader).consensus.is_leader(), stays);
+    }
+}
+
+#[test]
+fn slow_commits_are_no_outage() {
+    let (mut cluster, leader) = led(3);
+    let mut disks = Disks::new(3);
+    for _ in 0..14 {
+        disks.write(&mut cluster, 1, |_, _| 80);
+        let node = cluster.node(leader);
+        assert!(node.consensus.is_leader() && !node.consensus.commits_nothing(node.now));
     }
 }
 

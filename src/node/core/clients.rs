@@ -229,6 +229,9 @@ impl Core {
             SessionEvent::Describe { .. } if self.unavailable().is_some() => {
                 self.reply(conn, Reply::Failure(Failure::new(1, "this node is unavailable")), now);
             }
+            SessionEvent::Describe { .. } if self.consensus.hangs_alone() => {
+                self.reply(conn, Reply::Failure(Failure::new(1, "the disk of this node hangs")), now);
+            }
             SessionEvent::Describe { receiver: Some(id) } if id != self.config.id() => {
                 self.reply(conn, Reply::Failure(Failure::new(1, "another node has this address")), now);
             }

@@ -135,6 +135,7 @@ impl Core {
             return vec![ProblemKind::Failed.with(error)];
         }
         let mut found: Vec<Problem> = self.consensus.stalls().into_iter().map(Problem::from).collect();
+        found.extend(self.consensus.commits_nothing(now).then(|| ProblemKind::NoCommits.into()));
         found.extend(self.consensus.lacks().map(|(_, index)| ProblemKind::LostEntries.with(index)));
         found.extend(self.consensus.other_leader(now).map(|text| ProblemKind::OtherLeader.with(text)));
         if let Some(error) = self.consensus.copy_failure(now) {

@@ -67,6 +67,8 @@ kinds! {
     CatchingUp = "catching_up", "is getting the databases";
     Silent = "silent", "does not answer the leader";
     Lags = "lags", "has not stored the leader's entries in time";
+    /// An outage of the whole cluster, although it has a leader.
+    NoCommits = "no_commits", "finds that the cluster commits none of its waiting writes";
     /// A kind of a later release. The detail begins with its name.
     Other = "other", "has a problem";
 }
@@ -80,7 +82,8 @@ impl ProblemKind {
             Held | Diverged | Failed | DiskFails | DiskStalled | LostEntries | NoCluster | NotMember
             | NoLeader | Behind | AwaitsRole => true,
             Damaged | DiskFull | SqlBlocked => !leads,
-            OtherLeader | DroppedWrites | LowDiskSpace | CutOff | CatchingUp | Silent | Lags | Other => false,
+            OtherLeader | DroppedWrites | LowDiskSpace | CutOff | CatchingUp | Silent | Lags | NoCommits
+            | Other => false,
         }
     }
 

@@ -176,7 +176,7 @@ impl Member {
             .cloned()
             .collect();
         all.retain(|problem| match problem.kind() {
-            ProblemKind::AwaitsRole => false,
+            ProblemKind::AwaitsRole | ProblemKind::NoCommits => false,
             ProblemKind::CatchingUp => self.answer.is_ok(),
             kind => self.server.role != Role::Spare || !kind.concerns_replication(),
         });

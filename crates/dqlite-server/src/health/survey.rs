@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::thread;
 
+use dqlite_formats::protocol::health::ProblemKind;
 use dqlite_formats::protocol::report::{check, item};
 use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
@@ -86,6 +87,12 @@ impl Survey {
                 .filter(|member| member.foreign.is_none())
                 .filter_map(|member| member.answer.as_ref().ok()),
         )
+    }
+
+    /// Describes the outage if writes do not commit. Followers report that too, since a leader of the C library does not.
+    pub fn stalled_commits(&self) -> Option<String> {
+        let is_stalled = self.members.iter().any(|it| it.serves() && it.has(ProblemKind::NoCommits));
+        is_stalled.then(|| "writes do not commit: more than half of the voters must store them".to_owned())
     }
 
     /// The lasting problems, which repeating the survey would not clear.

@@ -20,6 +20,8 @@ pub(super) struct Scenario {
     pub(super) voters: u64,
     /// Nodes that are no members at the beginning.
     pub(super) extra: u64,
+    /// They are stand-bys instead.
+    pub(super) has_stand_bys: bool,
     pub(super) kinds: Vec<Kind>,
     /// Each start of a node draws its kind anew: upgrades and rollbacks.
     pub(super) swaps: bool,
@@ -69,6 +71,7 @@ impl Scenario {
         Self {
             voters: if prng.below(3) == 0 { 5 } else { 3 },
             extra: prng.below(3),
+            has_stand_bys: false,
             kinds,
             swaps: seed % 8 == 5,
             settings_differ: seed % 5 == 3,

@@ -10,7 +10,7 @@ use super::scenario::{SLOW_DISK, Scenario};
 use super::{Done, Kind, Simulation};
 use crate::consensus::replica::panic_text;
 use crate::consensus::seeded_bugs::{SEEDED, SeededBug};
-use crate::consensus::tests::{leases, legacy_peers, reads, wire};
+use crate::consensus::tests::{leases, legacy_peers, reads, stuck, wire};
 
 /// Each with a seed that finds it.
 const FOUND_BY_CHANCE: [(SeededBug, u64); 14] = [
@@ -161,7 +161,15 @@ fn each_mistake_that_is_planted_is_found() {
 /// Bugs that need more coincidences than random runs have are found by tests of their own.
 #[test]
 fn directed_tests_find_what_random_runs_hardly_do() {
-    let tests: [(SeededBug, fn()); 14] = [
+    let tests: [(SeededBug, fn()); 16] = [
+        (
+            SeededBug::SilentVotersAreDead,
+            stuck::a_hung_leader_makes_way_for_a_majority_that_it_does_not_reach,
+        ),
+        (
+            SeededBug::AnswersAreProgress,
+            stuck::a_leader_leaves_a_majority_with_a_hung_voter_but_not_one_with_a_slow_link,
+        ),
         (SeededBug::DisruptWhilePromised, leases::a_promised_node_grants_no_vote_until_its_promise_ends),
         (SeededBug::TakeOverWhilePromised, leases::a_promised_node_takes_over_only_after_its_release),
         (

@@ -4,6 +4,7 @@ use std::io::Write;
 
 use super::checker::{Verdict, must};
 use super::disk::{Job, Packet};
+use super::liveness::Defect;
 use super::net::{Broken, MS};
 use super::{CNode, Event, Kind, Ours, Server, Simulation};
 use crate::base::{Index, NodeId};
@@ -48,6 +49,9 @@ impl Simulation {
             Server::CNode(it) => it.now = now,
             Server::Down(_) => {}
         }
+        if self.suffers(id, event) {
+            return self.settle(id);
+        }
         match event {
             Event::Arrival { way, conn } => self.arrive(way, conn)?,
             Event::Disk { .. } => {
@@ -83,7 +87,7 @@ impl Simulation {
     }
 
     fn start(&mut self, id: u64) {
-        if self.histories.is_off(id) {
+        if self.histories.is_off(id) || self.place(id).defect == Some(Defect::Off) {
             return;
         }
         let seed = self.prng.next_u64();
@@ -299,6 +303,9 @@ impl Simulation {
         };
         self.checker.says(id, ours, to, &message, disk)?;
         self.check_vote(id, &message)?;
+        if let Message::AppendEntries(it) = &message {
+            self.traffic.count(&it.entries);
+        }
         if let (Some(sent), Message::AppendEntries(it)) = (&mut self.sent, &message)
             && let (Some(first), Some(last)) = (it.entries.first(), it.entries.last())
         {

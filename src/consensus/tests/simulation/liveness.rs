@@ -1,0 +1,237 @@
+//! Liveness: only a random majority of the voters is healed, and all other faults are permanent. Writes must commit, and
+//! leaders must not send much more than their followers store.
+
+use dqlite_seeds::{Seeds, search};
+
+use super::checker::{Verdict, must};
+use super::net::MS;
+use super::scenario::Scenario;
+use super::{Event, Kind, Server, Simulation};
+use crate::consensus::SeededBug;
+
+const SECOND: u64 = 1000 * MS;
+const NEVER: u64 = u64::MAX / 4;
+
+/// The time for a majority to find a lasting leader. Three snapshots to a hung voter may have to time out first.
+const RECOVERY_MAX: u64 = 400 * SECOND;
+
+/// Writes go on if one leader commits in each of so many seconds. That outlasts all its limits for a stall.
+const STEADY_SECONDS: u64 = 25;
+
+/// The bytes of entries that a follower may be sent for each one in the log.
+const AMPLIFICATION_MAX: u64 = 2;
+
+/// A fault of a machine that does not end by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Defect {
+    DiskHangs,
+    DiskFull,
+    Off,
+}
+
+impl Simulation {
+    /// Lets a defect take the place of this event. Returns whether it has.
+    pub(super) fn suffers(&mut self, id: u64, event: Event) -> bool {
+        let place = self.place(id);
+        match (place.defect, event, &mut place.server) {
+            (Some(Defect::DiskHangs), Event::Disk { .. } | Event::Entries { .. }, server) => {
+                if let Server::Ours(it) = server {
+                    it.consensus.handle_disk_waits(Some(0));
+                }
+                true
+            }
+            (Some(Defect::DiskFull), Event::Disk { .. }, Server::Ours(it)) => {
+                let jobs = it.disk.jobs.len();
+                it.run_full(true);
+                place.disk_busy = false;
+                it.disk.jobs.len() < jobs
+            }
+            _ => false,
+        }
+    }
+
+    fn pass(&mut self, time: u64) -> Verdict {
+        self.run(u64::MAX / 2, self.now + time)
+    }
+
+    /// A bare majority of the voters, mostly without the leader.
+    fn choose_majority(&mut self) -> Vec<u64> {
+        let (_, members) = self.checker.configuration_at(self.checker.last());
+        let mut voters: Vec<u64> = members.voters().map(|it| it.id.0).collect();
+        let avoided = if self.prng.below(4) > 0 { self.leaders() } else { Vec::new() };
+        voters.sort_by_cached_key(|id| (avoided.contains(id), self.prng.next_u64()));
+        voters.truncate(voters.len() / 2 + 1);
+        voters
+    }
+
+    /// Heals this majority. The other nodes and their links keep their faults for good, and get more.
+    fn heal_only(&mut self, majority: &[u64]) {
+        let now = self.now;
+        self.calm = true;
+        self.scenario =
+            Scenario { quiet: true, over: false, reads: 10, client_every: 300 * MS, ..self.scenario.clone() };
+        self.net.cuts.retain(|(from, to), until| {
+            std::mem::replace(until, NEVER) > now && !(majority.contains(from) && majority.contains(to))
+        });
+        for id in 1..=self.count() {
+            if majority.contains(&id) {
+                self.place(id).stalled = 0;
+                self.place(id).slow_disk = false;
+                self.at(now, Event::Start { id });
+            } else {
+                self.break_for_good(id);
+            }
+        }
+    }
+
+    fn break_for_good(&mut self, id: u64) {
+        if self.place(id).stalled > self.now {
+            self.place(id).stalled = NEVER;
+        }
+        self.place(id).defect = match self.prng.below(8) {
+            _ if matches!(self.place(id).server, Server::Down(_)) => Some(Defect::Off),
+            0..4 => Some(Defect::DiskHangs),
+            4 => Some(Defect::DiskFull),
+            _ => None,
+        };
+        for other in (1..=self.count()).filter(|other| *other != id) {
+            let ways = match self.prng.below(9) {
+                0 => vec![(id, other)],
+                1 => vec![(other, id)],
+                2 => vec![(id, other), (other, id)],
+                _ => Vec::new(),
+            };
+            self.net.cuts.extend(ways.into_iter().map(|way| (way, NEVER)));
+        }
+    }
+
+    /// The final phase. No change of members may be pending.
+    fn outlast_faults(&mut self) -> Verdict {
+        let majority = self.choose_majority();
+        self.heal_only(&majority);
+        let deadline = self.now + RECOVERY_MAX;
+        let mut steady = 0;
+        while steady < STEADY_SECONDS {
+            if self.now > deadline {
+                let defects = Vec::from_iter(self.places.iter().map(|it| it.defect));
+                let cuts = Vec::from_iter(self.net.cuts.keys());
+                return Err(format!(
+                    "writes stop beside {majority:?}: {defects:?}, cut {cuts:?}{}",
+                    self.describe()
+                ));
+            }
+            // The C library leads on whatever its faults are.
+            for id in self.leaders() {
+                if !majority.contains(&id) && self.place(id).kind != Kind::Ours {
+                    self.place(id).defect = Some(Defect::Off);
+                    self.kill(id);
+                }
+            }
+            self.end_deadlocks_between_c_nodes();
+            let acknowledged = self.acknowledged;
+            let leaderships = self.done.leaderships;
+            self.pass(5 * SECOND)?;
+            let goes_on = self.acknowledged > acknowledged && self.done.leaderships == leaderships;
+            steady = if goes_on { steady + 5 } else { 0 };
+        }
+        Ok(())
+    }
+
+    /// The disks of some followers hang, and the leader's too if they are needed for a majority.
+    fn outlast_stall(&mut self) -> Verdict {
+        self.calm = true;
+        self.pass(10 * SECOND)?;
+        while self.checker.last() < 30 {
+            must!(self.now < RECOVERY_MAX, "a new cluster commits nothing{}", self.describe());
+            self.pass(SECOND)?;
+        }
+        let leader = self.leaders()[0];
+        let mut hung: Vec<u64> =
+            (1..=self.count()).filter(|id| *id != leader && self.prng.below(3) > 0).collect();
+        // A hung C node answers only heartbeats, and a busy C leader sends none.
+        hung.retain(|id| self.place(leader).kind == Kind::Ours || self.place(*id).kind == Kind::Ours);
+        let voters = self.scenario.voters;
+        let is_shared = hung.iter().filter(|id| **id <= voters).count() as u64 > voters / 2;
+        hung.extend((is_shared && self.prng.below(2) == 0).then_some(leader));
+        hung.iter().for_each(|id| self.place(*id).defect = Some(Defect::DiskHangs));
+
+        let leaderships = self.done.leaderships;
+        self.traffic = Traffic::default();
+        self.pass(40 * SECOND)?;
+        must!(self.leaders() == [leader] && self.done.leaderships == leaderships, "{hung:?} depose {leader}");
+        let Traffic { sent, stored, .. } = self.traffic;
+        must!(
+            sent <= AMPLIFICATION_MAX * (self.count() - 1) * stored,
+            "{sent} bytes are sent to store {stored}"
+        );
+        for (id, place) in (1..).zip(&self.places) {
+            let Server::Ours(it) = &place.server else { continue };
+            let found = (it.consensus.commits_nothing(it.now), it.consensus.hangs_alone());
+            must!(
+                found == (is_shared, !is_shared && hung.contains(&id)),
+                "{hung:?} hang, and {id} finds {found:?}"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The bytes of entries in appends.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Traffic {
+    sent: u64,
+    /// Counts each index once.
+    stored: u64,
+    last: u64,
+}
+
+impl Traffic {
+    pub(super) fn count(&mut self, entries: &[crate::base::Entry]) {
+        for entry in entries {
+            self.sent += entry.payload.len() as u64;
+            if entry.index.0 > self.last {
+                self.last = entry.index.0;
+                self.stored += entry.payload.len() as u64;
+            }
+        }
+    }
+}
+
+/// A cluster whose members do not change, and whose other nodes are stand-bys.
+fn scenario(seed: u64) -> Scenario {
+    Scenario { has_stand_bys: true, changes: 0, ..Scenario::of(seed) }
+}
+
+fn run(seed: u64, bug: Option<SeededBug>) -> Verdict {
+    let mut simulation = Simulation::new(seed, bug, scenario(seed));
+    // Without earlier faults there is a leader, which the lasting ones then hit.
+    simulation.calm = simulation.prng.below(2) == 0;
+    simulation.run(1500, u64::MAX)?;
+    simulation.outlast_faults()
+}
+
+fn run_stall(seed: u64, bug: Option<SeededBug>) -> Verdict {
+    let scenario = Scenario { quiet: true, threshold: NEVER, client_every: 200 * MS, ..scenario(seed) };
+    Simulation::new(seed, bug, scenario).outlast_stall()
+}
+
+#[test]
+fn writes_go_on_with_a_healthy_majority_whatever_the_others_do() {
+    Seeds::named("CLUSTERS", 100).try_run(|seed| run(seed, None));
+}
+
+#[test]
+fn hung_followers_depose_no_leader_cause_no_flood_and_are_told_from_an_outage() {
+    Seeds::named("CLUSTERS", 40).try_run(|seed| run_stall(seed, None));
+}
+
+#[test]
+fn lasting_faults_find_each_seeded_bug() {
+    let bug = SeededBug::SilentVotersAreDead;
+    let shows = |seed| run(seed, Some(bug)).is_err_and(|text| text.contains("writes stop"));
+    assert_eq!(run(search(bug, 0, (0..800).step_by(4), shows), None), Ok(()));
+
+    let bug = SeededBug::ReceiptsAsRejections;
+    let shows = |seed| run_stall(seed, Some(bug)).is_err_and(|text| text.contains("bytes are sent"));
+    assert_eq!(run_stall(search(bug, 0, 0..200, shows), None), Ok(()));
+}
