@@ -23,6 +23,7 @@ use network::{Break, Link};
 
 pub mod ahead;
 mod faults;
+mod liveness;
 mod misdelivery;
 mod network;
 mod slowness;

@@ -379,6 +379,11 @@ fn writes_commit_while_disks_stay_slow_and_no_leader_leaves_without_a_better_one
 }
 
 #[test]
+fn writes_go_on_beside_a_minority_with_lasting_faults() {
+    Seeds::named("NODE", SLOW_SEEDS).try_run(|seed| Cluster::new(seed, None).run_with_bad_minority());
+}
+
+#[test]
 fn followers_that_are_silent_during_a_sync_depose_their_leader() {
     let bug = SeededBug::SilentWhileStoring;
     search(bug, 0, 0..60, |seed| Cluster::new(seed, None).with_bug(bug).run_on_slow_disks().is_err());

@@ -117,7 +117,7 @@ impl Cluster {
         }
     }
 
-    fn cut_link(&mut self, one: usize, other: usize) {
+    pub(super) fn cut_link(&mut self, one: usize, other: usize) {
         match self.below(3) {
             0 => self.break_link(one, other, Break::Silent),
             1 => self.break_links(one, other, Break::Silent),

@@ -64,6 +64,10 @@ class Machines(Cluster):
         """The node's writes and syncs do not return until `resume_disk`. The C library's asynchronous writes are not affected."""
         self._hang_flag(which).touch()
 
+    def fail_disk(self, which: Which, error: int) -> None:
+        """The node's writes and syncs fail with this errno until `resume_disk`."""
+        self._hang_flag(which).write_bytes(bytes(error))
+
     def resume_disk(self, which: Which) -> None:
         self._hang_flag(which).unlink()
 

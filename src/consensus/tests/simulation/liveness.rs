@@ -229,9 +229,9 @@ fn hung_followers_depose_no_leader_cause_no_flood_and_are_told_from_an_outage() 
 fn lasting_faults_find_each_seeded_bug() {
     let bug = SeededBug::SilentVotersAreDead;
     let shows = |seed| run(seed, Some(bug)).is_err_and(|text| text.contains("writes stop"));
-    assert_eq!(run(search(bug, 0, (0..800).step_by(4), shows), None), Ok(()));
+    assert_eq!(run(search(bug, 20, (0..800).step_by(4), shows), None), Ok(()));
 
     let bug = SeededBug::ReceiptsAsRejections;
     let shows = |seed| run_stall(seed, Some(bug)).is_err_and(|text| text.contains("bytes are sent"));
-    assert_eq!(run_stall(search(bug, 0, 0..200, shows), None), Ok(()));
+    assert_eq!(run_stall(search(bug, 1, 0..200, shows), None), Ok(()));
 }
