@@ -158,6 +158,8 @@ pub unsafe extern "C" fn dqlite_node_set_auto_recovery(n: *mut dqlite_node, enab
 }
 
 /// Set whether snapshots are compressed. On by default. Either kind can always be read.
+///
+/// If it is off, a node still compresses when disk space is short.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_snapshot_compression(n: *mut dqlite_node, enabled: bool) -> c_int {
     // SAFETY: the caller passes null or a live handle.

@@ -1,7 +1,7 @@
 /* The C API under the names of cowsql, for libcowsql.so.0 and libcowsql.a: each function calls its namesake of
  * libdqlite. So a process that has both libraries has one engine, and SQLite one user that knows all its threads.
  *
- * Snapshots are not compressed, as in cowsql: a build of it without LZ4 could not read them. */
+ * Unless disk space is short, snapshots are not compressed, as in cowsql: a build of it without LZ4 could not read them. */
 #include "cowsql.h"
 #include "dqlite.h"
 

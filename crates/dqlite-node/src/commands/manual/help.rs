@@ -122,7 +122,7 @@ pub fn exit_statuses(command: &str) -> &'static [(u8, &'static str)] {
         "status" => &[
             (0, "Healthy"),
             (1, "Degraded: the cluster serves clients, but has a problem"),
-            (2, "No leader or no majority, or the cluster could not be asked"),
+            (2, "No leader, no majority or no commits, or the cluster could not be asked"),
         ],
         "verify" => &[
             (0, "No finding"),
