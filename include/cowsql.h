@@ -186,7 +186,10 @@ int cowsql_node_start(struct cowsql_node *n);
 /**
  * Hand the node's duties over to other nodes of the cluster before it is stopped: leadership first, then its vote.
  *
- * Leadership goes to the most up-to-date voter, within an election timeout. Then the best node that does not vote
+ * Leadership goes to the most up-to-date voter. That normally takes less than an election timeout, and longer while
+ * commits are slow.
+ *
+ * Then the best node that does not vote
  * and answers becomes a voter in this one's place, chosen as role management would, and this one a spare. Role
  * management ends on this node, unless this fails. Clients see at most one retryable error.
  *
