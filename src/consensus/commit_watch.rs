@@ -8,8 +8,7 @@ use super::replica::RaftReplica;
 use crate::base::{Index, Term, Time};
 use crate::codec::peer::AppendEntries;
 
-/// Entries that wait this long without any commit show an outage. The slowest disks that the timeouts allow take less than
-/// half of that.
+/// Entries that wait this long without any commit show an outage. Most clients have given up by then.
 const OUTAGE_TIMEOUTS: u32 = 10;
 const OUTAGE_TIME_MIN: Duration = Duration::from_secs(30);
 

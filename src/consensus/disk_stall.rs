@@ -211,7 +211,13 @@ impl StallDetector {
 
     /// Whether a log write has hung for long while the cluster went on. A stall that a majority shares does not count.
     pub(super) fn hangs_alone(&self, replica: &RaftReplica, oldest_ticket: Option<u64>) -> bool {
-        self.left_behind.exceeds(oldest_ticket, long_stall_ticks(replica))
+        let limit = long_stall_ticks(replica);
+        self.left_behind.exceeds(oldest_ticket, limit) && self.hung_ticks() > limit
+    }
+
+    /// Ticks without any progress of the disk. One log write takes several syncs when it begins a segment.
+    fn hung_ticks(&self) -> usize {
+        if self.operation.ticks > 0 { self.operation.ticks } else { self.disk.ticks }
     }
 
     pub(super) fn others(&self) -> &OtherDisks {
@@ -296,7 +302,8 @@ impl StallDetector {
         }
 
         let blocked_ticks = if needs_hung_voter(replica, &standing) { self.commit.ticks } else { 0 };
-        if self.others.tick(replica, self.disk.ticks.max(self.operation.ticks).max(blocked_ticks), standing) {
+        let stalled_ticks = self.disk.ticks.max(self.operation.ticks).max(blocked_ticks);
+        if self.others.tick(replica, stalled_ticks, self.hung_ticks().max(blocked_ticks), standing) {
             return Some(Remedy::TestOthers);
         }
         let outdone_for = if replica.has_bug(SeededBug::LeavesWithoutSuccessor) {

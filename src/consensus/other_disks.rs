@@ -23,19 +23,27 @@ pub(super) struct OtherDisks {
     trial: Option<Index>,
     /// Ticks since they have.
     ahead_ticks: usize,
+    counts_silent: bool,
 }
 
 impl OtherDisks {
-    /// Counts one tick of a leader that has stalled for `stalled_ticks`. Returns whether to append a barrier,
-    /// because no client has given the others anything to store.
+    /// Counts one tick of a leader that has stalled for `stalled_ticks`, and made no progress at all for `hung_ticks`.
+    /// Returns whether to append a barrier, because no client has given the others anything to store.
     pub(super) fn tick(
         &mut self,
         replica: &RaftReplica,
         stalled_ticks: usize,
+        hung_ticks: usize,
         standing: impl Fn(NodeId) -> Standing,
     ) -> bool {
         if stalled_ticks <= std::mem::replace(&mut self.stalled_ticks, stalled_ticks) {
             self.trial = None;
+            self.ahead_ticks = 0;
+        }
+        // Their lead is then complete when the stall becomes long.
+        let counts_silent = hung_ticks + replica.raft_config().election_tick > long_stall_ticks(replica)
+            && !replica.has_bug(SeededBug::SilentVotersAreDead);
+        if std::mem::replace(&mut self.counts_silent, counts_silent) && !counts_silent {
             self.ahead_ticks = 0;
         }
         let last = replica.last_index();
@@ -80,12 +88,8 @@ impl OtherDisks {
     /// The last entry that a majority without this leader has stored. A voter that cannot show whether its disk works
     /// counts as up to date, since it may catch up under another leader.
     fn stored(&self, replica: &RaftReplica, standing: impl Fn(NodeId) -> Standing) -> Index {
-        // Their lead is then complete when the stall becomes long.
-        let counts_silent = self.stalled_ticks + replica.raft_config().election_tick
-            > long_stall_ticks(replica)
-            && !replica.has_bug(SeededBug::SilentVotersAreDead);
         let stored_by = |id| match standing(id) {
-            Standing::Silent if !counts_silent => Index(0),
+            Standing::Silent if !self.counts_silent => Index(0),
             Standing::Silent | Standing::Starved => replica.last_index(),
             Standing::Hung | Standing::Slow | Standing::Storing => replica.stored_by(id),
         };

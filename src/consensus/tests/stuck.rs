@@ -178,6 +178,31 @@ fn a_leader_without_which_nothing_can_be_committed_waits_for_its_disk() {
     }
 }
 
+/// One log write of this node takes four syncs of 12 s.
+fn write_slowly(cluster: &mut Cluster, id: u64) {
+    for sync in 0..4 {
+        cluster.node(id).consensus.handle_disk_waits(Some(sync));
+        wait_frozen(cluster, id, 4 * ELECTION);
+        assert!(!cluster.node(id).consensus.hangs_alone());
+    }
+    cluster.node(id).consensus.handle_disk_waits(None);
+    cluster.settle();
+}
+
+#[test]
+fn a_write_of_several_slow_syncs_is_no_hang() {
+    let (mut cluster, leader) = led(3);
+    cluster.node(leader).propose(7);
+    write_slowly(&mut cluster, leader % 3 + 1);
+
+    cluster.cut.push(leader % 3 + 1);
+    cluster.node(leader).take_news();
+    cluster.node(leader).propose(8);
+    write_slowly(&mut cluster, leader);
+    assert_eq!(cluster.node(leader).take_news(), []);
+    assert_eq!(cluster.node(leader).applied_numbers(), [7, 8]);
+}
+
 #[test]
 pub(super) fn a_hung_leader_makes_way_for_a_majority_that_it_does_not_reach() {
     let (mut cluster, old) = led(3);
