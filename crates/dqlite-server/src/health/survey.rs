@@ -13,6 +13,9 @@ use super::{Options, agreement, checks, expiry, silent, statements};
 use crate::archive::ArchiveState;
 use crate::connect;
 
+/// The first release that reports `no_commits`.
+const WATCHES_COMMITS_SINCE: u64 = 10;
+
 pub struct Survey {
     /// The leader's address, if it was found. It is then the first member.
     pub leader: Option<String>,
@@ -89,9 +92,13 @@ impl Survey {
         )
     }
 
-    /// Describes the outage if writes do not commit. Followers report that too, since a leader of the C library does not.
+    /// Describes the outage if writes do not commit. A follower's view can be old, so it counts only under a leader that
+    /// does not watch its commits.
     pub fn stalled_commits(&self) -> Option<String> {
-        let is_stalled = self.members.iter().any(|it| it.serves() && it.has(ProblemKind::NoCommits));
+        let leader = self.leader.as_ref().and(self.members.first());
+        let watching = leader.filter(|it| it.get(item::RELEASE) >= Some(WATCHES_COMMITS_SINCE));
+        let witnesses = watching.map_or(self.members.as_slice(), std::slice::from_ref);
+        let is_stalled = witnesses.iter().any(|it| it.serves() && it.has(ProblemKind::NoCommits));
         is_stalled.then(|| "writes do not commit: more than half of the voters must store them".to_owned())
     }
 
@@ -136,5 +143,36 @@ impl Survey {
             }
         }
         problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dqlite_formats::protocol::report::Report;
+
+    use super::*;
+
+    fn is_down(leader: &[(&str, &str)]) -> bool {
+        let member = |id: u64, items: &[(&str, &str)]| {
+            let server = Server { id, address: id.to_string(), role: Role::Voter };
+            Member::new(server, Ok(Report::from_iter(items.iter().copied())))
+        };
+        let survey = Survey {
+            leader: Some("1".to_owned()),
+            members: vec![member(1, leader), member(2, &[("problems", "no_commits")])],
+            unlisted: Vec::new(),
+            foreign_server: None,
+            arguments: String::new(),
+            local_files: Vec::new(),
+        };
+        survey.stalled_commits().is_some()
+    }
+
+    #[test]
+    fn a_follower_reports_an_outage_only_for_a_leader_that_cannot() {
+        assert!(is_down(&[]));
+        assert!(is_down(&[("release", "9")]));
+        assert!(!is_down(&[("release", "10")]));
+        assert!(is_down(&[("release", "10"), ("problems", "no_commits")]));
     }
 }
