@@ -140,8 +140,8 @@ impl Handover {
         self.election_timeout.clamp(Duration::from_secs(1), ANSWER_TIMEOUT)
     }
 
-    /// Whether the leader reports that it hears no majority without this voter. A voter that answers requests may be cut
-    /// off from the leader, or unable to store its term.
+    /// Whether the leader reports no working majority without this voter. A voter that answers requests may be cut
+    /// off from the leader, or unable to store anything.
     fn is_needed_by(&self, leader: &str, members: &Configuration) -> bool {
         if members.voters().all(|it| it.id != self.id) {
             return false;
@@ -151,7 +151,10 @@ impl Handover {
             return false;
         };
         let mut is_needed = false;
-        while let Some(heard) = client.node_report(&budget).ok().and_then(|it| it.get(item::IN_CONTACT)) {
+        while let Ok(report) = client.node_report(&budget) {
+            // A stall that this node shares moves no vote. Earlier releases report only the contact.
+            let storing = report.get(item::REPLICATING).filter(|ids| ids.contains(&self.id.0));
+            let Some(heard) = storing.or_else(|| report.get(item::IN_CONTACT)) else { break };
             let others = members.voters().filter(|it| it.id != self.id && heard.contains(&it.id.0));
             is_needed = others.count() <= members.voters().count() / 2;
             if !is_needed {

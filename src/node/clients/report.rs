@@ -104,6 +104,7 @@ impl NodeReport<'_> {
         report.add(item::SNAPSHOT_BYTES_MAX, self.snapshot_bytes);
         report.add(item::CATCHING_UP, consensus.catching_up().map(|id| id.0).collect::<Vec<_>>());
         report.add(item::IN_CONTACT, consensus.in_contact().map(|id| id.0).collect::<Vec<_>>());
+        report.add(item::REPLICATING, consensus.replicating().map(|id| id.0).collect::<Vec<_>>());
         report.add(
             item::ELECTION_TIMEOUT_MS,
             u64::try_from(config.consensus.election_timeout.as_millis()).ok(),

@@ -137,3 +137,12 @@ def test_a_leader_that_stops_does_not_count_on_a_hung_voter(machines):
     machines.execute(WRITE)
     leader.stop()
     until("a write", lambda: writes(machines))
+
+
+def test_a_follower_that_stops_does_not_count_on_a_hung_voter(machines):
+    leader, hung, follower = start(machines, 4, "--role-grace", "1h")
+    machines.hang_disk(hung)
+    machines.execute(WRITE)
+    until("the leader's verdict", lambda: hung.id not in machines.status(leader)["members"][0]["report"]["replicating"])
+    follower.stop()
+    until("a write", lambda: writes(machines))

@@ -45,6 +45,7 @@ pub mod item {
     pub const FREE_BYTES: Item<u64> = Item::new("free_bytes");
     pub const CATCHING_UP: Item<Vec<u64>> = Item::new("catching_up");
     pub const IN_CONTACT: Item<Vec<u64>> = Item::new("in_contact");
+    pub const REPLICATING: Item<Vec<u64>> = Item::new("replicating");
     pub const TARGET_VOTERS: Item<i32> = Item::new("target_voters");
     pub const TARGET_STANDBYS: Item<i32> = Item::new("target_standbys");
     pub const REPLACEMENTS: Item<Vec<u64>> = Item::new("replacements");

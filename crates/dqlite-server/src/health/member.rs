@@ -248,7 +248,7 @@ fn is_transient(problem: &Problem) -> bool {
 }
 
 fn json_value(name: &str, text: &str) -> Value {
-    if [item::CATCHING_UP.name(), item::IN_CONTACT.name()].contains(&name) {
+    if [item::CATCHING_UP.name(), item::IN_CONTACT.name(), item::REPLICATING.name()].contains(&name) {
         return Vec::<u64>::from_text(text).into();
     }
     // Keep a cluster ID or a database name as text, even if it has only digits.
