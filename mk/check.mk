@@ -70,7 +70,7 @@ demo-clippy:
 # For contributors: with private items, and with the library's modules, which `cargo doc` hides.
 doc: export RUSTDOCFLAGS := -D warnings -A rustdoc::private_intra_doc_links --cfg internal_docs
 doc:
-	$(CARGO) doc --locked --workspace --no-deps --lib --document-private-items
+	$(CARGO) doc --locked --workspace --exclude dqlite --no-deps --lib --document-private-items
 
 # Licences, sources and security advisories of the dependencies of all crates.
 deny:

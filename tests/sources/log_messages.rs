@@ -143,6 +143,7 @@ fn logging_sources() -> Vec<(PathBuf, String)> {
 /// The message of each logging call, with gaps for its placeholders. A text made elsewhere is a single gap.
 fn logged(code: &str, calls: &[&str]) -> Vec<String> {
     let code = code.replace("fn log(", "").replace("fn warn(", "").replace("format_args!(", "format!(");
+    let code = code.replace("compile_error!(", "");
     let calls = calls.iter().flat_map(|call| code.split(call).skip(1));
     calls
         .map(|arguments| {
