@@ -199,17 +199,21 @@ def wait_for_slow_syncs(disk, count, earliest):
 
 
 def in_order(cluster):
-    """What a follower acknowledges does not shrink within a term and a connection; ours may answer a heartbeat with less, C never does."""
-    most, heartbeats = {}, collections.Counter()
+    """What a follower acknowledges does not shrink within a term and a connection. Ours may answer a heartbeat with less, and a C
+    leader's entries with 0 while they wait for the disk. C does neither."""
+    most, heartbeats, appends_of_c = {}, collections.Counter(), collections.Counter()
     for r in sorted((r for r in cluster.tap.records() if "kind" in r), key=lambda r: r["came"]):
         if r["kind"] == "append_entries" and r["n_entries"] == 0:
             heartbeats[r["to"], r["source"], r["term"]] += 1
+        elif r["kind"] == "append_entries" and cluster.kind(r["source"]) != "ours":
+            appends_of_c[r["to"], r["source"], r["term"]] += 1
         if r["kind"] != "append_entries_result" or r["rejected"] != 0:
             continue
         key, index = (r["conn"], r["term"]), r["last_log_index"]
         if index < most.get(key, 0):
             asked = r["source"], r["to"], r["term"]
-            heartbeats[asked] -= 1
+            answered = appends_of_c if index == 0 and appends_of_c[asked] else heartbeats
+            answered[asked] -= 1
             assert cluster.kind(r["source"]) == "ours" and heartbeats[asked] >= 0, (
                 f"node {r['source']} ({cluster.kind(r['source'])}) acknowledges {index} after {most[key]} in term {r['term']}"
             )
