@@ -7,8 +7,8 @@ use std::io::{self, Read, Write};
 use std::ops::Deref;
 
 use super::io::{Io, StorageError};
+use crate::base::Part;
 use crate::base::crc::checksum;
-use crate::base::{Part, Resource};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
 use crate::format::names::{self, FileName, SnapshotName};
@@ -21,6 +21,7 @@ mod scrub;
 mod source;
 mod table;
 
+pub use fallback::write_fitting_snapshot;
 pub use receive::{Exactly, receive_snapshot};
 pub use scrub::SnapshotScrub;
 pub use source::SnapshotSource;
@@ -116,30 +117,11 @@ impl FinishedSnapshot {
     }
 }
 
-/// Writes a snapshot of `databases` to temporary files. If disk space is short, it is compressed even without `compress`.
+/// Writes a snapshot of `databases` to temporary files.
 ///
 /// # Errors
 /// As [`StorageError`] says; the temporary files are gone then.
 pub fn write_snapshot<D: Disk, S: PageSource>(
-    disk: &mut D,
-    header: &SnapshotHeader,
-    databases: &[S],
-    compress: bool,
-) -> Result<FinishedSnapshot, StorageError> {
-    if compress {
-        return write_pages(disk, header, databases, true);
-    }
-    if fallback::fits_uncompressed(disk, PayloadReader::new(databases).len()) {
-        match write_pages(disk, header, databases, false) {
-            // A quota does not show in the free space.
-            Err(StorageError::NoSpace { lacks: Resource::DiskSpace, .. }) => {}
-            written => return written,
-        }
-    }
-    write_pages(disk, header, databases, true).inspect(|_| fallback::report(header))
-}
-
-fn write_pages<D: Disk, S: PageSource>(
     disk: &mut D,
     header: &SnapshotHeader,
     databases: &[S],

@@ -13,7 +13,7 @@ use crate::disk::Disk;
 use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::Version;
 use crate::storage::page_file::PageFile;
-use crate::storage::snapshots::{FinishedSnapshot, PageSource, SnapshotHeader, write_snapshot};
+use crate::storage::snapshots::{FinishedSnapshot, PageSource, SnapshotHeader, write_fitting_snapshot};
 
 /// One pinned version of a database. Written pages are released early: clients may have replaced them
 /// meanwhile, and a busy database would be in memory twice.
@@ -102,7 +102,7 @@ impl<D: Disk> SnapshotWriter<'_, D> {
             is_damaged: Cell::new(false),
         };
         let databases: Vec<Pinned<'_>> = databases.into_iter().map(pinned).collect();
-        let written = write_snapshot(self.disk, &self.header, &databases, self.compress);
+        let written = write_fitting_snapshot(self.disk, &self.header, &databases, self.compress);
         self.is_damaged = databases.iter().any(|database| database.is_damaged.get());
         written.map_err(|error| error.to_string())
     }

@@ -126,7 +126,7 @@ fn a_failure_in_the_middle_of_the_stream_keeps_its_kind() {
     for (fault, no_space) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
         let disk = SimulatedDisk::new(1);
         disk.fail_at(2, fault);
-        let failed = write_pages(&mut disk.clone(), &header(), &[Pages(300)], false).unwrap_err();
+        let failed = write_snapshot(&mut disk.clone(), &header(), &[Pages(300)], false).unwrap_err();
         assert_eq!(matches!(failed, StorageError::NoSpace { .. }), no_space, "{failed:?}");
     }
 }
@@ -136,7 +136,7 @@ fn a_snapshot_that_exceeds_a_quota_is_written_again_with_compression() {
     for (fault, is_repeated) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
         let mut disk = SimulatedDisk::new(1);
         disk.fail_at(2, fault);
-        let written = write_snapshot(&mut disk, &header(), &[Pages(300)], false);
+        let written = write_fitting_snapshot(&mut disk, &header(), &[Pages(300)], false);
         assert_eq!(written.ok().map(|files| files.bytes < 150 * 4096), is_repeated.then_some(true));
     }
 }
@@ -196,28 +196,31 @@ fn a_snapshot_is_compressed_if_it_would_leave_no_space_for_the_next() {
     let raw = written(false);
     let len = raw.len() as u64;
     // Free space in halves of the snapshot.
-    for (free, has_predecessor, is_raw) in [
-        (1, false, false),
-        (1, true, false),
-        (3, true, false),
-        (5, false, false),
-        (5, true, true),
-        (7, false, true),
+    for (free, files, is_raw) in [
+        (1, "", false),
+        (1, "snapshot-1-1-1 snapshot-1-2-1 open-1", false),
+        (3, "snapshot-1-1-1", false),
+        (3, "snapshot-1-1-1 open-1", true),
+        (3, "snapshot-1-1-1 snapshot-1-2-1", true),
+        (3, "snapshot-1-1-1 0000000000000001-0000000000000001", true),
+        (5, "foreign", false),
+        (5, "snapshot-1-1-1", true),
+        (7, "", true),
     ] {
         for is_received in [false, true] {
             let mut disk = SimulatedDisk::new(1);
-            if has_predecessor {
-                disk.put("snapshot-1-1-1", &raw);
-                disk.put("snapshot-1-1-1.meta", b"meta");
+            for name in files.split_whitespace() {
+                disk.put(name, &raw);
             }
             disk.set_capacity(Some(disk.used_bytes() + len * free / 2));
             if is_received {
                 receive_snapshot(&mut disk, &header(), &raw[..], len, false, Ok, |_| Ok(())).unwrap();
             } else {
-                write_snapshot(&mut disk, &header(), &[Pages(1), Pages(300), Pages(70)], false).unwrap();
+                write_fitting_snapshot(&mut disk, &header(), &[Pages(1), Pages(300), Pages(70)], false)
+                    .unwrap();
             }
             let found = disk.content("tmp-snapshot-2-9-1").unwrap();
-            assert_eq!(found == raw, is_raw, "{free} {has_predecessor} {is_received}");
+            assert_eq!(found == raw, is_raw, "{free} {files} {is_received}");
             assert_eq!(decode_data(found.as_slice(), found.len() as u64).unwrap().len(), 3);
         }
     }
