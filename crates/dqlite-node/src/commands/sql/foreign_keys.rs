@@ -16,7 +16,9 @@ pub fn explain(session: &mut Session, statement: &[u8], error: anyhow::Error) ->
     // Without a transaction, a second run would repeat the earlier statements.
     let is_cause = session.in_transaction()
         && match refusal(&error) {
-            Some((SQLITE_CONSTRAINT_FOREIGNKEY, _)) => true,
+            Some((SQLITE_CONSTRAINT_FOREIGNKEY, _)) => tokens(&String::from_utf8_lossy(statement))
+                .next()
+                .is_some_and(|verb| verb == "INSERT" || verb == "COMMIT"),
             Some((SQLITE_ERROR, _)) => lacks_parent(session, statement).unwrap_or(false),
             _ => false,
         };

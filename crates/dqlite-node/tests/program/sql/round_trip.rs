@@ -79,10 +79,14 @@ fn no_value_of_any_type_changes_silently() {
 fn ordinary_values_return_exactly() {
     let scene = Scene::new();
     let random = &mut random();
-    let reals = (0..300).map(|_| random_real(random)).collect::<Vec<_>>().join("|");
+    // These are printed with an exponent. Short fractions have their own test.
+    let real = |_| {
+        format!("{} * 1e{}", random.i64(..), [random.i32(-325..-25), random.i32(17..285)][random.usize(..2)])
+    };
+    let reals = (0..300).map(real).collect::<Vec<_>>().join("|") + "|51.686083|0.1 + 0.2|1 / 3.0";
     for (types, values, is_quiet) in [
         ("|BLOB|LONGBLOB|GEOMETRY|POINT|BINARY(16)|UUID|INTEGER", "x'00ff'|x''|NULL", true),
-        ("|BLOB", "7|-1.5|2.0|'007'|'1.50'|'a'|''", false),
+        ("|BLOB", "'7'|'-1.5'|'007'|'1.50'|'a'|''", false),
         ("INTEGER_OR_TEXT", "7|1.5|'a'|''|'1,234'", true),
         ("TEXT|VARCHAR(9)", "'7'|'1,5'|'4 Mar 2026'|' yes'|''|'inf'", true),
         ("TEXT", "'x''00'''", false),
@@ -94,6 +98,14 @@ fn ordinary_values_return_exactly() {
             assert_eq!((changed, warnings.is_empty()), (Vec::new(), is_quiet), "{declared}: {warnings}");
         }
     }
+}
+
+#[test]
+fn a_short_fraction_equals_its_literal() {
+    let scene = Scene::new();
+    scene.write("a.csv", "a\n51.686083\n");
+    let script = "CREATE TABLE t(a REAL);\n.import a.csv t\nSELECT a = 51.686083 AS same FROM t";
+    assert_eq!(text(&scene.print("csv", script).stdout).lines().nth(1), Some("1"));
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn a_dump_that_needs_foreign_keys_off_names_the_option_that_loads_it() {
         let dump = format!("BEGIN TRANSACTION;\n{}\nCOMMIT;\n", order.join("\n"));
         assert!(refused(&scene.script(database, dump)).contains("--no-foreign-keys"), "{database}");
         quiet(&scene.command("sql", &["--no-foreign-keys", database, ".read script"]).output().unwrap());
-        for other in ["INSERT INTO missing VALUES(1)", "INSERT INTO [a b] VALUES(1, 2)"] {
+        for other in ["INSERT INTO missing VALUES(1)", "INSERT INTO [a b] VALUES(1, 2)", "DELETE FROM p"] {
             assert!(!refused(&scene.script(database, format!("BEGIN; {other};"))).contains("foreign"));
         }
     }

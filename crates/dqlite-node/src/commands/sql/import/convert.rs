@@ -21,7 +21,8 @@ use crate::commands::sql::literal::{self, sql};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Doubt {
     Blob,
-    Infinity,
+    Number,
+    LastBit,
     Text,
 }
 
@@ -61,7 +62,12 @@ impl<'a> Converter<'a> {
     }
 
     pub fn warnings(self) -> Vec<String> {
-        self.dates.warning().into_iter().chain(self.doubts.into_values()).collect()
+        self.dates
+            .warning()
+            .into_iter()
+            .chain(self.numbers.warning())
+            .chain(self.doubts.into_values())
+            .collect()
     }
 
     /// The field as SQL.
@@ -80,7 +86,8 @@ impl<'a> Converter<'a> {
             self.doubts.entry((column.name().to_vec(), doubt)).or_insert_with(|| {
                 let outcome = match doubt {
                     Doubt::Blob => "text, but may have been a blob".to_owned(),
-                    Doubt::Infinity => "text, but may have been a number".to_owned(),
+                    Doubt::Number => "text, but may have been a number".to_owned(),
+                    Doubt::LastBit => "SQLite reads it, which may differ in the last bit".to_owned(),
                     Doubt::Text if text.is_empty() => "NULL; --null '' confirms that".to_owned(),
                     Doubt::Text => {
                         format!("{:.60}; --as-is keeps such text", String::from_utf8_lossy(&value))
@@ -105,36 +112,42 @@ impl<'a> Converter<'a> {
         }
         let text = String::from_utf8_lossy(&field.text);
         let trimmed = text.trim_ascii();
-        let value = match kind {
-            _ if trimmed.is_empty() && !kind.takes_any_text() => sql!("NULL"),
+        let is_bare_number = !field.is_quoted && is_printed_number(&text);
+        let (value, doubt) = match kind {
+            _ if trimmed.is_empty() && !kind.takes_any_text() => (sql!("NULL"), None),
             _ if self.options.as_is => return Ok((unchanged, None)),
             Kind::Text | Kind::TextOrBlob => return Ok((unchanged, None)),
-            Kind::Untyped | Kind::Mixed if !field.is_quoted && is_printed_number(&text) => {
-                return Ok((self.exact(&text)?, (kind == Kind::Untyped).then_some(Doubt::Text)));
-            }
+            Kind::Mixed if is_bare_number => return self.exact(&text),
             Kind::Untyped | Kind::Mixed => {
-                return Ok((unchanged, matches!(&*text, "inf" | "-inf").then_some(Doubt::Infinity)));
+                let may_be_number = is_bare_number || matches!(&*text, "inf" | "-inf");
+                return Ok((unchanged, (may_be_number && self.may_be_export).then_some(Doubt::Number)));
             }
-            Kind::Integer => self.numbers.integer(trimmed)?.into(),
+            Kind::Integer => (self.numbers.integer(trimmed)?.into(), None),
             Kind::Number => self.numbers.real(trimmed).and_then(|number| self.exact(&number))?,
             Kind::Date => match self.dates.check(trimmed)? {
                 number if is_number(number.as_bytes()) => self.exact(&number)?,
-                date => literal::text(date.as_bytes()),
+                date => (literal::text(date.as_bytes()), None),
             },
-            Kind::Boolean => boolean(trimmed)?,
+            Kind::Boolean => (boolean(trimmed)?, None),
         };
         // These columns have numeric affinity, so they cannot have held a number as text.
         let is_rewritten = value != unchanged && !is_number(&field.text);
-        Ok((value, (is_rewritten && self.may_be_export).then_some(Doubt::Text)))
+        Ok((value, (is_rewritten && self.may_be_export).then_some(Doubt::Text).or(doubt)))
     }
 
-    /// The number as SQL. SQLite reads some decimal fractions with an error in the last bit.
-    fn exact(&mut self, number: &str) -> anyhow::Result<Vec<u8>> {
+    /// The number as SQL. SQLite reads some decimal fractions with an error in the last bit. That is corrected only
+    /// for long ones, which a program has printed: a short one must equal the same literal in a query.
+    fn exact(&mut self, number: &str) -> anyhow::Result<(Vec<u8>, Option<Doubt>)> {
         let real: f64 = number.parse()?;
         let is_misread = number.parse::<i64>().is_err()
             && real.is_finite()
             && self.to_real.query_row([number], |row| row.get::<_, f64>(0))? != real;
-        Ok(if is_misread { float::binary_expression(real).into() } else { number.into() })
+        let is_short = || !number.contains(['e', 'E']) && format!("{real:.14e}").parse() == Ok(real);
+        Ok(if is_misread && !is_short() {
+            (float::binary_expression(real).into(), None)
+        } else {
+            (number.into(), (is_misread && self.may_be_export).then_some(Doubt::LastBit))
+        })
     }
 }
 

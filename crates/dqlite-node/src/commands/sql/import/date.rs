@@ -127,7 +127,7 @@ mod tests {
             );
         }
         for field in "2024-12-31 13:59 PM|03/04/2026|4 Mar 26|30 Feb 2026|Mon 4 Mar 2026|Mar 2026|2026/13/04|\
-                      4 Mar 2026 9:00 CET|now|23:59:59.000|45321|20241231|inf|NaN"
+                      4 Mar 2026 9:00 CET|2026-03-04-05:00|now|23:59:59.000|45321|20241231|inf|NaN"
             .split('|')
         {
             assert!(dates.check(field).is_err(), "{field}");

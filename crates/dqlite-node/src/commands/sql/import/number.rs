@@ -17,11 +17,25 @@ pub struct Numbers {
     with_comma: Option<String>,
     /// The first field like `1.234`, whose point was taken for the decimal mark.
     with_point: Option<String>,
+    /// The first field that needs a decimal point.
+    needs_point: Option<String>,
 }
 
 impl Numbers {
     pub fn new(decimal: Option<char>, separator: Option<u8>) -> Self {
-        Self { decimal, has_semicolons: separator == Some(b';'), with_comma: None, with_point: None }
+        Self {
+            decimal,
+            has_semicolons: separator == Some(b';'),
+            with_comma: None,
+            with_point: None,
+            needs_point: None,
+        }
+    }
+
+    /// A file with both decimal marks may have a typing error, such as `1,23` for `1,230`.
+    pub fn warning(&self) -> Option<String> {
+        let (point, comma) = self.needs_point.as_ref().zip(self.with_comma.as_ref())?;
+        Some(format!("{point:.60} was read with a decimal point, but {comma:.60} with a decimal comma"))
     }
 
     /// The field as an SQL number.
@@ -58,7 +72,11 @@ impl Numbers {
                 self.with_point.get_or_insert(text);
                 point
             }
-            (Some(point), _) => point,
+            (Some(point), Some(_)) => point,
+            (Some(point), None) => {
+                self.needs_point.get_or_insert(text);
+                point
+            }
             (None, Some(comma)) => {
                 self.with_comma.get_or_insert(text);
                 comma
@@ -128,6 +146,16 @@ mod tests {
         {
             Numbers::new(None, None).real(field).expect_err(field);
         }
+    }
+
+    #[test]
+    fn a_file_with_both_decimal_marks_gets_a_warning() {
+        let mut numbers = Numbers::new(None, None);
+        for field in ["7", "1,23", "1,234.5"] {
+            assert_eq!(numbers.warning(), None);
+            numbers.real(field).unwrap();
+        }
+        assert!(numbers.warning().unwrap().contains("1,23 with"));
     }
 
     #[test]

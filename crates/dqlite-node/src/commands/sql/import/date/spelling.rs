@@ -12,6 +12,10 @@ pub fn to_iso(field: &str) -> anyhow::Result<Option<String>> {
     let before_hour =
         field.split_once(':').map(|(start, _)| start.trim_end_matches(|it: char| it.is_ascii_digit()));
     let (day, time) = field.split_at(before_hour.map_or(field.len(), str::len));
+    // In `2026-03-04-05:00`, an offset from UTC follows the day.
+    if day.ends_with('-') {
+        return Ok(None);
+    }
     let days = readings(day.strip_suffix('T').unwrap_or(day));
     let Some(day) = days.first() else { return Ok(None) };
     ensure!(
