@@ -4,7 +4,7 @@
 //! replicate such a database without complaint, so the harm shows only at their next restart.
 
 use std::path::Path;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -64,7 +64,14 @@ impl CMembers {
         if self.proven.is_empty() && self.silent.is_empty() {
             return Ok(());
         }
-        let Some(complaint) = complaint(copy)? else { return Ok(()) };
+        let Ok(result) = begin_check(copy)?.recv_timeout(CHECK_TIMEOUT) else {
+            progress.note(format_args!(
+                "warning: PRAGMA quick_check gave no result in {} s, and the C library from 1.18.3 on runs it at each start",
+                CHECK_TIMEOUT.as_secs()
+            ));
+            return Ok(());
+        };
+        let Some(complaint) = result? else { return Ok(()) };
         let danger = format!(
             "the file fails PRAGMA quick_check ({complaint:.200}), and the C library from 1.18.3 on cannot restart with \
              such a database"
@@ -83,12 +90,10 @@ impl CMembers {
     }
 }
 
-fn complaint(copy: &Path) -> anyhow::Result<Option<String>> {
+fn begin_check(copy: &Path) -> anyhow::Result<Receiver<anyhow::Result<Option<String>>>> {
     let copy = copy.to_owned();
     let (sender, result) = channel();
     // SQLite cannot be interrupted while it compiles an expression. A thread that overruns ends with the process.
     thread::Builder::new().spawn(move || sender.send(sqlite::quick_check(&copy)))?;
-    result
-        .recv_timeout(CHECK_TIMEOUT)
-        .unwrap_or_else(|_| Ok(Some(format!("no result in {} s", CHECK_TIMEOUT.as_secs()))))
+    Ok(result)
 }
