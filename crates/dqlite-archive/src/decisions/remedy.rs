@@ -78,7 +78,7 @@ impl Commands<'_> {
 }
 
 const THIS: &str = "this cluster";
-const RESTORE_AGAIN: &str = "empty the nodes' directories and restore again before this cluster writes";
+const RESTORE_AGAIN: &str = "move the nodes' directories away and restore again before this cluster writes";
 
 impl Conflict {
     /// The advice for the operator. It ends with a command, unless the cluster is outdated.
@@ -91,7 +91,7 @@ impl Conflict {
                 let option = owner.map_or("its --timeline".to_owned(), |it| format!("--timeline {it:016x}"));
                 // Scripts assume that the first timeline in this text is the one to restore.
                 format!(
-                    "to get that data back, stop this cluster, empty the nodes' directories and restore with {option}, \
+                    "to get that data back, stop this cluster, move the nodes' directories away and restore with {option}, \
                      and {}; else, ",
                     commands.exports("the restored cluster", &self.given_up_by_restore)
                 )

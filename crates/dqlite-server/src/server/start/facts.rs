@@ -198,8 +198,24 @@ fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Setting
     if kept.original.as_ref().is_some_and(|it| !it.home.differs_from(own) && has_same_archive(it)) {
         return None;
     }
+    // A node that has run at the original's path since, as after a restore, has succeeded it.
+    let successor = |path: &Path| {
+        let home = Home::of(path).filter(|it| it.differs_from(own))?;
+        let theirs = Settings::read(&path.join(KEPT), false).ok()?;
+        let has_run_there = !theirs.home.as_ref()?.differs_from(&home);
+        let is_our_copy = theirs.original.as_ref().is_some_and(|it| !it.home.differs_from(own));
+        let record = record(&home, &theirs, Some(LogEnd::default()));
+        (has_run_there && !is_our_copy && has_same_archive(&record)).then(|| FoundOriginal {
+            has_same_archive: true,
+            record,
+            path: path.to_owned(),
+        })
+    };
     let inspect = |known: Original| {
-        let path = known.home.find().filter(|_| !known.home.is_gone())?.to_owned();
+        if known.home.is_gone() {
+            return successor(known.home.path()?);
+        }
+        let path = known.home.find()?.to_owned();
         // The copy's log may have grown before its first start, by a recovery.
         let copied_at = known.copied_at.into_iter().chain(LogEnd::of(&path)).min();
         // Another user's options cannot be read.
