@@ -192,7 +192,8 @@ impl ManagedServer {
         }
         self.id = info.id;
         // The search for the cluster would fail too, but only after the node has run and changed its log.
-        if !new && store.is_none() && self.auto_join.is_empty() && !BOOTSTRAP_IDS.contains(&info.id) {
+        let knows_nobody = store.as_ref().is_none_or(Vec::is_empty) && self.auto_join.is_empty();
+        if !new && knows_nobody && !BOOTSTRAP_IDS.contains(&info.id) {
             let ServerInfo { address, id } = info;
             return Err(format!(
                 "a server to ask expected, none is known: {NODE_STORE} is empty. Give a member to join, or for an only \

@@ -53,6 +53,17 @@ def test_a_member_without_its_identity_is_refused_and_stays_a_member(cluster, op
     cluster.wait_until_healthy()
 
 
+@pytest.mark.parametrize("options", ["--peers", "--forget-after 10s --join"])
+def test_a_killed_member_with_nothing_but_its_log_is_refused_and_stays_a_member(cluster, options):
+    node = cluster.grow(3)[-1]
+    node.kill()
+    for loss in losses(cluster, node, ["server-info node-store metadata1 metadata2"]):
+        before = contents(node.directory)
+        assert is_refused(cluster, node, *options.split(), cluster.servers()), loss
+        assert (contents(node.directory), set(cluster.roles())) == (before, {1, 2, 3}), loss
+        assert "keep a copy" in node.output(), loss
+
+
 @pytest.mark.parametrize("options", [[], ["--new-cluster"]])
 def test_an_only_member_serves_its_data_or_is_refused_unchanged(cluster, options):
     node = stopped_node(cluster, 1)

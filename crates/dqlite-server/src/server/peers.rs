@@ -22,7 +22,7 @@ use dqlite_formats::settings::{METRICS, NETWORK_LATENCY_MS};
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::{Founding, NOT_RESTORED};
-use super::replacement::{Leader, Replacement};
+use super::replacement::{self, Leader, Replacement};
 use super::{Plan, Process, Start};
 use crate::messages::log;
 use crate::refusal::{Refusal, Wait};
@@ -163,5 +163,5 @@ fn refuse_stray_log(plan: &Plan) -> anyhow::Result<()> {
             bail!(Refusal::StrayLog { directory: plan.directory.display().to_string(), file: name });
         }
     }
-    Ok(())
+    replacement::refuse_unusable_log(plan)
 }

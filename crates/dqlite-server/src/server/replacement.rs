@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use dqlite::admin::{NodeId, inspect};
 use dqlite_formats::protocol::report::item;
 use dqlite_formats::settings::FORGET_AFTER;
 use dqlite_wire::{Connection, Error, Role, Server};
@@ -13,7 +14,7 @@ use dqlite_wire::{Connection, Error, Role, Server};
 use super::cluster::LEADER_TIMEOUT;
 use super::{Plan, Process};
 use crate::messages::log;
-use crate::refusal::Wait;
+use crate::refusal::{Refusal, Wait};
 use crate::settings::addresses::canonical;
 
 /// How long the same leader must report no contact with a member, since a new leader has not heard from all members
@@ -103,6 +104,21 @@ impl Replacement {
     }
 }
 
+/// Refuses a log with which a new node could not start. The library would do so only after the old member's removal.
+pub fn refuse_unusable_log(plan: &Plan) -> anyhow::Result<()> {
+    const NO_MEMBER: NodeId = NodeId(u64::MAX);
+    let path = &plan.directory;
+    let has_log = inspect::listed_log_end(path).is_ok_and(|(last, is_open)| last.0 > 0 || is_open)
+        && inspect::members(path).is_ok_and(|members| !members.is_empty());
+    if has_log && !inspect::inspect(path, NO_MEMBER, |_, _| {}) {
+        anyhow::bail!(Refusal::StrayLog {
+            directory: path.display().to_string(),
+            file: "not loadable".to_owned()
+        });
+    }
+    Ok(())
+}
+
 /// For a node with `--join`: waits until its address is free, and removes a member there that stays silent. Returns
 /// false if that member must not be removed.
 pub fn replace_silent_member(plan: &Plan, host: &dyn Process) -> anyhow::Result<bool> {
@@ -114,6 +130,7 @@ pub fn replace_silent_member(plan: &Plan, host: &dyn Process) -> anyhow::Result<
     if limit.is_zero() || answers() {
         return Ok(false);
     }
+    refuse_unusable_log(plan)?;
     log::warn(format_args!(
         "the cluster has a node at {address} that does not answer: this one replaces it in {} s, or after \
          dqlite-node remove --servers ... {address}",
