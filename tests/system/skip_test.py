@@ -45,5 +45,14 @@ class Skips(unittest.TestCase):
             self.assertEqual(done.returncode, status)
             self.assertRegex(done.stdout, r"=== skipped: 1\npart +a test: no tool")
 
+    def test_check_shows_the_last_line_of_a_running_part(self):
+        make = self.folder / "make"
+        output = self.folder / "output"
+        make.write_text(f"#!/bin/sh\necho '  Compiling a'\ntimeout 120 sh -c 'until grep -q Compiling {output}; do sleep 1; done'\n")
+        make.chmod(0o755)
+        done = self.start("sh", "-c", f"'{ROOT}/tools/check' check part >{output}", MAKE=str(make), CARGO_TARGET_DIR=str(self.folder))
+        self.assertEqual(done.returncode, 0)
+        self.assertRegex(output.read_text(), r"\.\.\. \d+ s, part: Compiling a\n")
+
 
 unittest.main()
