@@ -1,5 +1,6 @@
 """A network of machines, each a network namespace. The test's own namespace routes between them, and drops packets on request."""
 
+import subprocess
 from pathlib import Path
 
 from .namespaces import NetworkNamespace, ip
@@ -19,6 +20,7 @@ class Lan:
         require("ip", "nsenter")
         self._machines: dict[int, NetworkNamespace] = {}
         self._rules: list[str] = []
+        self._has_filter = False
         FORWARDING.write_text("1")
         ip(
             f"address add {ROUTER}/32 dev lo",
@@ -58,6 +60,15 @@ class Lan:
         self._rules.append(f"priority {len(self._rules) + 1} {rule}")
         ip(f"rule add {self._rules[-1]}")
 
+    def drop_large(self, source: int, target: int) -> None:
+        """Drops the full-sized packets in one direction."""
+        require("nft")
+        rule = f"ip saddr {SUBNET}{source} ip daddr {SUBNET}{target} meta length > 1400 drop"
+        subprocess.run(["nft", f"table lan {{ chain large {{ type filter hook forward priority 0; {rule}; }}; }}"], check=True)
+        self._has_filter = True
+
     def heal(self) -> None:
+        if self._has_filter:
+            subprocess.run(["nft", "flush table lan"], check=True)
         ip(*(f"rule delete {rule}" for rule in self._rules))
         self._rules.clear()

@@ -56,6 +56,11 @@ class Machines(Cluster):
         for target in targets or self:
             self._lan.drop(self.number(source), self.number(target), only_dials=True)
 
+    def drop_large_packets(self, one: Which, other: Which) -> None:
+        """A link with a wrong MTU: heartbeats pass, and pages do not."""
+        self._lan.drop_large(self.number(one), self.number(other))
+        self._lan.drop_large(self.number(other), self.number(one))
+
     def heal(self) -> None:
         """Restores all links."""
         self._lan.heal()

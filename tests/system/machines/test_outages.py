@@ -28,6 +28,7 @@ LINKS = {
     "down": lambda machines, node, other: machines.cut(node, other),
     "cannot_dial": lambda machines, node, other: machines.block_dials(node, other),
     "cannot_be_dialled": lambda machines, node, other: machines.block_dials(other, node),
+    "small_packets": lambda machines, node, other: machines.drop_large_packets(node, other),
 }
 # A follower's first link is the one to the leader.
 PLACES = [
