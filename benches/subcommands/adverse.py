@@ -2,7 +2,20 @@
 
 Each condition runs on three voters with default settings, with and without the loss of their leader. All clusters of a run work side by
 side, each in its own network namespace, which needs root. A BUILD may also be A+B+C, as in `cluster`. The logs of the nodes and clients
-stay in target/bench/adverse. docs/reference/adverse.md has the method.
+stay in target/bench/adverse. The nodes run in tools/host.c, on the same SQLite. Their data is in /dev/shm, so that the clusters share
+no disk; allow 5 GiB for it.
+
+The writer inserts one numbered row at a time, and the reader selects the highest number. Each waits 0.2 s between requests, and 60 s
+for an answer. After an error it looks for the leader again, and repeats nothing.
+
+  slow syncs, stalls   A preloaded library delays fsync, fdatasync and C's synchronous io_submit, the last outside C's event loop.
+  all disks stall      Episodes are 10 to 30 s apart, at the same times for all libraries.
+  pauses               The same, with SIGSTOP.
+  quota                Each node has a cgroup with 1 ms of processor time in every 500 ms, which is less than this load needs.
+  packet loss          nft drops packets between the nodes, in both directions. Clients lose none.
+  leader killed        It gets SIGKILL after a fifth of the run, and stays down. That is between two writes, so it leaves none in doubt.
+
+At the end the fault is lifted, waiting requests finish, and the table is read, which must succeed within 60 s.
 
 The first build must keep every acknowledged write, commit none that it has refused, not crash, and leave no more writes in doubt than C.
 """
@@ -40,11 +53,20 @@ SETTLE = 3
 # SQLITE_BUSY, its extended codes and SQLITE_IOERR_NOT_LEADER, which promise that nothing was written.
 REFUSALS = {"5", "261", "517", "773", "10250"}
 # In the manual, whatever the builds' folders are called.
-LABELS = ["this library", "last release", "C"]
+LABELS = ["this library", "C"]
+# The rows of the manual's table, which include each kind of loss. The data file has all.
+IN_MANUAL = {
+    "syncs of 1.5 s, leader killed",
+    "1 sync in 100 stalls for 12 s",
+    "all disks stall for 12 s",
+    "each node pauses for 5 s",
+    "quota of 0.2% of a core",
+    "30% packet loss, leader killed",
+}
 
 
 def arguments(parser: Parser) -> None:
-    parser.shared(runs=3, seconds=100, builds="dist last sid", runtime="sid", data=Path("/dev/shm"))
+    parser.shared(runs=3, seconds=100, builds="dist sid", runtime="sid", data=Path("/dev/shm"))
     parser.only()
     parser.number("--seed", 1, "of the first run's stalls and pauses")
     parser.flag("--write", "update docs/reference/adverse.md and docs/data/adverse.csv")
@@ -221,7 +243,8 @@ def publish(bench: Bench, results: dict[str, list[Figures]]) -> None:
     columns = [*brief, "write errors", "read errors", "reads", "leaders killed", "defects"]
     full, short, defects = Table("condition", "library", *columns, texts=2), Table("condition", *brief, live=False), []
     for name, sides in results.items():
-        short.row(name, *(" / ".join(str(side[it]) for side in sides) for it in brief))
+        if name in IN_MANUAL or not options.write:
+            short.row(name, *(" / ".join(str(side[it]) for side in sides) for it in brief))
         for label, build, side in zip(labels, bench.builds, sides):
             full.row(name, label, *(side[it] for it in columns))
             if side["defects"] != "none":
@@ -239,8 +262,8 @@ def publish(bench: Bench, results: dict[str, list[Figures]]) -> None:
 
 def run(bench: Bench) -> None:
     options = bench.options
-    if options.write and (options.only or [build.is_c for build in bench.builds] != [False, False, True]):
-        bench.refuse("--write needs all conditions, and three builds: this one, the last release and C")
+    if options.write and (options.only or [build.is_c for build in bench.builds] != [False, True]):
+        bench.refuse("--write needs all conditions, and two builds: this one and C")
     rows = [row for condition in CONDITIONS for row in (Row(condition, False), Row(condition, True)) if bench.wants(row.name)]
     if not rows:
         return

@@ -2,6 +2,9 @@
 
 Each run starts a fresh node (tools/host.c) and loads it with benches/load. All builds run on sid's libc and SQLite, bookworm and
 trixie on their own. --dir /dev/shm shows what is left without a disk.
+
+One thread drives all connections over loopback, by default with a prepared single-row REPLACE on a random key. A statement that is
+refused with SQLITE_BUSY is retried at once; its latency counts from the first attempt.
 """
 
 from __future__ import annotations

@@ -3,6 +3,18 @@
 A run of all loads takes six minutes after the build. It needs user namespaces, and 2 GB of disk space in --dir.
 Here a BUILD is a folder with the programs of benches/embedded. For an earlier release, name target/embedded/release of a checkout in
 which this benchmark has run. --only takes such as '16 writers.*4 ms', 'traffic' or 'memory'. A turn follows a warm-up of a third of it.
+
+- All three have the same SQLite and the same compiler settings: optimised and incremental, without link-time optimisation.
+  All sync every commit. hiqlite has `LogSync::Immediate` for that; by default it syncs every 200 ms. Other settings are the defaults.
+- The table has 100,000 rows, or 11 MB. A reader selects a random row by its key, and a writer updates one in autocommit mode.
+  Every result is checked. Connections are opened in an earlier turn.
+- A client is a thread with its own connection. In hiqlite it is a task, and all share a pool of four reading connections, so none is new.
+- Reads are linearizable, which is hiqlite's `query_consistent`. The stale reader has `stale=1000`, and in hiqlite a local query of any age.
+- At 4 ms, a relay adds that round trip between the processes. The plain file has no network and no roles.
+- Round trips are the time that a relay with 50 ms adds to a scan, divided by 50 ms. Bytes are all IP traffic of the follower meanwhile,
+  heartbeats included. The process is already connected to its leader.
+- Memory is the peak resident size of the largest process in a single run, which fills the table and then scans, reads and writes with
+  16 clients. It includes a node's copy of the data, but not the system's cache of the files of hiqlite and plain SQLite.
 """
 
 from __future__ import annotations
@@ -56,7 +68,7 @@ def arguments(parser: Parser) -> None:
     parser.only(is_regexp=True)
     parser.add_argument("--contenders", nargs="+", choices=CONTENDERS, default=CONTENDERS)
     parser.add_argument("--programs", type=Path, metavar="FOLDER", help="the first build, which cargo builds otherwise")
-    parser.flag("--write", "update docs/reference/benchmarks.md, docs/data/embedded.csv and docs/embedded.svg")
+    parser.flag("--write", "update docs/data/embedded.csv and docs/embedded.svg")
 
 
 def in_turns(bench: Bench, contenders: dict[str, Contender], load: Load) -> dict[str, list[Sample]]:
@@ -134,7 +146,6 @@ def write(rows: list[Row]) -> None:
         return title, [(row.load, {name: median(it) for name, it in row.values.items()}) for row in rows if row.figure == figure]
 
     pages.write_data("embedded", str(table(rows, CONTENDERS, CONTENDERS[1:])))
-    pages.write_section("embedded", f"\n{table([row for row in rows if row.figure != PROCESSOR], CONTENDERS, [])}\n")
     charts = [chart("Operations per second (longer is better)", RATE), chart("Peak MiB of a process (shorter is better)", PEAK)]
     (pages.DOCS / "embedded.svg").write_text(pages.columns(charts, CONTENDERS))
 

@@ -1,7 +1,24 @@
 """Debian's LXD through its API, and three controllers of Juju's shape. Prints times relative to C: below 1 is better.
 
 All builds run on the libc and SQLite of the C library, by default Debian sid's. Each keeps its processes for all turns, and does the same
-work in each. The names of loads begin with "LXD: " or "Juju-like, 2 ms: ". Needs root and Go. docs/reference/benchmarks.md has the method.
+work in each, after one turn of warm-up. The names of loads begin with "LXD: " or "Juju-like, 2 ms: ". Needs root and Go.
+The counts below are for the default --size.
+
+LXD is the unchanged 5.0 of Debian 12, without a cluster, and has 40 profiles of five settings each. One Python client uses the REST
+API over the Unix socket, and checks every profile that it reads. A turn has 100 gets, 10 lists or 30 updates. The time includes the
+work of LXD and of the client's HTTP library.
+
+The Juju-like load is `benches/controller`, a model of Juju's use. It has neither Juju's code nor its schema.
+
+- Three processes each have a voter of go-dqlite's package `app`, with TLS, a busy timeout of 1 s and the default threading mode.
+- Four databases each have a schema of 300 KB, with views, foreign keys, and triggers that fill a change log. Every process polls every
+  log, with pauses of 100 ms. Connections stay open.
+- Each process has two workers. A transaction has a plain `BEGIN` and three queries about one of its database's 1,200 entities; a write
+  adds two updates. After `SQLITE_BUSY` it is repeated, with pauses that grow from 1 to 100 ms.
+- In a turn each worker runs 10 writes, or 20 transactions of which a tenth write. The time is that until the last worker ends, divided by the
+  transactions of all six. So the leader's workers cannot hide slow ones at the followers.
+- At 2 ms, a relay adds that round trip between the processes, for both replication and SQL. At 0 ms there is no relay.
+- The run fails unless the tables, and the logs as each process has polled them, count exactly the acknowledged writes.
 """
 
 from __future__ import annotations
@@ -21,7 +38,7 @@ from driver.options import positive
 from host_load import Host
 
 # In the manual, whatever the builds' folders are called.
-LABELS = ["this library", "last release", "C"]
+LABELS = ["this library", "C"]
 FIGURES = ["ms", "slowest ms", "processor ms", "retries", "peak MiB"]
 
 # The name of each load, with the figures of each build's turns.
@@ -29,7 +46,7 @@ Measurements = Iterator[tuple[str, list[list[Figures]]]]
 
 
 def arguments(parser: Parser) -> None:
-    parser.shared(runs=6, seconds=None, builds="dist last sid")
+    parser.shared(runs=6, seconds=None, builds="dist sid")
     parser.only()
     parser.rtt("0,2")
     parser.add_argument("--size", type=positive(int), default=10, metavar="N", help="lists, or writes of each worker, in a turn (default: 10)")
@@ -92,8 +109,8 @@ def measure(bench: Bench, builds: list[Build]) -> Measurements:
 
 def run(bench: Bench) -> None:
     options = bench.options
-    if options.write and (options.only or [build.is_c for build in bench.builds] != [False, False, True]):
-        bench.refuse("--write needs all loads, and three builds: this one, the last release and C")
+    if options.write and (options.only or [build.is_c for build in bench.builds] != [False, True]):
+        bench.refuse("--write needs all loads, and two builds: this one and C")
     ours, c = bench.beside_c()
     labels = LABELS if options.write else [build.label for build in (*ours, c)]
     full = Table("load", "library", "time, relative to C", *FIGURES, texts=2, live=False)

@@ -145,8 +145,8 @@ def test_each_subcommand_has_a_scenario_and_a_link():
     [
         ("nothing", 2, "usage: benches/run NAME"),
         ("verify sid", 2, "the C library has no dqlite-node verify"),
-        ("adverse . --write", 2, "--write needs all conditions, and three builds"),
-        ("hosts . --write", 2, "--write needs all loads, and three builds"),
+        ("adverse . --write", 2, "--write needs all conditions, and two builds"),
+        ("hosts . --write", 2, "--write needs all loads, and two builds"),
         ("idle sid sid", 2, "each build can be named once"),
         ("idle --runs 0", 2, "a positive number expected"),
         ("idle no-such-build", 1, "no-such-build is no folder"),
