@@ -56,7 +56,7 @@ use crate::node::effect::{Effect, HandoverStep};
 use crate::pages::{Page, PageError, PageEvent};
 use crate::roles::Targets;
 use crate::runtime::settings::Settings;
-use crate::storage::snapshots::FinishedSnapshot;
+use crate::storage::snapshots::{Compression, FinishedSnapshot};
 use mailbox::Inbox;
 use single_writer::SingleWriterDetector;
 
@@ -202,8 +202,7 @@ pub struct EventLoop {
     handle: LoopHandle,
     /// The data directory, for snapshot threads.
     directory: RealDisk,
-    /// Whether snapshots are compressed.
-    compress: bool,
+    compression: Compression,
     settings: Settings,
     /// Stores the pages that exceed the memory budget; `None` without a budget.
     page_file: Option<PageFileHandle>,

@@ -21,7 +21,7 @@ mod scrub;
 mod source;
 mod table;
 
-pub use fallback::write_fitting_snapshot;
+pub use fallback::Compression;
 pub use receive::{Exactly, receive_snapshot};
 pub use scrub::SnapshotScrub;
 pub use source::SnapshotSource;

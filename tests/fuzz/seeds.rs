@@ -23,6 +23,7 @@ use dqlite::node::effect::SnapshotJob;
 use dqlite::pages::{Database, View};
 use dqlite::runtime::snapshot::write;
 use dqlite::storage::loader::{self, LoadOptions};
+use dqlite::storage::snapshots::Compression;
 use dqlite::storage::writer::{DirectoryWriter, WriterConfig, WriterState};
 
 use crate::targets::FILES;
@@ -325,7 +326,9 @@ fn disk_with_snapshot(compress: bool) -> SimulatedDisk {
     };
     // Before the snapshot: a start deletes what has a temporary name.
     let mut writer = writer(&disk);
-    let finished = write::write(disk.clone(), None, job, compress, 5, &AtomicBool::new(false)).unwrap();
+    let finished =
+        write::write(disk.clone(), None, job, &Compression::new(compress), 5, &AtomicBool::new(false))
+            .unwrap();
     writer.install_snapshot_files(finished, 1).unwrap();
     disk
 }

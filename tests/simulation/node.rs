@@ -34,6 +34,7 @@ use dqlite::runtime::sql::SqlConn;
 use dqlite::storage::entries::read_entries;
 use dqlite::storage::loader::{self, LoadOptions};
 use dqlite::storage::page_file::{PageFile, PageFileOptions};
+use dqlite::storage::snapshots::Compression;
 use dqlite::storage::writer::{DirectoryWriter, WriterConfig};
 use dqlite::storage::{Preparation, SnapshotHeader};
 
@@ -478,7 +479,7 @@ impl Node {
             self.disk.clone(),
             self.page_file.as_deref(),
             job,
-            self.compress,
+            &Compression::new(self.compress),
             self.snapshot_time,
             &running,
         ) {

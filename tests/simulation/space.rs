@@ -19,6 +19,7 @@ use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::pages::{MemoryBudget, View};
 use dqlite::runtime::settings::MemorySetting;
 use dqlite::runtime::snapshot::write::write;
+use dqlite::storage::snapshots::Compression;
 
 use super::node::{Node, SEGMENT_BYTES};
 
@@ -274,7 +275,9 @@ impl<'a> SmallDisk<'a> {
         let databases = databases.iter().map(|it| (it.name().to_vec(), it.pin(View::Committed))).collect();
         let job = SnapshotJob { meta: SnapshotMeta::default(), form: SnapshotForm::Pages, databases };
         let running = AtomicBool::new(false);
-        let pages = write(SimulatedDisk::new(0), None, job, self.node.compress, 1, &running)?.bytes;
+        let pages =
+            write(SimulatedDisk::new(0), None, job, &Compression::new(self.node.compress), 1, &running)?
+                .bytes;
         // Above the size that C accepts, each snapshot is a page table, however well the pages would compress.
         let needs_table =
             budget.is_some_and(|it| it.wants_table(self.node.core.stored_state().database_bytes));

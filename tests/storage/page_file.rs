@@ -21,6 +21,7 @@ use dqlite::runtime::snapshot::pages::{SnapshotPages, committed};
 use dqlite::runtime::snapshot::write::write;
 use dqlite::storage::loader::{self, LoadOptions};
 use dqlite::storage::page_file::{PageFile, table_snapshots};
+use dqlite::storage::snapshots::Compression;
 use dqlite::storage::snapshots::{SnapshotSource, complete_snapshots};
 use dqlite::storage::{DirectoryWriter, SnapshotHeader, WriterConfig};
 
@@ -119,7 +120,14 @@ impl Node {
         let job = self.pin();
         let index = self.index();
         self.commit().and_then(|()| self.spill())?;
-        let files = write(self.disk.clone(), self.file.as_deref(), job, true, 1, &AtomicBool::new(false))?;
+        let files = write(
+            self.disk.clone(),
+            self.file.as_deref(),
+            job,
+            &Compression::new(true),
+            1,
+            &AtomicBool::new(false),
+        )?;
         self.spill()?;
         self.writer.install_snapshot_files(files, 0)?;
         self.commit().and_then(|()| self.spill()).map(|()| index)
@@ -250,7 +258,8 @@ fn after_a_failed_sync_there_is_no_further_table_and_the_node_is_told() {
     let text = file.flush().unwrap_err();
     assert_eq!(text, "sync pages: the medium is broken");
     assert_eq!(
-        write(disk.clone(), Some(&file), node.pin(), true, 1, &AtomicBool::new(false)).unwrap_err(),
+        write(disk.clone(), Some(&file), node.pin(), &Compression::new(true), 1, &AtomicBool::new(false))
+            .unwrap_err(),
         text
     );
     assert_eq!(file.maintain(&mut node.disk), [PageEvent::Failed(text)]);
@@ -319,8 +328,15 @@ fn a_start_and_a_look_at_the_log_read_neither_pages_nor_the_data_of_old_entries(
     node.database
         .apply_pages(std::iter::once((PageNo(1), Arc::<[u8]>::from(first).into())).chain(rest).collect())
         .unwrap();
-    let files =
-        write(disk.clone(), node.file.as_deref(), node.pin(), true, 1, &AtomicBool::new(false)).unwrap();
+    let files = write(
+        disk.clone(),
+        node.file.as_deref(),
+        node.pin(),
+        &Compression::new(true),
+        1,
+        &AtomicBool::new(false),
+    )
+    .unwrap();
     node.writer.install_snapshot_files(files, 100).and_then(|()| node.writer.close()).unwrap();
     let before = disk.read_bytes();
     assert_eq!(loader::load_offline(&mut disk, &LOAD).unwrap().entries.len(), 4);

@@ -14,6 +14,7 @@ use super::{
 use crate::node::DamageEvent;
 use crate::runtime::settings::Settings;
 use crate::storage::records;
+use crate::storage::snapshots::Compression;
 
 /// What the event loop takes over. Each becomes the field of [`EventLoop`] with its name.
 pub struct LoopParts {
@@ -67,7 +68,7 @@ impl EventLoop {
             inbox: parts.inbox,
             handle: parts.handle,
             directory: parts.directory,
-            compress: parts.compress,
+            compression: Compression::new(parts.compress),
             settings: parts.settings,
             page_file: parts.page_file,
             snapshot_time: parts.snapshot_time,

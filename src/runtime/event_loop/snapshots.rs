@@ -111,14 +111,14 @@ impl EventLoop {
         self.handle.recorder.note(now, Event::Snapshot, [job.meta.index.0, job.meta.term.0]);
         let cancelled = self.transfers.begin_writing();
         let time = self.next_snapshot_time();
-        let compress = self.compress;
+        let compression = self.compression.clone();
         let directory = self.directory.metered(&self.meters.snapshots);
         let handle = self.handle.clone();
         let held = Arc::clone(&self.lock);
         let page_file = self.page_file();
         let check_memory = self.memory_check();
         let started = self.transfers.spare.run("dqlite-snapshot", move || {
-            let result = write::write(directory, page_file.as_deref(), job, compress, time, &cancelled);
+            let result = write::write(directory, page_file.as_deref(), job, &compression, time, &cancelled);
             // The directory stays locked until its files are finished or removed.
             drop(held);
             if result.is_err() && !cancelled.load(Ordering::Relaxed) {
@@ -190,7 +190,7 @@ impl EventLoop {
             header,
             data_bytes,
             form,
-            compress: self.compress,
+            compress: self.compression.is_wanted(),
             page_file: self.page_file(),
             damage: self.transfers.damage.clone(),
         };

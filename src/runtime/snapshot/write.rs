@@ -13,13 +13,15 @@ use crate::disk::Disk;
 use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::Version;
 use crate::storage::page_file::PageFile;
-use crate::storage::snapshots::{FinishedSnapshot, PageSource, SnapshotHeader, write_fitting_snapshot};
+use crate::storage::snapshots::{Compression, FinishedSnapshot, PageSource, SnapshotHeader};
 
 /// One pinned version of a database. Written pages are released early: clients may have replaced them
 /// meanwhile, and a busy database would be in memory twice.
 struct Pinned<'a> {
     name: Vec<u8>,
     version: RefCell<Version>,
+    /// The last page that was read.
+    passed: Cell<u32>,
     cancelled: &'a AtomicBool,
     /// An evicted page could not be read.
     is_damaged: Cell<bool>,
@@ -43,6 +45,11 @@ impl PageSource for Pinned<'_> {
     }
 
     fn page(&self, number: u32, out: &mut Vec<u8>) -> io::Result<()> {
+        // A released page would read as zeros.
+        if number <= self.passed.get() {
+            return Err(io::Error::other(format!("page {number} was released already")));
+        }
+        self.passed.set(number);
         let mut version = self.version.borrow_mut();
         match version
             .scan(PageNo(number))
@@ -64,13 +71,13 @@ pub fn write<D: Disk>(
     mut disk: D,
     page_file: Option<&PageFile>,
     job: SnapshotJob,
-    compress: bool,
+    compression: &Compression,
     time: u64,
     cancelled: &AtomicBool,
 ) -> Result<FinishedSnapshot, String> {
     let header = SnapshotHeader::new(job.meta, time);
     let databases = job.databases.into_iter().map(|(name, version)| (name, Arc::unwrap_or_clone(version)));
-    let mut writer = SnapshotWriter { disk: &mut disk, header, compress, cancelled, is_damaged: false };
+    let mut writer = SnapshotWriter { disk: &mut disk, header, compression, cancelled, is_damaged: false };
     // After a panic, only temporary files are left, which the next start deletes.
     let written = catch_unwind(AssertUnwindSafe(|| match page_file {
         Some(file) if job.form == SnapshotForm::Table => {
@@ -85,7 +92,7 @@ pub fn write<D: Disk>(
 struct SnapshotWriter<'a, D> {
     disk: &'a mut D,
     header: SnapshotHeader,
-    compress: bool,
+    compression: &'a Compression,
     cancelled: &'a AtomicBool,
     /// An evicted page could not be read.
     is_damaged: bool,
@@ -98,11 +105,12 @@ impl<D: Disk> SnapshotWriter<'_, D> {
         let pinned = |(name, version)| Pinned {
             name,
             version: RefCell::new(version),
+            passed: Cell::new(0),
             cancelled,
             is_damaged: Cell::new(false),
         };
         let databases: Vec<Pinned<'_>> = databases.into_iter().map(pinned).collect();
-        let written = write_fitting_snapshot(self.disk, &self.header, &databases, self.compress);
+        let written = self.compression.write_snapshot(self.disk, &self.header, &databases);
         self.is_damaged = databases.iter().any(|database| database.is_damaged.get());
         written.map_err(|error| error.to_string())
     }
@@ -134,10 +142,12 @@ mod tests {
     use std::cell::RefCell;
     use std::sync::{Arc, Weak};
 
-    use super::{Pinned, write};
+    use super::{Compression, Pinned, write};
     use crate::base::PageNo;
     use crate::codec::membership::SnapshotMeta;
+    use crate::disk::simulated::Fault;
     use crate::disk::{Disk, SimulatedDisk};
+    use crate::format::snapshot::decode_data;
     use crate::node::effect::SnapshotJob;
     use crate::pages::{Database, Page, View};
     use crate::storage::snapshots::PageSource;
@@ -155,8 +165,13 @@ mod tests {
         let images: Vec<Weak<[u8]>> = (2..=300).map(weak).collect();
         let cancelled = AtomicBool::new(false);
         let version = RefCell::new(Arc::unwrap_or_clone(version));
-        let pinned =
-            Pinned { name: b"test".to_vec(), version, cancelled: &cancelled, is_damaged: false.into() };
+        let pinned = Pinned {
+            name: b"test".to_vec(),
+            version,
+            passed: 0.into(),
+            cancelled: &cancelled,
+            is_damaged: false.into(),
+        };
         fill(2);
         assert!(images.iter().all(|image| image.upgrade().is_some()), "nothing is written yet");
         let mut out = Vec::new();
@@ -168,6 +183,33 @@ mod tests {
         let kept = images.iter().filter(|image| image.upgrade().is_some()).count();
         // Pages of the last leaf are released with the rest.
         assert_eq!(kept, 300 % 64);
+        pinned.page(2, &mut out).unwrap_err();
+    }
+
+    #[test]
+    fn a_snapshot_that_runs_out_of_space_fails_and_only_the_next_is_compressed() {
+        let database = Database::new(b"test", 4096, 3_040_001);
+        let page = |number| (PageNo(number), Page::from_slice(&[1; 4096]));
+        drop(database.apply_pages((2..=300).map(page).collect()).unwrap());
+        let job = SnapshotJob {
+            meta: SnapshotMeta::default(),
+            form: super::SnapshotForm::Pages,
+            databases: vec![(b"test".to_vec(), database.pin(View::Committed))],
+        };
+        for (fault, falls_back) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
+            let compression = Compression::new(false);
+            let attempt = |disk| write(disk, None, job.clone(), &compression, 7, &AtomicBool::new(false));
+            let failing = SimulatedDisk::new(1);
+            failing.fail_at(2, fault);
+            attempt(failing).unwrap_err();
+            for is_compressed in [falls_back, false] {
+                let disk = SimulatedDisk::new(1);
+                assert_eq!(attempt(disk.clone()).unwrap().bytes < 300 * 4096, is_compressed);
+                let file = disk.content("tmp-snapshot-0-0-7").unwrap();
+                let pages = &decode_data(file.as_slice(), file.len() as u64).unwrap()[0].pages;
+                assert_eq!(pages.iter().filter(|page| page[..] == [1; 4096]).count(), 299);
+            }
+        }
     }
 
     #[test]
@@ -179,9 +221,10 @@ mod tests {
             databases: vec![(b"test".to_vec(), pinned)],
         };
         let mut disk = SimulatedDisk::new(1);
-        let stopped = write(disk.clone(), None, job.clone(), true, 7, &AtomicBool::new(true));
+        let stopped =
+            write(disk.clone(), None, job.clone(), &Compression::new(true), 7, &AtomicBool::new(true));
         assert!(stopped.is_err_and(|text| text.contains("not needed any more")));
         assert_eq!(disk.list().unwrap(), []);
-        assert!(write(disk, None, job, true, 7, &AtomicBool::new(false)).is_ok());
+        assert!(write(disk, None, job, &Compression::new(true), 7, &AtomicBool::new(false)).is_ok());
     }
 }

@@ -7,7 +7,7 @@ use crate::disk::Disk;
 use crate::format::names::{self, PAGES, SnapshotName};
 use crate::pages::Version;
 use crate::storage::io::{Io, StorageError};
-use crate::storage::snapshots::{SnapshotHeader, table_sources, write_fitting_snapshot};
+use crate::storage::snapshots::{Compression, SnapshotHeader, table_sources};
 
 impl PageFile {
     /// Adds a snapshot with a page table next to the one from which these databases were loaded, so that the next start
@@ -43,7 +43,8 @@ impl PageFile {
         let refused = |error: io::Error| StorageError::Refused { text: error.to_string() };
         if let Some((name, header)) = newest {
             let sources = table_sources(disk, name, Some(self)).map_err(refused)?;
-            write_fitting_snapshot(disk, &header, &sources, compress)?.place(&mut Io::new(&mut *disk))?;
+            let written = Compression::new(compress).write_snapshot(disk, &header, &sources)?;
+            written.place(&mut Io::new(&mut *disk))?;
         }
         let tables = table_snapshots(disk).map_err(refused)?;
         let mut io = Io::new(disk);

@@ -3,33 +3,56 @@
 //! An uncompressed snapshot that merely fits is a trap: it is deleted only after the next one is complete, and without
 //! space for that one the log fills the disk.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::{FinishedSnapshot, PageSource, PayloadReader, SnapshotHeader, StorageError, write_snapshot};
 use crate::base::Resource;
 use crate::base::limits::SEGMENT_BYTES;
 use crate::disk::Disk;
 use crate::format::names::FileName;
 
-/// Like [`write_snapshot`], but compresses even without `compress` if disk space is short.
-///
-/// # Errors
-/// As [`StorageError`] says; the temporary files are gone then.
-pub fn write_fitting_snapshot<D: Disk, S: PageSource>(
-    disk: &mut D,
-    header: &SnapshotHeader,
-    databases: &[S],
-    compress: bool,
-) -> Result<FinishedSnapshot, StorageError> {
-    if compress {
-        return write_snapshot(disk, header, databases, true);
+/// Decides for each snapshot of a node whether it is compressed. Clones share their state.
+#[derive(Clone, Debug)]
+pub struct Compression {
+    is_wanted: bool,
+    /// The last attempt ran out of space, which under a quota still seems free. Pages can be read only once, so
+    /// it is the next snapshot that falls back.
+    was_refused: Arc<AtomicBool>,
+}
+
+impl Compression {
+    /// `is_wanted` is the node's setting.
+    pub fn new(is_wanted: bool) -> Self {
+        Self { is_wanted, was_refused: Arc::default() }
     }
-    if fits_uncompressed(disk, PayloadReader::new(databases).len()) {
-        match write_snapshot(disk, header, databases, false) {
-            // A quota does not show in the free space.
-            Err(StorageError::NoSpace { lacks: Resource::DiskSpace, .. }) => {}
-            written => return written,
+
+    /// The node's setting.
+    pub fn is_wanted(&self) -> bool {
+        self.is_wanted
+    }
+
+    /// Calls [`write_snapshot`], with compression also if disk space is short.
+    ///
+    /// # Errors
+    /// As [`StorageError`] says; the temporary files are gone then.
+    pub fn write_snapshot<D: Disk, S: PageSource>(
+        &self,
+        disk: &mut D,
+        header: &SnapshotHeader,
+        databases: &[S],
+    ) -> Result<FinishedSnapshot, StorageError> {
+        let falls_back = !self.is_wanted
+            && (self.was_refused.load(Ordering::Relaxed)
+                || !fits_uncompressed(disk, PayloadReader::new(databases).len()));
+        let written = write_snapshot(disk, header, databases, self.is_wanted || falls_back);
+        let is_refused = matches!(written, Err(StorageError::NoSpace { lacks: Resource::DiskSpace, .. }));
+        self.was_refused.store(is_refused, Ordering::Relaxed);
+        if falls_back && written.is_ok() {
+            report(header);
         }
+        written
     }
-    write_snapshot(disk, header, databases, true).inspect(|_| report(header))
 }
 
 /// Whether an uncompressed snapshot of `len` bytes fits, and leaves space for its successor.

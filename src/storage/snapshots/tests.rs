@@ -132,16 +132,6 @@ fn a_failure_in_the_middle_of_the_stream_keeps_its_kind() {
 }
 
 #[test]
-fn a_snapshot_that_exceeds_a_quota_is_written_again_with_compression() {
-    for (fault, is_repeated) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
-        let mut disk = SimulatedDisk::new(1);
-        disk.fail_at(2, fault);
-        let written = write_fitting_snapshot(&mut disk, &header(), &[Pages(300)], false);
-        assert_eq!(written.ok().map(|files| files.bytes < 150 * 4096), is_repeated.then_some(true));
-    }
-}
-
-#[test]
 fn no_more_than_so_many_bytes_wait_for_a_sync_however_large_the_snapshot_is() {
     let mut disk = SimulatedDisk::new(1);
     let large = Pages(u32::try_from(5 * UNSYNCED_BYTES / 4096).unwrap());
@@ -216,7 +206,8 @@ fn a_snapshot_is_compressed_if_it_would_leave_no_space_for_the_next() {
             if is_received {
                 receive_snapshot(&mut disk, &header(), &raw[..], len, false, Ok, |_| Ok(())).unwrap();
             } else {
-                write_fitting_snapshot(&mut disk, &header(), &[Pages(1), Pages(300), Pages(70)], false)
+                Compression::new(false)
+                    .write_snapshot(&mut disk, &header(), &[Pages(1), Pages(300), Pages(70)])
                     .unwrap();
             }
             let found = disk.content("tmp-snapshot-2-9-1").unwrap();

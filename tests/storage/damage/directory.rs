@@ -18,6 +18,7 @@ use dqlite::runtime::settings::MemorySetting;
 use dqlite::runtime::snapshot::write::write;
 use dqlite::storage::loader::{self, LoadOptions};
 use dqlite::storage::page_file::PageFile;
+use dqlite::storage::snapshots::Compression;
 use dqlite::storage::{DirectoryWriter, WriterConfig, WriterState};
 
 pub const ID: NodeId = NodeId(1);
@@ -188,7 +189,14 @@ impl Directory {
             form: if self.file.is_some() { SnapshotForm::Table } else { SnapshotForm::Pages },
             databases: vec![(b"test".to_vec(), self.database.pin(View::Committed))],
         };
-        let files = write(self.disk.clone(), self.file.as_deref(), job, compress, 1, &AtomicBool::new(false));
+        let files = write(
+            self.disk.clone(),
+            self.file.as_deref(),
+            job,
+            &Compression::new(compress),
+            1,
+            &AtomicBool::new(false),
+        );
         match ahead {
             0 => self.writer.install_snapshot_files(files.unwrap(), 0).unwrap(),
             _ => self.writer.restore_snapshot(files.unwrap()).unwrap(),
