@@ -87,9 +87,11 @@ def test_a_running_trial_leaves_the_archive_to_a_restore_of_production(python):
         with start("site", restore_if_empty=True) as production:
             assert run(production.database("app"), "SELECT * FROM t") == ["real"]
             assert "archives nothing" in str(failure(trial.stop))
+        Node("trial/data", archive="off").stop()
         for _ in range(2):
-            with start("trial") as trial:
-                run(trial.database("app"), "INSERT INTO t VALUES ('again')")
+            trial = start("trial")
+            run(trial.database("app"), "INSERT INTO t VALUES ('again')")
+            assert "archives nothing" in str(failure(trial.stop))
         assert archived() == ["real"]
     """
     assert "takes over the archive" not in python(SITE + program).stderr

@@ -36,7 +36,7 @@ pub struct Original {
 }
 
 /// How far a directory's log has come, by the names of its files. It grows only when a node runs there, or is recovered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
     /// The last entry in a closed segment or a snapshot.
     index: u64,

@@ -199,21 +199,23 @@ fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Setting
         return None;
     }
     // A node that has run at the original's path since, as after a restore, has succeeded it.
-    let successor = |path: &Path| {
-        let home = Home::of(path).filter(|it| it.differs_from(own))?;
-        let theirs = Settings::read(&path.join(KEPT), false).ok()?;
-        let has_run_there = !theirs.home.as_ref()?.differs_from(&home);
-        let is_our_copy = theirs.original.as_ref().is_some_and(|it| !it.home.differs_from(own));
-        let record = record(&home, &theirs, Some(LogEnd::default()));
-        (has_run_there && !is_our_copy && has_same_archive(&record)).then(|| FoundOriginal {
-            has_same_archive: true,
-            record,
-            path: path.to_owned(),
-        })
+    let successor = |known: Original| {
+        let path = known.home.path()?.to_owned();
+        let home = Home::of(&path).filter(|it| it.differs_from(own) && !it.is_gone())?;
+        // Its log is another one, which says nothing about when this directory was copied.
+        let record = match Settings::read(&path.join(KEPT), false) {
+            Ok(theirs) => {
+                let has_run_there = !theirs.home.as_ref()?.differs_from(&home);
+                let is_our_copy = theirs.original.as_ref().is_some_and(|it| !it.home.differs_from(own));
+                (has_run_there && !is_our_copy).then(|| record(&home, &theirs, None))?
+            }
+            Err(_) => Original { home, copied_at: None, ..known },
+        };
+        Some(FoundOriginal { has_same_archive: has_same_archive(&record), record, path })
     };
     let inspect = |known: Original| {
         if known.home.is_gone() {
-            return successor(known.home.path()?);
+            return successor(known);
         }
         let path = known.home.find()?.to_owned();
         // The copy's log may have grown before its first start, by a recovery.
