@@ -9,7 +9,8 @@ groups:
     rules:
       # A ready node is in contact with a leader, even if that is a C node without metrics.
       # The first term keeps the alert while all nodes are down, also if new instances have replaced them.
-      # The last term finds a leader that commits nothing, as when the disks of most voters hang.
+      # The last term finds a leader that commits nothing, as when the disks of most voters hang. A follower's view can be old,
+      # so it counts only under a leader that does not watch its commits.
       - alert: DqliteNoLeader
         expr: |
           count by (job, namespace, cluster) (
@@ -17,7 +18,13 @@ groups:
             or (up == 0 and on (job, namespace, cluster) last_over_time(dqlite_up[1d]))
           )
           unless on (job, namespace, cluster) (dqlite_leader == 1 or dqlite_ready == 1)
-          or count by (job, namespace, cluster) (dqlite_problem{problem="no_commits"} == 1)
+          or count by (job, namespace, cluster) (
+            dqlite_problem{problem="no_commits"} == 1
+            unless on (job, namespace, cluster) (
+              dqlite_leader == 1 and on (job, instance) dqlite_release >= 10
+              unless on (job, instance) dqlite_problem{problem="no_commits"} == 1
+            )
+          )
         for: 1m
         labels:
           severity: critical

@@ -67,6 +67,8 @@ CASES: dict[str, tuple[Series, dict[int, str]]] = {
     "the cluster is deleted, and its job has other targets": ({**REPLACED, "4 scraped": 1}, {20: ""}),
     "a disk hangs": ({"3 problem problem=disk_stalled": 1}, {1: "", 2: "NodeUnhealthy"}),
     "most disks hang": (on(NODES, {"problem problem=no_commits": 1}), {0: "", 1: "NoLeader"}),
+    "the leader commits nothing": ({**on(NODES, {"release": 10}), "1 problem problem=no_commits": 1}, {1: "NoLeader"}),
+    "a follower's view is old": ({**on(NODES, {"release": 10}), "3 problem problem=no_commits": 1}, {1: ""}),
     "a damaged database": ({"3 problem problem=damaged": 1}, {0: "BadReplica"}),
     "a diverged node": ({"3 problem problem=diverged": 1}, {0: "BadReplica"}),
     "a recovery has dropped writes": ({"3 problem problem=dropped_writes": 1}, {0: "BadReplica"}),

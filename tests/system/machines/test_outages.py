@@ -71,11 +71,14 @@ def await_steady_writes(machines):
 
 def alerts(machines):
     """The condition of DqliteNoLeader."""
-    pages = ""
+    pages = []
     for node in machines.running():
         with suppress(Unavailable):
-            pages += get(endpoint(node), "/metrics")[1]
-    return 'problem="no_commits"} 1' in pages or not re.search(r"^dqlite_(leader|ready)\{.*\} 1$", pages, re.M)
+            pages.append(get(endpoint(node), "/metrics")[1])
+    leaders = [it for it in pages if re.search(r"^dqlite_leader\{.*\} 1$", it, re.M)]
+    stalled = [it for it in pages if 'problem="no_commits"} 1' in it]
+    is_served = leaders or re.search(r"^dqlite_ready\{.*\} 1$", "".join(pages), re.M)
+    return not is_served or (bool(stalled) and all(it in stalled for it in leaders))
 
 
 @pytest.mark.soak
