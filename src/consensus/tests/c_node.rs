@@ -2,7 +2,8 @@
 //! for, what survives a crash. It shares no code with the consensus under test.
 //!
 //! Simplified in its favour, since this test does not look for the C library's own bugs: each kind begins a
-//! leadership with an entry of its term, and changes members only after that entry is committed.
+//! leadership with an entry of its term, and changes members only after that entry is committed. Nor does the
+//! old kind campaign while a change of members waits for its disk, since it would then count the earlier voters.
 
 mod lead;
 mod votes;

@@ -1,6 +1,6 @@
 //! Elections of a C node.
 
-use super::{CNode, Role};
+use super::{CNode, Role, placed};
 use crate::base::{Index, NodeId, Term};
 use crate::codec::peer::{Message, RequestVote, TimeoutNow, VoteResult};
 use crate::consensus::membership::is_voter;
@@ -11,7 +11,8 @@ impl CNode {
     }
 
     fn writes(&self) -> bool {
-        !self.disk.jobs.is_empty() && !self.old
+        let awaits_change = || self.log.iter().filter_map(placed).any(|it| it.index > self.in_force.index);
+        !self.disk.jobs.is_empty() && (!self.old || awaits_change())
     }
 
     /// The time without a leader is over.
