@@ -223,6 +223,12 @@ impl Disk for RealDisk {
         self.pending.run(|| platform::free_space(&self.directory))
     }
 
+    fn finish_deletions(&mut self) {
+        if let Some(deletions) = self.deletions {
+            (deletions.finish)();
+        }
+    }
+
     fn preallocate(&mut self, file: &mut File, len: u64) -> io::Result<()> {
         self.retry_after_deletions(|| match retry_on_intr(|| platform::preallocate(file, len)) {
             Ok(()) => Ok(()),

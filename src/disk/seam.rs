@@ -54,6 +54,9 @@ pub trait Disk {
         Ok(u64::MAX)
     }
 
+    /// Waits until the space of deleted files is free.
+    fn finish_deletions(&mut self) {}
+
     /// Reserves space so that the file has at least `len` bytes, zeros where nothing was written.
     ///
     /// # Errors
@@ -129,6 +132,10 @@ impl<D: Disk + ?Sized> Disk for &mut D {
 
     fn free_bytes(&mut self) -> io::Result<u64> {
         (**self).free_bytes()
+    }
+
+    fn finish_deletions(&mut self) {
+        (**self).finish_deletions();
     }
 
     fn preallocate(&mut self, file: &mut Self::File, len: u64) -> io::Result<()> {

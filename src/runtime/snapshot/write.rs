@@ -149,7 +149,7 @@ mod tests {
     use crate::disk::{Disk, SimulatedDisk};
     use crate::format::snapshot::decode_data;
     use crate::node::effect::SnapshotJob;
-    use crate::pages::{Database, Page, View};
+    use crate::pages::{Database, Page, View, page1};
     use crate::storage::snapshots::PageSource;
 
     #[test]
@@ -190,7 +190,9 @@ mod tests {
     fn a_snapshot_that_runs_out_of_space_fails_and_only_the_next_is_compressed() {
         let database = Database::new(b"test", 4096, 3_040_001);
         let page = |number| (PageNo(number), Page::from_slice(&[1; 4096]));
-        drop(database.apply_pages((2..=300).map(page).collect()).unwrap());
+        let empty = page1::base(4096, 3_040_001);
+        let first = (PageNo(1), page1::normalise(empty.as_slice(), empty.as_slice(), 300).unwrap());
+        drop(database.apply_pages([first].into_iter().chain((2..=300).map(page)).collect()).unwrap());
         let job = SnapshotJob {
             meta: SnapshotMeta::default(),
             form: super::SnapshotForm::Pages,

@@ -57,6 +57,14 @@ impl Compression {
 
 /// Whether an uncompressed snapshot of `len` bytes fits, and leaves space for its successor.
 pub(super) fn fits_uncompressed<D: Disk>(disk: &mut D, len: u64) -> bool {
+    if fits_now(disk, len) {
+        return true;
+    }
+    disk.finish_deletions();
+    fits_now(disk, len)
+}
+
+fn fits_now<D: Disk>(disk: &mut D, len: u64) -> bool {
     // The log may reserve two segments meanwhile.
     let needed = len.saturating_mul(2).saturating_add(len.min(2 * SEGMENT_BYTES));
     let free = disk.free_bytes().unwrap_or(u64::MAX);
@@ -77,4 +85,22 @@ pub(super) fn report(header: &SnapshotHeader) {
         "disk space is short: the snapshot at {} is compressed, which a cowsql or C library without LZ4 cannot read",
         header.meta.index
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::real::{Deletions, RealDisk};
+
+    #[test]
+    fn space_is_short_only_after_deleted_files_are_freed() {
+        static HAS_WAITED: AtomicBool = AtomicBool::new(false);
+        let place = tempfile::tempdir().unwrap();
+        let deletions = Deletions { close: drop, finish: || HAS_WAITED.store(true, Ordering::Relaxed) };
+        let mut disk = RealDisk::open(place.path()).unwrap().deleting_by(deletions);
+        for (len, is_short) in [(1, false), (u64::MAX / 4, true)] {
+            assert_eq!(fits_uncompressed(&mut &mut disk, len), !is_short);
+            assert_eq!(HAS_WAITED.load(Ordering::Relaxed), is_short);
+        }
+    }
 }
