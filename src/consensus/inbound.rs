@@ -11,7 +11,7 @@ use raft::eraftpb::MessageType;
 pub use self::install::Offer;
 use self::install::PendingInstall;
 use super::divergence::{Decision, Divergence};
-use super::history::find_conflict;
+use super::history::{Difference, find_conflict};
 use super::lineage::LineageGuard;
 use super::log_view::handle;
 use super::membership::is_only_voter;
@@ -40,8 +40,8 @@ pub(super) const INVALID_TERMS_FROM: u64 = 1 << 62;
 pub(super) struct Follower {
     /// A leader's snapshot that is being received or installed.
     intake: Option<PendingInstall>,
-    /// The leader with a conflicting history that was logged last, and its term.
-    logged_conflict: Option<(NodeId, Term)>,
+    /// The leader with a conflicting history that was logged last, its term, and the index and term of the local entry.
+    logged_conflict: Option<((NodeId, Term), (Index, Term))>,
     /// The term in which another node took over leadership without raising the term.
     taken_over: Option<Term>,
     staleness: Staleness,
@@ -211,7 +211,7 @@ impl Follower {
 
     #[cfg(test)]
     pub(super) fn logged_conflict(&self) -> Option<(NodeId, Term)> {
-        self.logged_conflict
+        self.logged_conflict.map(|(leader, _)| leader)
     }
 
     /// See [`Staleness::level_at`].
@@ -279,7 +279,8 @@ impl Follower {
         term: Term,
         (index, theirs, ours): (Index, Term, Term),
     ) {
-        if self.logged_conflict.replace((from, term)) != Some((from, term)) {
+        let earlier = self.logged_conflict.replace(((from, term), (index, ours)));
+        if earlier.is_none_or(|(leader, _)| leader != (from, term)) {
             let last = replica.last_index();
             let last_term = replica.term_at(replica.last_index()).unwrap_or_default();
             log::error!(
@@ -288,6 +289,15 @@ impl Follower {
                  one of the two nodes has to leave the cluster and come back with an empty directory"
             );
         }
+    }
+
+    /// Describes the current leader if it contradicts a committed entry. `divergence` misses that if only the leader's
+    /// snapshot shows it.
+    pub(super) fn conflicting_leader(&self, replica: &RaftReplica) -> Option<String> {
+        let ((id, term), (index, ours)) = self.logged_conflict?;
+        let is_current = replica.active_leader() == Some(id) && replica.term() == term;
+        (is_current && replica.committed_term_at(index) == Some(ours))
+            .then(|| format!("node {id} leads term {term}, and {}", Difference::Committed(index)))
     }
 
     /// Fails if a second leader in the same term has written a different entry at the same index. raft-rs would not

@@ -173,7 +173,8 @@ impl Consensus {
 
     /// Describes a leader of another history that this node hears and ignores.
     pub fn other_leader(&self, now: Time) -> Option<String> {
-        self.follower.divergence().other_leader(&self.replica, now)
+        let ignored = self.follower.divergence().other_leader(&self.replica, now);
+        ignored.or_else(|| self.follower.conflicting_leader(&self.replica))
     }
 
     /// This node if it leads, or the leader that it has heard within an election timeout.

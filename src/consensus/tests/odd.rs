@@ -75,6 +75,18 @@ fn a_snapshot_of_another_history_is_not_acknowledged() {
 }
 
 #[test]
+fn a_snapshot_that_contradicts_a_committed_entry_is_reported_while_its_sender_leads() {
+    let mut node = follower();
+    node.receive(2, append(2, (3, 2), 3, &[]));
+    node.persist_all();
+    let offered = node.consensus.handle_snapshot_offer(NodeId(3), "node-3", head(3, (3, 3)), node.now);
+    assert_eq!(offered, Offer::Skip);
+    assert!(node.consensus.other_leader(node.now).unwrap().contains("it lacks entry 3"));
+    node.receive(2, append(4, (3, 2), 3, &[]));
+    assert_eq!(node.consensus.other_leader(node.now), None);
+}
+
+#[test]
 fn while_a_snapshot_is_installed_nothing_is_committed_that_contradicts_it() {
     for fits in [true, false] {
         let mut node = follower();
