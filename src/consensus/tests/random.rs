@@ -141,7 +141,15 @@ fn three_servers_agree_on_everything_committed() {
             }
         }
         cluster.cut.clear();
-        for _ in 0..6 {
+        // Timeouts are random, so two nodes may campaign at once. Only that excuses a later leader.
+        let is_split = |cluster: &Cluster| {
+            let candidates = (1..).zip(&cluster.nodes).filter(|(id, node)| node.stored.vote == NodeId(*id));
+            cluster.leader().is_none() && candidates.count() > 1
+        };
+        for round in 0..12 {
+            if round >= 6 && !is_split(&cluster) {
+                break;
+            }
             // These leaders take writes before their first commit, so a follower may want a copy of its log.
             cluster.nodes.iter_mut().for_each(|node| node.consensus.handle_copied(Ok(()), node.now));
             cluster.wait(ELECTION);

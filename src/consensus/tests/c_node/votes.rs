@@ -55,6 +55,15 @@ impl CNode {
         self.tally(self.id);
     }
 
+    /// Takes the term of a C peer that refuses this node's pre-votes without naming it. Returns whether it had to.
+    pub(in crate::consensus::tests) fn learn_hidden_term(&mut self, term: u64) -> bool {
+        let is_stuck = matches!(self.role, Role::Candidate { pre_vote: true, .. }) && term > self.term() + 1;
+        if is_stuck {
+            self.adopt(term);
+        }
+        is_stuck
+    }
+
     fn tally(&mut self, voter: u64) {
         let majority = self.in_force.configuration.voters().count() / 2;
         let Role::Candidate { pre_vote, disrupt, votes } = &mut self.role else { return };

@@ -105,6 +105,21 @@ impl Simulation {
         }
     }
 
+    /// A faulty C candidate raises the terms of the voters that it reaches without end, and a C voter does not tell
+    /// another its term. Returns whether two C nodes of the majority were stuck like that.
+    fn share_terms_between_c_nodes(&mut self, majority: &[u64]) -> bool {
+        let places = (1..).zip(&mut self.places).filter(|(id, _)| majority.contains(id));
+        let nodes = places
+            .filter_map(|(_, place)| if let Server::CNode(it) = &mut place.server { Some(it) } else { None });
+        let nodes = Vec::from_iter(nodes);
+        let highest = nodes.iter().map(|it| it.term()).max().unwrap_or(0);
+        let mut was_stuck = false;
+        for node in nodes {
+            was_stuck |= node.learn_hidden_term(highest);
+        }
+        was_stuck
+    }
+
     /// The final phase. No change of members may be pending.
     fn outlast_faults(&mut self) -> Verdict {
         let majority = self.choose_majority();
@@ -121,7 +136,8 @@ impl Simulation {
                 ));
             }
             // The C library leads on whatever its faults are.
-            for id in self.leaders() {
+            let was_stuck = self.share_terms_between_c_nodes(&majority);
+            for id in if was_stuck { (1..=self.count()).collect() } else { self.leaders() } {
                 if !majority.contains(&id) && self.place(id).kind != Kind::Ours {
                     self.place(id).defect = Some(Defect::Off);
                     self.kill(id);
