@@ -291,8 +291,12 @@ impl Consensus {
     /// Steps down once a configuration in which this node does not vote is committed.
     fn step_down_if_removed(&mut self) {
         let committed = &self.replica.configurations().committed().configuration;
-        // A node that is still replaying its log may be a voter in a later configuration.
-        if self.replica.leads() && !is_voter(committed, self.replica.id()) && !self.replica.votes() {
+        // A node that is still replaying its log may be a voter in a later configuration. A candidate withdraws too, since
+        // raft-rs cannot make a leader of a node that is no member.
+        if self.replica.leads_or_campaigns()
+            && !is_voter(committed, self.replica.id())
+            && !self.replica.votes()
+        {
             self.step_down();
         }
     }

@@ -55,6 +55,10 @@ impl RaftReplica {
         self.raw().is_some_and(|raw| raw.raft.state == StateRole::Leader)
     }
 
+    pub(in crate::consensus) fn leads_or_campaigns(&self) -> bool {
+        self.raw().is_some_and(|raw| raw.raft.state != StateRole::Follower)
+    }
+
     /// This node if it leads, or the leader that it has heard within an election timeout.
     pub(in crate::consensus) fn active_leader(&self) -> Option<NodeId> {
         let raft = &self.raw()?.raft;

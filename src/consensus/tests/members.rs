@@ -265,3 +265,36 @@ fn a_member_that_is_rolled_back_to_a_longer_log_catches_up_under_the_same_leader
     assert_eq!(cluster.node(member).applied_numbers(), [10, 11]);
     assert_eq!(cluster.node(leader).stored.term, term);
 }
+
+#[test]
+fn a_candidate_withdraws_when_it_applies_the_loss_of_its_vote() {
+    let others = [(2, Role::Voter), (3, Role::Voter)];
+    let with = |role| servers(&[(1, role), others[0], others[1]]);
+    for next in [servers(&others), with(Role::Spare), with(Role::StandBy)] {
+        for has_pre_votes in [false, true] {
+            let mut node = Node::start(config(1), Stored::fresh(&with(Role::Voter)));
+            node.receive(2, append(2, (1, 1), 1, &[change(2, 2, &next)]));
+            node.persist_all();
+            // The change commits, but its application takes longer than an election timeout.
+            node.consensus.handle_peer(NodeId(2), "node-2", append(2, (2, 2), 2, &[]), node.now);
+            while node.consensus.poll_effect().is_some() {}
+            node.wait(2 * config(1).election_timeout);
+            let grant = |node: &mut Node, is_pre_vote| {
+                for from in [2, 3] {
+                    node.receive(from, vote(3, true, Some(is_pre_vote)));
+                }
+                node.persist_all();
+            };
+            if has_pre_votes {
+                grant(&mut node, true);
+            }
+            assert!(node.consensus.replica().leads_or_campaigns());
+
+            node.consensus.handle_applied(Index(2));
+            grant(&mut node, true);
+            grant(&mut node, false);
+            assert_eq!(node.consensus.unavailable(), None);
+            assert!(!node.consensus.replica().leads_or_campaigns());
+        }
+    }
+}
