@@ -387,7 +387,7 @@ impl IgnoredLeader {
     }
 
     fn describe(&self, id: NodeId) -> String {
-        format!("node {id} leads term {}, and {}", self.term, self.difference)
+        self.difference.of_leader(id, self.term)
     }
 }
 

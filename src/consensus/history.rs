@@ -39,6 +39,11 @@ impl Difference {
     pub(super) fn is_proof(self) -> bool {
         matches!(self, Self::Content(_) | Self::Committed(_))
     }
+
+    /// Describes a leader whose history differs in this way.
+    pub(super) fn of_leader(self, id: NodeId, term: Term) -> String {
+        format!("node {id} leads term {term}, and {self}")
+    }
 }
 
 impl fmt::Display for Difference {

@@ -297,7 +297,7 @@ impl Follower {
         let ((id, term), (index, ours)) = self.logged_conflict?;
         let is_current = replica.active_leader() == Some(id) && replica.term() == term;
         (is_current && replica.committed_term_at(index) == Some(ours))
-            .then(|| format!("node {id} leads term {term}, and {}", Difference::Committed(index)))
+            .then(|| Difference::Committed(index).of_leader(id, term))
     }
 
     /// Fails if a second leader in the same term has written a different entry at the same index. raft-rs would not
