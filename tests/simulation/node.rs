@@ -419,7 +419,7 @@ impl Node {
             header,
             data_bytes,
             form,
-            compress: self.compress,
+            compression: Compression::new(self.compress),
             page_file: self.page_file.clone(),
             damage: Default::default(),
         };

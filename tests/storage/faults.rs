@@ -15,7 +15,7 @@ use dqlite::pages::{Changes, Database, Page, View, WriterId};
 use dqlite::runtime::load::restored;
 use dqlite::runtime::log_writer::{DiskDone, DiskWork, LogWriter};
 use dqlite::storage::loader::{self, LoadOptions};
-use dqlite::storage::snapshots::receive_snapshot;
+use dqlite::storage::snapshots::{Compression, receive_snapshot};
 use dqlite::storage::writer::{DirectoryWriter, WriterConfig, WriterState};
 use dqlite::storage::{FinishedSnapshot, SnapshotHeader};
 
@@ -126,7 +126,9 @@ fn snapshot(disk: &SimulatedDisk, index: Index) -> FinishedSnapshot {
     let meta = SnapshotMeta { index, term: Term(2), configuration, configuration_index: Index(1) };
     let data = [1_u64, 0].map(u64::to_le_bytes).concat();
     let header = SnapshotHeader::new(meta, 7);
-    receive_snapshot(&mut disk.clone(), &header, data.as_slice(), 16, true, Ok, Ok).unwrap().0
+    receive_snapshot(&mut disk.clone(), &header, data.as_slice(), 16, &Compression::new(true), Ok, Ok)
+        .unwrap()
+        .0
 }
 
 fn start(disk: &SimulatedDisk) -> Result<Consensus, String> {

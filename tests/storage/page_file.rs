@@ -361,6 +361,30 @@ fn the_way_back_leaves_neither_table_nor_page_file_and_another_programs_file_sta
 }
 
 #[test]
+fn the_way_back_compresses_a_snapshot_that_exceeds_a_quota() {
+    let before = SimulatedDisk::new(1);
+    drop(with_tables(&before));
+    let options =
+        StartOptions { load: LOAD, bootstrapped: false, memory: MemorySetting::Unlimited, compress: false };
+    let mut whole = before.fork(1);
+    load(&mut whole, &options, offline).unwrap();
+    let is_compressed = |disk: &SimulatedDisk| {
+        contents(disk).into_iter().any(|(bytes, _)| bytes.unwrap().starts_with(b"\x04\x22\x4d\x18"))
+    };
+    assert!(!is_compressed(&whole));
+    let mut fallbacks = 0;
+    for number in 0..whole.operations() {
+        let mut disk = before.fork(1);
+        disk.fail_at(number, Fault::NoSpace);
+        if load(&mut disk, &options, offline).is_ok() && is_compressed(&disk) {
+            Node::start(&disk, MemorySetting::Unlimited).unwrap().check().unwrap();
+            fallbacks += 1;
+        }
+    }
+    assert!(fallbacks > 0);
+}
+
+#[test]
 fn the_page_file_is_gone_before_the_way_back_loads_all_pages() {
     let before = SimulatedDisk::new(1);
     drop(with_tables(&before));

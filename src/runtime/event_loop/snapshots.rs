@@ -190,7 +190,7 @@ impl EventLoop {
             header,
             data_bytes,
             form,
-            compress: self.compression.is_wanted(),
+            compression: self.compression.clone(),
             page_file: self.page_file(),
             damage: self.transfers.damage.clone(),
         };

@@ -115,7 +115,7 @@ fn arrived(directory: &Path, index: u64) -> Arrived {
         header,
         data_bytes,
         form: crate::node::effect::SnapshotForm::Pages,
-        compress: false,
+        compression: crate::storage::snapshots::Compression::new(false),
         page_file: None,
         damage: Default::default(),
     };

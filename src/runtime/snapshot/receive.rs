@@ -23,7 +23,7 @@ use crate::pages::Database;
 use crate::runtime::os::spare::SpareThreads;
 use crate::runtime::os::threads::DroppedAside;
 use crate::storage::page_file::PageFile;
-use crate::storage::snapshots::{Exactly, FinishedSnapshot, SnapshotHeader, receive_snapshot};
+use crate::storage::snapshots::{Compression, Exactly, FinishedSnapshot, SnapshotHeader, receive_snapshot};
 
 /// The snapshot to receive, and how to store it.
 #[derive(Clone, Debug)]
@@ -34,8 +34,8 @@ pub struct IntakeJob {
     pub data_bytes: u64,
     /// The form in which to store it. A page table needs `page_file`.
     pub form: SnapshotForm,
-    /// Whether the file is to be compressed.
-    pub compress: bool,
+    /// Decides whether the file is compressed.
+    pub compression: Compression,
     /// Takes the pages, if there is a memory budget.
     pub page_file: Option<Arc<PageFile>>,
     /// The databases that arrived damaged last time, shared by all jobs of a node.
@@ -148,8 +148,16 @@ fn receive<D: Disk>(
     } else {
         let pages = SnapshotPages::new(file);
         let judge = |found: Vec<_>| pages.checked_databases(&found, &job.damage, cancelled);
-        receive_snapshot(&mut disk, &job.header, source, len, job.compress, |image| pages.add(image), judge)
-            .map_err(|error| error.to_string())?
+        receive_snapshot(
+            &mut disk,
+            &job.header,
+            source,
+            len,
+            &job.compression,
+            |image| pages.add(image),
+            judge,
+        )
+        .map_err(|error| error.to_string())?
     };
     Ok(Arrived { files, databases: DroppedAside::new(databases) })
 }
@@ -238,7 +246,7 @@ mod tests {
             header,
             data_bytes,
             form: super::SnapshotForm::Pages,
-            compress: true,
+            compression: super::Compression::new(true),
             page_file: None,
             damage: super::ReceivedDamage::default(),
         };

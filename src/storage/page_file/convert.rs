@@ -42,8 +42,15 @@ impl PageFile {
     ) -> Result<(), StorageError> {
         let refused = |error: io::Error| StorageError::Refused { text: error.to_string() };
         if let Some((name, header)) = newest {
-            let sources = table_sources(disk, name, Some(self)).map_err(refused)?;
-            let written = Compression::new(compress).write_snapshot(disk, &header, &sources)?;
+            let compression = Compression::new(compress);
+            let mut attempt = || {
+                let sources = table_sources(disk, name, Some(self)).map_err(refused)?;
+                compression.write_snapshot(disk, &header, &sources)
+            };
+            let written = match attempt() {
+                Err(_) if compression.must_fall_back() => attempt()?,
+                first => first?,
+            };
             written.place(&mut Io::new(&mut *disk))?;
         }
         let tables = table_snapshots(disk).map_err(refused)?;

@@ -16,8 +16,8 @@ use crate::format::names::FileName;
 #[derive(Clone, Debug)]
 pub struct Compression {
     is_wanted: bool,
-    /// The last attempt ran out of space, which under a quota still seems free. Pages can be read only once, so
-    /// it is the next snapshot that falls back.
+    /// An attempt since the last success ran out of space, which under a quota still seems free. Pages can be read
+    /// only once, so it is the next snapshot that falls back.
     was_refused: Arc<AtomicBool>,
 }
 
@@ -25,11 +25,6 @@ impl Compression {
     /// `is_wanted` is the node's setting.
     pub fn new(is_wanted: bool) -> Self {
         Self { is_wanted, was_refused: Arc::default() }
-    }
-
-    /// The node's setting.
-    pub fn is_wanted(&self) -> bool {
-        self.is_wanted
     }
 
     /// Calls [`write_snapshot`], with compression also if disk space is short.
@@ -42,12 +37,29 @@ impl Compression {
         header: &SnapshotHeader,
         databases: &[S],
     ) -> Result<FinishedSnapshot, StorageError> {
-        let falls_back = !self.is_wanted
-            && (self.was_refused.load(Ordering::Relaxed)
-                || !fits_uncompressed(disk, PayloadReader::new(databases).len()));
-        let written = write_snapshot(disk, header, databases, self.is_wanted || falls_back);
+        let len = PayloadReader::new(databases).len();
+        self.store(disk, header, len, |disk, compress| write_snapshot(disk, header, databases, compress))
+    }
+
+    /// Whether an attempt has run out of space, although compression is off. The next one then falls back.
+    pub fn must_fall_back(&self) -> bool {
+        !self.is_wanted && self.was_refused.load(Ordering::Relaxed)
+    }
+
+    /// Calls `write`, and tells it whether to compress a snapshot of `len` bytes.
+    pub(super) fn store<D: Disk, T>(
+        &self,
+        disk: &mut D,
+        header: &SnapshotHeader,
+        len: u64,
+        write: impl FnOnce(&mut D, bool) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        let falls_back = self.must_fall_back() || (!self.is_wanted && !fits_uncompressed(disk, len));
+        let written = write(disk, self.is_wanted || falls_back);
         let is_refused = matches!(written, Err(StorageError::NoSpace { lacks: Resource::DiskSpace, .. }));
-        self.was_refused.store(is_refused, Ordering::Relaxed);
+        if is_refused || written.is_ok() {
+            self.was_refused.store(is_refused, Ordering::Relaxed);
+        }
         if falls_back && written.is_ok() {
             report(header);
         }
@@ -56,7 +68,7 @@ impl Compression {
 }
 
 /// Whether an uncompressed snapshot of `len` bytes fits, and leaves space for its successor.
-pub(super) fn fits_uncompressed<D: Disk>(disk: &mut D, len: u64) -> bool {
+fn fits_uncompressed<D: Disk>(disk: &mut D, len: u64) -> bool {
     if fits_now(disk, len) {
         return true;
     }
@@ -80,7 +92,7 @@ fn replaced_bytes(listing: &[(String, u64)]) -> u64 {
     listing.iter().filter(|(name, _)| is_replaced(name)).map(|(_, size)| *size).fold(0, u64::saturating_add)
 }
 
-pub(super) fn report(header: &SnapshotHeader) {
+fn report(header: &SnapshotHeader) {
     log::warn!(
         "disk space is short: the snapshot at {} is compressed, which a cowsql or C library without LZ4 cannot read",
         header.meta.index

@@ -4,7 +4,7 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::{CHUNK_BYTES, DataWriter, FinishedSnapshot, SnapshotHeader, copy, fallback, write_files};
+use super::{CHUNK_BYTES, Compression, DataWriter, FinishedSnapshot, SnapshotHeader, copy, write_files};
 use crate::disk::Disk;
 use crate::format::lz4;
 use crate::format::snapshot::{SnapshotDatabase, decode_data_with};
@@ -22,25 +22,22 @@ pub fn receive_snapshot<D: Disk, R: Read, P, T>(
     header: &SnapshotHeader,
     source: R,
     data_bytes: u64,
-    compress: bool,
+    compression: &Compression,
     keep: impl FnMut(Arc<[u8]>) -> Result<P, String>,
     judge: impl FnOnce(Vec<SnapshotDatabase<P>>) -> Result<T, String>,
 ) -> Result<(FinishedSnapshot, T), StorageError> {
-    let falls_back = !compress && !fallback::fits_uncompressed(disk, data_bytes);
     let exact = Exactly::new(source, data_bytes);
-    let stream = |out: &mut DataWriter<'_, &mut D>| {
-        if compress || falls_back { lz4::compress(exact, data_bytes, out) } else { copy(exact, out) }
-    };
     let look = |reader: &mut dyn Read, len: u64| {
         let databases = decode_data_with(io::BufReader::with_capacity(CHUNK_BYTES, reader), len, keep)
             .map_err(|error| io::Error::other(error.to_string()))?;
         judge(databases).map_err(io::Error::other)
     };
-    let written = write_files(disk, header, stream, look)?;
-    if falls_back {
-        fallback::report(header);
-    }
-    Ok(written)
+    compression.store(disk, header, data_bytes, |disk, compress| {
+        let stream = |out: &mut DataWriter<'_, &mut D>| {
+            if compress { lz4::compress(exact, data_bytes, out) } else { copy(exact, out) }
+        };
+        write_files(disk, header, stream, look)
+    })
 }
 
 /// Reads exactly the announced number of bytes; fewer are an error, more are left alone.

@@ -204,7 +204,10 @@ fn a_snapshot_is_compressed_if_it_would_leave_no_space_for_the_next() {
             }
             disk.set_capacity(Some(disk.used_bytes() + len * free / 2));
             if is_received {
-                receive_snapshot(&mut disk, &header(), &raw[..], len, false, Ok, |_| Ok(())).unwrap();
+                receive_snapshot(&mut disk, &header(), &raw[..], len, &Compression::new(false), Ok, |_| {
+                    Ok(())
+                })
+                .unwrap();
             } else {
                 Compression::new(false)
                     .write_snapshot(&mut disk, &header(), &[Pages(1), Pages(300), Pages(70)])

@@ -1,4 +1,4 @@
-use super::receive_snapshot;
+use super::{Compression, receive_snapshot};
 use crate::base::{Index, Prng, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::disk::simulated::{Fault, Survival};
@@ -41,7 +41,15 @@ fn receive(
     announced: usize,
     compress: bool,
 ) -> Result<(FinishedSnapshot, Vec<SnapshotDatabase>), StorageError> {
-    receive_snapshot(&mut disk.clone(), &header(), bytes, announced as u64, compress, Ok, Ok)
+    receive_snapshot(
+        &mut disk.clone(),
+        &header(),
+        bytes,
+        announced as u64,
+        &Compression::new(compress),
+        Ok,
+        Ok,
+    )
 }
 
 #[test]
@@ -96,7 +104,15 @@ fn what_the_judge_refuses_leaves_nothing() {
     let bytes = payload(3, &[5]);
     let judge = |databases: Vec<SnapshotDatabase>| Err::<(), _>(format!("{} is wrong", databases[0].n_pages));
     let len = bytes.len() as u64;
-    let refused = receive_snapshot(&mut disk.clone(), &header(), bytes.as_slice(), len, true, Ok, judge);
+    let refused = receive_snapshot(
+        &mut disk.clone(),
+        &header(),
+        bytes.as_slice(),
+        len,
+        &Compression::new(true),
+        Ok,
+        judge,
+    );
     assert_eq!(refused.unwrap_err().to_string(), "read back tmp-snapshot-2-9-1: 5 is wrong");
     assert_eq!(disk.clone().list().unwrap(), []);
 }
@@ -123,5 +139,26 @@ fn any_failing_operation_is_reported_as_what_it_is_and_touches_nothing_else() {
             assert_eq!(disk.content("0000000000000001-0000000000000001").unwrap(), b"precious");
             receive(&disk, &bytes, bytes.len(), false).unwrap();
         }
+    }
+}
+
+#[test]
+fn a_snapshot_that_exceeds_a_quota_is_compressed_when_it_is_sent_again() {
+    let bytes = payload(1, &[200]);
+    let len = bytes.len() as u64;
+    let (_, expected) = receive(&SimulatedDisk::new(1), &bytes, bytes.len(), false).unwrap();
+    for (fault, falls_back) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
+        let compression = Compression::new(false);
+        let attempt =
+            |mut disk| receive_snapshot(&mut disk, &header(), &bytes[..], len, &compression, Ok, Ok);
+        let failing = SimulatedDisk::new(1);
+        failing.fail_at(2, fault);
+        attempt(failing).unwrap_err();
+        // A transfer that breaks off says nothing about disk space.
+        receive_snapshot(&mut SimulatedDisk::new(1), &header(), &bytes[..99], len, &compression, Ok, Ok)
+            .unwrap_err();
+        let (files, found) = attempt(SimulatedDisk::new(1)).unwrap();
+        assert_eq!(files.bytes < len, falls_back);
+        assert!(found[0].pages == expected[0].pages);
     }
 }
