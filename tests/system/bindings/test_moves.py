@@ -97,6 +97,50 @@ def test_a_running_trial_leaves_the_archive_to_a_restore_of_production(python):
     assert "takes over the archive" not in python(SITE + program).stderr
 
 
+@pytest.mark.parametrize("stray", ["SELECT 1", "CREATE TABLE t AS SELECT 'stray'"], ids=["reads", "writes"])
+def test_a_stray_start_at_the_old_path_leaves_the_archive_to_a_moved_directory(python, stray):
+    program = """
+        shutil.copytree("site", "moved")
+        os.rename("site/data", "fallback")
+        with start("site") as node:
+            run(node.database("app"), sys.argv[1])
+        with start("moved") as node:
+            run(node.database("app"), "INSERT INTO t VALUES ('moved')")
+        assert archived() == ["real", "moved"]
+    """
+    python(SITE + program, stray)
+
+
+def test_a_trial_leaves_the_archive_to_an_original_that_has_started_without_its_volume(python):
+    program = """
+        shutil.copytree("site", "trial")
+        start("trial").stop()
+        os.rename("site/data", "unmounted")
+        start("site").stop()
+        trial = start("trial")
+        run(trial.database("app"), "INSERT INTO t VALUES ('trial')")
+        assert "archives nothing" in str(failure(trial.stop))
+        assert archived() == ["real"]
+    """
+    python(SITE + program)
+
+
+@pytest.mark.parametrize("is_recovered", [False, True])
+def test_a_trial_leaves_the_archive_to_an_original_on_a_new_disk(python, program_path, is_recovered):
+    program = """
+        shutil.copytree("site", "trial")
+        subprocess.run([sys.argv[1], "recover", "trial/data"], check=True)
+        os.rename("site/data", "old-disk")
+        shutil.copytree("old-disk", "site/data")
+        start("site").stop()
+        trial = start("trial")
+        run(trial.database("app"), "INSERT INTO t VALUES ('trial')")
+        assert "archives nothing" in str(failure(trial.stop))
+        assert archived() == ["real"]
+    """
+    python(SITE + program, str(program_path) if is_recovered else "true")
+
+
 @pytest.mark.parametrize("original", ["stopped", "killed"])
 def test_a_copy_reports_its_archive_at_once_and_its_stop_fails_only_after_a_write(python, original):
     program = """

@@ -130,6 +130,13 @@ impl ClusterIdentity {
         self.origin != Origin::Assigned
     }
 
+    /// Whether this cluster began empty, and `other` is neither the same nor a recovery of it.
+    pub fn was_founded_apart_from(&self, other: &Self) -> bool {
+        matches!(self.origin, Origin::Founded | Origin::Bootstrapped)
+            && other.id != self.id
+            && other.root != Some(self.id)
+    }
+
     /// Whether nodes of the cluster that this one replaces may come back.
     pub fn replaces_another(&self) -> bool {
         matches!(self.origin, Origin::Restored | Origin::Recovered) || self.is_provisional()

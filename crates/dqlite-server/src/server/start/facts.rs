@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use dqlite_formats::cluster::Origin;
 use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
+use dqlite_formats::cluster::{ClusterIdentity, Origin};
 use dqlite_wire::NodeView;
 
 use crate::archive::Location;
@@ -202,6 +202,10 @@ fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Setting
     let successor = |known: Original| {
         let path = known.home.path()?.to_owned();
         let home = Home::of(&path).filter(|it| it.differs_from(own) && !it.is_gone())?;
+        // A copy that has run beside its original may be a trial, and the original only unmounted.
+        if kept.original.is_none() && has_founded_other_cluster(&path, directory) {
+            return None;
+        }
         // Its log is another one, which says nothing about when this directory was copied.
         let record = match Settings::read(&path.join(KEPT), false) {
             Ok(theirs) => {
@@ -232,6 +236,14 @@ fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Setting
     let source = kept.home.as_ref().filter(|home| home.differs_from(own));
     let others = earlier.into_iter().chain(source.map(|home| record(home, kept, LogEnd::of(directory))));
     others.filter_map(inspect).min_by_key(|it| !it.has_same_archive)
+}
+
+/// Whether the node at `path` began empty, as after a stray start, and not in the cluster of `directory`. The archive's
+/// claims decide between two such clusters.
+fn has_founded_other_cluster(path: &Path, directory: &Path) -> bool {
+    let identity =
+        |path| -> Option<ClusterIdentity> { view_of(path, &Content::of(path).ok()?, &[])?.view.identity };
+    identity(path).zip(identity(directory)).is_some_and(|(theirs, ours)| theirs.was_founded_apart_from(&ours))
 }
 
 fn node_above(child: &Path) -> Option<NodeAbove> {
