@@ -112,15 +112,16 @@ impl<'a> Converter<'a> {
         }
         let text = String::from_utf8_lossy(&field.text);
         let trimmed = text.trim_ascii();
-        let is_bare_number = !field.is_quoted && is_printed_number(&text);
+        let is_bare_number = || !field.is_quoted && is_printed_number(&text);
         let (value, doubt) = match kind {
             _ if trimmed.is_empty() && !kind.takes_any_text() => (sql!("NULL"), None),
             _ if self.options.as_is => return Ok((unchanged, None)),
             Kind::Text | Kind::TextOrBlob => return Ok((unchanged, None)),
-            Kind::Mixed if is_bare_number => return self.exact(&text),
+            Kind::Mixed if is_bare_number() => return self.exact(&text),
             Kind::Untyped | Kind::Mixed => {
-                let may_be_number = is_bare_number || matches!(&*text, "inf" | "-inf");
-                return Ok((unchanged, (may_be_number && self.may_be_export).then_some(Doubt::Number)));
+                let may_be_number =
+                    self.may_be_export && (is_bare_number() || matches!(&*text, "inf" | "-inf"));
+                return Ok((unchanged, may_be_number.then_some(Doubt::Number)));
             }
             Kind::Integer => (self.numbers.integer(trimmed)?.into(), None),
             Kind::Number => self.numbers.real(trimmed).and_then(|number| self.exact(&number))?,
