@@ -64,6 +64,11 @@ impl CNode {
         is_stuck
     }
 
+    /// Whether it campaigns after a handover. It does so until it hears an answer, and C voters obey each round.
+    pub(in crate::consensus::tests) fn disrupts(&self) -> bool {
+        matches!(self.role, Role::Candidate { disrupt: true, .. })
+    }
+
     fn tally(&mut self, voter: u64) {
         let majority = self.in_force.configuration.voters().count() / 2;
         let Role::Candidate { pre_vote, disrupt, votes } = &mut self.role else { return };

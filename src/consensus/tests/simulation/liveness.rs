@@ -120,6 +120,25 @@ impl Simulation {
         was_stuck
     }
 
+    /// Switches off the faulty C nodes that the manual tells operators to stop, since no node of ours can overrule them:
+    /// leaders, and candidates that C voters of the majority obey.
+    fn switch_off_obstructing_c_nodes(&mut self, majority: &[u64], have_writes_stopped: bool) {
+        let was_stuck = self.share_terms_between_c_nodes(majority);
+        let c_voters = Vec::from_iter(majority.iter().filter(|id| self.place(**id).kind != Kind::Ours));
+        let leaders = self.leaders();
+        for id in (1..=self.count()).filter(|id| !majority.contains(id)) {
+            let is_obeyed = c_voters.iter().any(|to| !self.net.cuts.contains_key(&(id, **to)));
+            let place = self.place(id);
+            let disrupts = have_writes_stopped
+                && is_obeyed
+                && matches!(&place.server, Server::CNode(it) if it.disrupts());
+            if place.kind != Kind::Ours && (was_stuck || disrupts || leaders.contains(&id)) {
+                place.defect = Some(Defect::Off);
+                self.kill(id);
+            }
+        }
+    }
+
     /// The final phase. No change of members may be pending.
     fn outlast_faults(&mut self) -> Verdict {
         let majority = self.choose_majority();
@@ -135,14 +154,10 @@ impl Simulation {
                     self.describe()
                 ));
             }
-            // The C library leads on whatever its faults are.
-            let was_stuck = self.share_terms_between_c_nodes(&majority);
-            for id in if was_stuck { (1..=self.count()).collect() } else { self.leaders() } {
-                if !majority.contains(&id) && self.place(id).kind != Kind::Ours {
-                    self.place(id).defect = Some(Defect::Off);
-                    self.kill(id);
-                }
-            }
+            self.switch_off_obstructing_c_nodes(
+                &majority,
+                steady == 0 && self.now > deadline - RECOVERY_MAX / 2,
+            );
             self.end_deadlocks_between_c_nodes();
             let acknowledged = self.acknowledged;
             let leaderships = self.done.leaderships;

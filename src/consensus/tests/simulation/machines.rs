@@ -7,6 +7,8 @@
 //! 2. A majority that works when the stray machines return goes on working, with all that it had committed, unless they
 //!    have a majority of their own that has got ahead.
 //! 3. No second leader lasts, except where the manual says that nothing can detect it.
+//!
+//! A run ends early at one limit that the manual names: a stray has no entry to compare, and a snapshot that looks right.
 
 mod recoveries;
 mod survival;
@@ -94,6 +96,8 @@ enum Outcome {
     OneHistory,
     StrayGaveUp,
     UndetectableLeader,
+    /// The stray machine stayed off, since nothing could show that its history differs.
+    NothingToCompare,
 }
 
 impl Simulation {
@@ -199,6 +203,17 @@ impl Simulation {
         self.wait(40_000)
     }
 
+    /// Whether a stray has no entries, and a snapshot of another history whose index and term the leader has used too.
+    fn has_lookalike_snapshot(&self, stray: u64, leader: u64) -> bool {
+        let disk = self.places[usize::try_from(stray - 1).unwrap()].server.disk();
+        let Some(snapshot) = &disk.stored.snapshot else { return false };
+        let Ours { consensus, machine, .. } = self.node(leader);
+        disk.stored.entries.is_empty()
+            && consensus.term_at(snapshot.index) == Some(snapshot.term)
+            && disk.image != machine.sum
+            && !self.histories.follows(machine.sum, disk.image)
+    }
+
     fn run_accident(&mut self, accident: Accident) -> Result<Outcome, String> {
         let images = self.run_with_images()?;
         let members = self.checker.configuration_at(self.checker.last()).1.clone();
@@ -211,6 +226,13 @@ impl Simulation {
         let term = self.leaders().first().map(|id| self.node(*id).consensus.term());
         let is_lone = |id: &u64| !self.node(*id).consensus.replica().configurations().had_several_voters();
         let was_always_alone = self.leaders().first().is_some_and(is_lone);
+        if self
+            .leaders()
+            .iter()
+            .any(|leader| strays.iter().any(|id| self.has_lookalike_snapshot(*id, *leader)))
+        {
+            return Ok(Outcome::NothingToCompare);
+        }
         self.bring_back(&strays)?;
         let mut outcome = Outcome::OneHistory;
         for id in 1..=self.count() {
