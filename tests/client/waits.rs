@@ -3,7 +3,7 @@
 use dqlite::codec::client::Request;
 
 use crate::support::client::{Answer, Client};
-use crate::support::cluster::{Cluster, wait_for};
+use crate::support::cluster::{Cluster, outlast_stalls, wait_for};
 use crate::{NAME, connect, serve};
 
 fn position(client: &mut Client) -> i64 {
@@ -77,7 +77,7 @@ fn a_wait_in_a_transaction_or_with_a_bad_argument_fails_and_changes_nothing() {
 
 #[test]
 fn a_handover_ends_the_leaders_waits_and_no_commit_is_missed_on_the_next() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with(3, outlast_stalls);
     let (leader, mut waiter) = cluster.leader_client(NAME);
     waiter.exec("CREATE TABLE t(a)", &[]).assert_ok();
     let known = position(&mut waiter);

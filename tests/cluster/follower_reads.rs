@@ -7,7 +7,7 @@ use dqlite::base::Role;
 
 use crate::liveness::ELECTION;
 use crate::support::client::{Answer, Client, Value};
-use crate::support::cluster::{Cluster, declared, integers, wait_for};
+use crate::support::cluster::{Cluster, declared, integers, outlast_stalls, wait_for};
 use crate::support::links::Links;
 use crate::{NAME, NOT_LEADER, refused};
 
@@ -20,9 +20,8 @@ fn reader(cluster: &Cluster, number: usize) -> Client {
     client
 }
 
-/// Three nodes, the first of which leads, with a row 1 in a table.
-fn with_a_row() -> (Cluster, Client) {
-    let cluster = Cluster::of(3);
+/// Adds a table with a row 1 through the first node, which leads.
+fn with_a_row(cluster: Cluster) -> (Cluster, Client) {
     let mut client = cluster.connect(1);
     client.open(NAME).assert_ok();
     client.exec("CREATE TABLE t(n INTEGER PRIMARY KEY)", &[]).assert_ok();
@@ -33,7 +32,7 @@ fn with_a_row() -> (Cluster, Client) {
 
 #[test]
 fn a_follower_serves_reads_to_whoever_asked_for_it_and_nothing_else_to_anybody() {
-    let (cluster, mut leader) = with_a_row();
+    let (cluster, mut leader) = with_a_row(Cluster::of(3));
     let mut old = cluster.connect(2);
     let mut client = reader(&cluster, 2);
     refused(old.open(NAME), NOT_LEADER);
@@ -69,7 +68,7 @@ fn a_follower_serves_reads_to_whoever_asked_for_it_and_nothing_else_to_anybody()
 
 #[test]
 fn a_connection_to_a_follower_stays_when_that_leads_and_is_closed_when_it_does_not_any_more() {
-    let (cluster, mut leader) = with_a_row();
+    let (cluster, mut leader) = with_a_row(Cluster::with(3, outlast_stalls));
     let mut client = reader(&cluster, 2);
     let stmt = client.prepare("SELECT max(n) FROM t");
     assert_eq!(leader.transfer(2), Answer::Empty);
@@ -88,7 +87,7 @@ fn a_connection_to_a_follower_stays_when_that_leads_and_is_closed_when_it_does_n
 #[test]
 fn what_followers_answer_is_what_was_committed_up_to_some_moment_and_only_grows() {
     const ROWS: i64 = 300;
-    let (cluster, mut leader) = with_a_row();
+    let (cluster, mut leader) = with_a_row(Cluster::of(3));
     let asked_for = AtomicI64::new(1);
     let readers: Vec<Client> = [1, 2, 3].into_iter().map(|number| reader(&cluster, number)).collect();
     thread::scope(|scope| {

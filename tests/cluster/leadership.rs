@@ -6,13 +6,13 @@ use dqlite::base::NodeId;
 use dqlite::codec::client::Request;
 
 use crate::support::client::Answer;
-use crate::support::cluster::{Cluster, declared, integers, wait_for};
+use crate::support::cluster::{Cluster, declared, integers, outlast_stalls, wait_for};
 use crate::writers::Writers;
 use crate::{LEADERSHIP_LOST, NAME, NOT_LEADER, refused};
 
 #[test]
 fn a_transfer_ends_open_transactions_and_the_other_node_serves_without_them() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with(3, outlast_stalls);
     let mut writer = cluster.connect(1);
     let mut reader = cluster.connect(1);
     let mut other = cluster.connect(1);
@@ -68,7 +68,7 @@ fn a_leader_whose_transfer_fails_serves_on_and_writers_wait_for_its_end() {
 
 #[test]
 fn a_statement_that_runs_while_leadership_goes_is_void() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with(3, outlast_stalls);
     let mut busy = cluster.connect(1);
     let mut other = cluster.connect(1);
     for client in [&mut busy, &mut other] {
@@ -106,7 +106,10 @@ fn without_a_majority_nothing_is_acknowledged_and_with_one_all_goes_on() {
 
 #[test]
 fn writers_that_wait_for_the_slot_are_told_when_leadership_goes() {
-    let cluster = Cluster::with(3, |options| options.busy_timeout = Some(Duration::from_secs(60)));
+    let cluster = Cluster::with(3, |options| {
+        outlast_stalls(options);
+        options.busy_timeout = Some(Duration::from_secs(60));
+    });
     let mut holder = cluster.connect(1);
     let mut waiting = cluster.connect(1);
     let mut other = cluster.connect(1);
@@ -123,7 +126,7 @@ fn writers_that_wait_for_the_slot_are_told_when_leadership_goes() {
 
 #[test]
 fn rows_that_are_on_their_way_end_with_a_failure() {
-    let cluster = Cluster::of(3);
+    let cluster = Cluster::with(3, outlast_stalls);
     let mut reader = cluster.connect(1);
     let mut other = cluster.connect(1);
     for client in [&mut reader, &mut other] {

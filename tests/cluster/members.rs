@@ -11,7 +11,7 @@ use dqlite::runtime::net::connector::Connector;
 
 use crate::liveness::ELECTION;
 use crate::support::client::Answer;
-use crate::support::cluster::{Cluster, declared, integers, wait_for};
+use crate::support::cluster::{Cluster, declared, integers, outlast_stalls, wait_for};
 use crate::{NAME, NOT_LEADER, refused};
 
 fn servers(roles: &[(u64, Role)]) -> Answer {
@@ -149,7 +149,10 @@ fn every_node_describes_itself_and_knows_the_cluster() {
 #[test]
 fn requests_that_cannot_be_done_are_refused_in_words_and_change_nothing() {
     // No client waits for another one.
-    let cluster = Cluster::with(3, |options| options.busy_timeout = Some(Duration::ZERO));
+    let cluster = Cluster::with(3, |options| {
+        outlast_stalls(options);
+        options.busy_timeout = Some(Duration::ZERO);
+    });
     let mut client = cluster.connect(1);
     let before = client.cluster();
     for (answer, text) in [

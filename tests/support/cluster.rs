@@ -164,6 +164,12 @@ impl Cluster {
     }
 }
 
+/// Options for a test that needs no election, but whose transfers must succeed. A transfer fails if the disk stalls for an
+/// election timeout.
+pub fn outlast_stalls(options: &mut NodeOptions) {
+    options.election_timeout = Duration::from_secs(10);
+}
+
 /// The declared address of the node with this number.
 pub fn declared(number: usize) -> String {
     format!("127.0.0.1:{}", 19779 + number)

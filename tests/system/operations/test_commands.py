@@ -9,7 +9,7 @@ import re
 import shutil
 import sqlite3
 import subprocess
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -17,12 +17,25 @@ from harness import compile_shim, retry, until
 from operations.offline import KILL, STEPS, Fault, damage_log, has_strace
 
 
+def wait_until_logged(text, nodes):
+    def has_text(node):
+        with suppress(FileNotFoundError):
+            return any(text.encode() in path.read_bytes() for path in sorted(node.directory.glob("open-*")))
+        return False
+
+    until(f"'{text}' in the logs", lambda: all(map(has_text, nodes)))
+
+
 @pytest.fixture
 def members(cluster):
     """Three voters and a spare with some rows, all stopped."""
     first, *_, spare = nodes = cluster.grow(3, "--standbys", "0") + cluster.grow(1, "--standbys", "0")
     until("the spare's list", lambda: spare.address in (spare.directory / "node-store").read_text())
-    cluster.program.sql(first.address, "CREATE TABLE t(a);" + "INSERT INTO t VALUES(1);" * 12)
+    cluster.program.sql(first.address, "CREATE TABLE t(a)")
+    # A slow disk would store many rows in its last write, where damage cannot be told from a power failure.
+    for text in map("row {:02}".format, range(12)):
+        cluster.program.sql(first.address, f"INSERT INTO t VALUES('{text}')")
+        wait_until_logged(text, nodes[:3])
     cluster.kill(*reversed(nodes))
     return nodes
 
