@@ -44,7 +44,10 @@ BUILD_PROGRAMS = $(CARGO) build $(BUILD) -p dqlite-node -p dqlite-loadable $(1) 
 LIBRARY_ARCHIVE := libdqlite.a
 endif
 
-RUST_TARGET = $(or $(CARGO_BUILD_TARGET),$(shell $(or $(RUSTC),rustc) -vV 2>/dev/null | sed -n 's/^host: //p'))
+TOOLCHAIN := $(filter +%,$(CARGO))
+COMPILER  := $(or $(RUSTC),rustc $(TOOLCHAIN))
+HOST_TARGET = $(shell $(COMPILER) -vV 2>/dev/null | sed -n 's/^host: //p')
+RUST_TARGET = $(or $(CARGO_BUILD_TARGET),$(HOST_TARGET))
 # rustup's targets for musl link statically by default, and can then neither make nor use a shared library. The caller's flags win.
 FLAGS_VARIABLE := $(if $(filter undefined,$(origin RUSTFLAGS)),CARGO_BUILD_RUSTFLAGS,RUSTFLAGS)
 LINK_DYNAMICALLY = $(if $(findstring -musl,$(RUST_TARGET)),$(if $(findstring crt-static,$($(FLAGS_VARIABLE))),,\
@@ -83,11 +86,12 @@ write_launcher = sed $(call fill,@LIBDIR@,$(call quote,$(1))) crates/dqlite-vfs/
 remember = mkdir -p $(@D) && text=$(call quote,$(1)) && { printf '%s\n' "$$text" | cmp -s - $@ || printf '%s\n' "$$text" > $@; }
 
 # An installation takes an explicit build as it is, unless it asks for other CHOICES: see tools/is-built.
-CHOICES := $(PROFILE) $(SQLITE) $(SYSTEM) $(PLATFORM) $(CARGO_BUILD_TARGET) \
+CHOICES := $(PROFILE) $(SQLITE) $(SYSTEM) $(PLATFORM) $(CARGO_BUILD_TARGET) $(TOOLCHAIN) \
 	$(foreach name,RUSTC RUSTUP_TOOLCHAIN RUSTFLAGS,$(if $(strip $($(name))),$(name)=$(subst $(space),+,$(strip $($(name))))))
-THIS_MACHINE = $(if $(filter-out $(shell uname -m)-%,$(CARGO_BUILD_TARGET)),,this-machine)
-MARK_BUILT = rm -f $(WORK)/$@.built $(if $(INSTALL_ONLY),,&& mkdir -p $(WORK) && \
-	printf '%s\n' "$$($(or $(RUSTC),rustc) -V 2>/dev/null)" $(foreach choice,$(CHOICES) $(THIS_MACHINE),$(call quote,$(choice))) > $(WORK)/$@.built)
+# The processor and the C library must both match.
+THIS_MACHINE = $(if $(and $(CARGO_BUILD_TARGET),$(filter-out $(shell uname -m)-%-$(lastword $(subst -, ,$(HOST_TARGET))),$(CARGO_BUILD_TARGET))),,this-machine)
+MARK_BUILT = mkdir -p $(WORK) && printf '%s\n' "$$($(COMPILER) -V 2>/dev/null)" $(if $(INSTALL_ONLY),implicit) \
+	$(foreach choice,$(CHOICES) $(THIS_MACHINE),$(call quote,$(choice))) > $(WORK)/$@.built
 
 .PHONY: all help shared static vfs programs server deb rpm tarballs deps book clean FORCE
 .DELETE_ON_ERROR:

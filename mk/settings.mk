@@ -38,9 +38,9 @@ endif
 # Some builds set these later. They are never inherited: Portage exports FEATURES, and many cross builds CROSS.
 $(foreach name,FEATURES PLATFORM_FEATURES CROSS CANNOT_RUN CHECK_TOOLS NO_UNLOAD NO_UNDEFINED RPATH_LINK ONLY_USED_LIBRARIES,$(eval $(name) :=))
 
-# GNU's names count on the command line.
+# GNU's names count on the command line. Ours win, since a nested make inherits its caller's.
 PREFIX      := $(if $(filter command,$(origin prefix)),$(prefix),$(if $(filter undefined,$(origin PREFIX)),/usr/local,$(PREFIX)))
-prefix      := $(PREFIX)
+override prefix := $(PREFIX)
 exec_prefix := $(prefix)
 bindir      := $(exec_prefix)/bin
 datarootdir := $(prefix)/share

@@ -13,6 +13,10 @@ ARCH_TARGET := $(if $(and $(CALLERS_TARGET),$(call on_command_line,ARCH)),$(word
 ifneq ($(filter-out $(firstword $(subst -, ,$(CALLERS_TARGET)))-%,$(ARCH_TARGET)),)
 $(error ARCH=$(ARCH) contradicts CARGO_BUILD_TARGET=$(CALLERS_TARGET): give only one)
 endif
+# Unless the caller names a compiler, ARCH chooses the tools of its target.
+ifeq ($(origin CC) $(ARCH_TARGET),default $(CALLERS_TARGET))
+CALLERS_TARGET :=
+endif
 
 # Checked here and in mk/arch.mk, before any cross tool is installed.
 MUSL_GOALS := $(filter dist static-musl musl-%,$(MAKECMDGOALS))

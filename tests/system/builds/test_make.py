@@ -115,8 +115,35 @@ def test_an_installation_rebuilds_for_another_compiler_or_after_another_build(sm
 def test_only_a_staged_installation_takes_a_cross_build_unasked(small):
     native_cargo = small.write("../cargo", '#!/bin/sh\nunset CARGO_BUILD_TARGET; RUSTFLAGS=--cfg=flag exec cargo "$@"\n').resolve()
     small.run("make shared", CARGO_BUILD_TARGET="sparc64-unknown-linux-gnu", CARGO=native_cargo)
-    small.run(f"make install-libraries DESTDIR=stage; {INSTALL}")
+    small.run("make install-libraries DESTDIR=stage")
+    small.refuse("was built for another machine", INSTALL, CARGO="false")
+    assert not (small.path / "prefix").exists()
+    small.run(INSTALL)
     assert (traits(small, "stage/usr/local/lib"), traits(small, "prefix/lib")) == ({"flag"}, set())
+
+
+@pytest.mark.parametrize("target", ["sparc64-unknown-linux-gnu", f"{os.uname().machine}-unknown-linux-musl"])
+@pytest.mark.parametrize("goal", ["shared", "install-libraries DESTDIR=stage"])
+def test_no_build_for_another_processor_or_c_library_replaces_the_installed_one(small, target, goal):
+    native_cargo = small.write("../cargo", '#!/bin/sh\nunset CARGO_BUILD_TARGET; exec cargo "$@"\n').resolve()
+    small.run(f"make {goal} CHECK_TOOLS=", CARGO_BUILD_TARGET=target, CARGO=native_cargo)
+    small.refuse("was built for another machine", INSTALL, CARGO="false")
+
+
+def test_an_installation_without_cargo_warns_of_what_an_earlier_one_has_built(small):
+    small.run(f"{INSTALL} SQLITE=bundled")
+    assert "although it was not built for 'system'" in small.run(INSTALL, CARGO="false")
+
+
+def test_an_installation_follows_a_toolchain_in_cargos_arguments(small):
+    # Stand-ins for rustup's proxies.
+    rustc, cargo = (small.run(f"command -v {name}").strip() for name in ("rustc", "cargo"))
+    small.write("../bin/rustc", f'#!/bin/sh\nif [ "$1" = +new ]; then echo rustc new; else exec {rustc} "$@"; fi\n')
+    small.write("../bin/cargo", f'#!/bin/sh\nif [ "$1" = +new ]; then shift; export RUSTFLAGS=--cfg=compiler; fi\nexec {cargo} "$@"\n')
+    small.environment["PATH"] = f"{small.path.parent}/bin:{os.environ['PATH']}"
+    small.run(f"make shared; {INSTALL} CARGO='cargo +new'")
+    assert traits(small, "prefix/lib") == {"compiler"}
+    assert "as rustc new built it" in small.run(f"make shared CARGO='cargo +new'; {INSTALL}")
 
 
 @pytest.mark.parametrize("variables", [{}, {"CARGO_BUILD_BUILD_DIR": "intermediate"}], ids=["usual", "build-dir"])
@@ -151,6 +178,8 @@ def test_only_our_variables_choose_the_build(small):
     for setting in "DEBUG=1 PROFILE=quick SQLITE=bundled PREFIX=/p PREFIX= LIBDIR=/l INCLUDEDIR=/i PKGCONFIGDIR=/c DESTDIR=/d DIST=d CC=c".split():
         assert plan(setting) == plan(arguments=setting) != usual, setting
     assert plan(arguments="prefix=/p libdir=/l includedir=/i") == plan(arguments="PREFIX=/p LIBDIR=/l INCLUDEDIR=/i")
+    # A nested make inherits `prefix` from its caller's command line.
+    assert plan(arguments="prefix=/usr PREFIX=/p") == plan(arguments="PREFIX=/p")
     assert plan(arguments="PREFIX=/p 'libdir=${exec_prefix}/lib64'") == plan(arguments="PREFIX=/p LIBDIR=/p/lib64")
 
 
@@ -159,6 +188,13 @@ def test_a_target_that_cannot_be_built_is_refused(small):
     small.refuse("needs a compiler for musl", "make", CARGO_BUILD_TARGET="x86_64-unknown-linux-musl")
     small.refuse("give only one", "make ARCH=s390x", CARGO_BUILD_TARGET="aarch64-unknown-linux-gnu")
     small.refuse("chooses the target itself", "make static-musl", CARGO_BUILD_TARGET=f"{os.uname().machine}-unknown-linux-gnu")
+
+
+def test_arch_chooses_the_tools_of_its_target_unless_the_caller_does(small):
+    small.write("tools/cross", "#!/bin/sh\necho /cross\n")
+    plan = "make --dry-run shared ARCH=s390x CARGO_BUILD_TARGET=s390x-unknown-linux-gnu"
+    assert "s390x-linux-gnu-gcc -o dist/s390x/" in small.run(plan)
+    assert "own-cc -o dist/libdqlite" in small.run(f"{plan} CC=own-cc")
 
 
 def test_ci_rotates_through_all_recipes():
