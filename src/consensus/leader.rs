@@ -329,8 +329,8 @@ const _: () = assert!(DROP_TIME_MAX.as_secs() <= SNAPSHOT_RETRY_MAX.as_secs());
 /// The peer protocol has no message for a full disk. Such a follower drops the entries, so the leader sends the same
 /// append again after each heartbeat. A slow link or disk causes no such repetitions, because answers come in order.
 ///
-/// Even if that prevents commits, the leader does not step down. It can still serve reads, which a successor could not
-/// do before committing an entry of its own term.
+/// Even if that prevents commits, the leader stays unless a majority without it may work: see `other_disks`. It can still
+/// serve reads, which a successor could not do before committing an entry of its own term.
 #[derive(Debug, Default)]
 struct Copies {
     /// The last entry that the peer was known to have, and the entry before the append.

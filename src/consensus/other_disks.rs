@@ -24,6 +24,8 @@ pub(super) struct OtherDisks {
     /// Ticks since they have.
     ahead_ticks: usize,
     counts_silent: bool,
+    /// The last barrier that tested the others. Its own slow write must not cause another.
+    barrier: Option<Index>,
 }
 
 impl OtherDisks {
@@ -43,7 +45,8 @@ impl OtherDisks {
         // Their lead is then complete when the stall becomes long.
         let counts_silent = hung_ticks + replica.raft_config().election_tick > long_stall_ticks(replica)
             && !replica.has_bug(SeededBug::SilentVotersAreDead);
-        if std::mem::replace(&mut self.counts_silent, counts_silent) && !counts_silent {
+        let counted_silent = std::mem::replace(&mut self.counts_silent, counts_silent);
+        if counted_silent && !counts_silent {
             self.ahead_ticks = 0;
         }
         let last = replica.last_index();
@@ -51,6 +54,11 @@ impl OtherDisks {
         self.storing.tick((stored < last).then_some(stored.0));
 
         if let Some(trial) = self.trial {
+            // The few that answer may have stored the trial just before a stall that they share.
+            let begins_to_lead = counts_silent && !counted_silent && self.ahead_ticks == 0 && stored >= last;
+            if begins_to_lead && self.barrier != Some(last) {
+                return self.test_with_barrier(last);
+            }
             // If the barrier was refused, the others can do no more than store the whole log.
             self.ahead_ticks += usize::from(stored >= trial.min(last));
             return false;
@@ -58,9 +66,14 @@ impl OtherDisks {
         if stalled_ticks < replica.raft_config().election_tick {
             return false;
         }
-        let is_idle = replica.durable_commit_index() == last;
-        self.trial = Some(if is_idle { last.next() } else { last });
-        is_idle
+        self.trial = Some(last);
+        replica.durable_commit_index() == last && self.test_with_barrier(last)
+    }
+
+    fn test_with_barrier(&mut self, last: Index) -> bool {
+        self.barrier = Some(last.next());
+        self.trial = self.barrier;
+        true
     }
 
     /// Whether the others have all entries, or have stored one within a heartbeat interval.

@@ -231,6 +231,34 @@ fn a_stall_that_the_last_follower_shares_deposes_nobody() {
 }
 
 #[test]
+fn a_shared_stall_deposes_nobody_although_the_last_follower_has_stored_the_write() {
+    let (mut cluster, leader) = led(3);
+    cluster.cut.push(leader % 3 + 1);
+    cluster.node(leader).take_news();
+    cluster.node(leader).propose(7);
+    wait_frozen(&mut cluster, leader, HEARTBEAT);
+    wait_all_frozen(&mut cluster, &[1, 2, 3], 20 * ELECTION);
+    wait_frozen(&mut cluster, leader, ELECTION / 2);
+    cluster.settle();
+    assert_eq!(cluster.node(leader).take_news(), []);
+    assert_eq!(cluster.node(leader).applied_numbers(), [7]);
+}
+
+#[test]
+fn the_slow_write_of_a_barrier_causes_no_further_barrier() {
+    let (mut cluster, leader) = led(3);
+    cluster.cut.push(leader % 3 + 1);
+    cluster.node(leader).propose(7);
+    let written = cluster.node(leader).consensus.last_index();
+    for _ in 0..4 {
+        wait_frozen(&mut cluster, leader, 4 * ELECTION);
+        cluster.node(leader).persist_one();
+    }
+    assert_eq!(cluster.leader(), Some(leader));
+    assert!(cluster.node(leader).consensus.last_index() <= written.next());
+}
+
+#[test]
 pub(super) fn a_leader_leaves_a_majority_with_a_hung_voter_but_not_one_with_a_slow_link() {
     for (features, stays) in [(AppendResult::EXACT, true), (AppendResult::AWAITS_DISK, false)] {
         let (mut cluster, leader) = led(5);

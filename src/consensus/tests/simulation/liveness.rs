@@ -120,8 +120,8 @@ impl Simulation {
         was_stuck
     }
 
-    /// Switches off the faulty C nodes that the manual tells operators to stop, since no node of ours can overrule them:
-    /// leaders, and candidates that C voters of the majority obey.
+    /// Switches off the faulty C nodes that the manual tells operators to stop: leaders, which stay even if they
+    /// commit nothing, and candidates that C voters of the majority obey.
     fn switch_off_obstructing_c_nodes(&mut self, majority: &[u64], have_writes_stopped: bool) {
         let was_stuck = self.share_terms_between_c_nodes(majority);
         let c_voters = Vec::from_iter(majority.iter().filter(|id| self.place(**id).kind != Kind::Ours));
