@@ -125,6 +125,72 @@ def test_a_trial_leaves_the_archive_to_an_original_that_has_started_without_its_
     python(SITE + program)
 
 
+def test_a_running_stray_at_the_old_path_excuses_no_unarchived_commit(python):
+    program = """
+        shutil.copytree("site", "moved")
+        start("moved").stop()
+        os.rename("site/data", "fallback")
+        with start("site"):
+            for _ in range(2):
+                moved = start("moved")
+                run(moved.database("app"), "INSERT INTO t VALUES ('moved')")
+                assert "archives nothing" in str(failure(moved.stop))
+    """
+    python(SITE + program)
+
+
+@pytest.mark.parametrize("has_written", [False, True])
+def test_a_restore_of_the_original_does_not_change_which_commits_are_a_copys_own(python, has_written):
+    program = """
+        with start("site") as production:
+            for _ in range(20):
+                run(production.database("app"), "UPDATE t SET a = random()")
+        shutil.copytree("site", "report")
+        if sys.argv[1]:
+            with start("report", archive="off") as copy:
+                run(copy.database("app"), "DELETE FROM t")
+        os.rename("site/data", "broken")
+        start("site", restore_if_empty=True).stop()
+        for _ in range(3):
+            copy = start("report")
+            run(copy.database("app"), "SELECT * FROM t")
+            if sys.argv[1]:
+                assert "archives nothing" in str(failure(copy.stop))
+            else:
+                copy.stop()
+    """
+    python(SITE + program, "yes" if has_written else "")
+
+
+@pytest.mark.parametrize("has_met_it", [False, True])
+def test_a_trial_without_an_archive_remembers_an_original_that_is_unmounted(python, has_met_it):
+    program = """
+        shutil.copytree("site", "trial")
+        if sys.argv[1]:
+            start("trial").stop()
+        os.rename("site/data", "unmounted")
+        for _ in range(2):
+            with start("trial", archive="off") as trial:
+                run(trial.database("app"), "UPDATE t SET a = 'trial'")
+        os.rename("unmounted", "site/data")
+        assert "archives nothing" in str(failure(start("trial").stop))
+        assert archived() == ["real"]
+    """
+    python(SITE + program, "yes" if has_met_it else "")
+
+
+def test_a_copy_that_takes_the_place_of_its_original_says_so_once(python):
+    program = """
+        shutil.copytree("site", "trial")
+        start("trial").stop()
+        os.rename("site/data", "old")
+        os.rename("trial/data", "site/data")
+        for _ in range(2):
+            start("site").stop()
+    """
+    assert python(SITE + program).stderr.count("takes over the archive") == 1
+
+
 @pytest.mark.parametrize("is_recovered", [False, True])
 def test_a_trial_leaves_the_archive_to_an_original_on_a_new_disk(python, program_path, is_recovered):
     program = """
@@ -152,6 +218,7 @@ def test_a_copy_reports_its_archive_at_once_and_its_stop_fails_only_after_a_writ
         for _ in range(2):
             # An ordinary failure of the store becomes a problem only after this interval.
             with start("report", archive_interval="10m") as copy:
+                copy.wait_until_ready()
                 assert run(copy.database("app"), "SELECT * FROM t") == ["real"]
                 until(lambda: "archives nothing" in str(copy.health().problems))
         copy = start("report")

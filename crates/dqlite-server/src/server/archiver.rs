@@ -130,12 +130,12 @@ impl ArchivePlan {
         let Some(own) = &settings.home else { return };
         let location = &self.options.location;
         let recorded = kept.original.as_ref().map(|it| (&it.home, it.archive.as_deref()));
-        let source = kept.home.as_ref().map(|home| (home, kept.options.text(&ARCHIVE)));
+        // Some sandboxes give a directory another inode at each start.
+        let source = kept.home.as_ref().filter(|home| home.path() != own.path());
+        let source = source.map(|home| (home, kept.options.text(&ARCHIVE)));
         let owner = recorded.into_iter().chain(source).find(|(home, archive)| {
-            // Some sandboxes give a directory another inode at each start.
-            let is_other = home.differs_from(own) && home.path() != own.path();
             let is_found = settings.original.as_ref().is_some_and(|it| it.home == **home);
-            is_other && !is_found && archive.is_some_and(|it| Location::is_same(it, location))
+            home.differs_from(own) && !is_found && archive.is_some_and(|it| Location::is_same(it, location))
         });
         if let Some(path) = owner.and_then(|(home, _)| home.path()) {
             notes.push(format!(

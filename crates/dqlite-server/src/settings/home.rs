@@ -33,6 +33,9 @@ pub struct Original {
     pub address: Option<String>,
     /// The end of its log when it was copied. Release 8 did not store it.
     pub copied_at: Option<LogEnd>,
+    /// This directory has only taken the original's place, as after a restore. Its log is another one, and it may be a stray.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_successor: bool,
 }
 
 /// How far a directory's log has come, by the names of its files. It grows only when a node runs there, or is recovered.
@@ -136,6 +139,7 @@ mod tests {
             archive: Some("/backups".to_owned()),
             address: None,
             copied_at: LogEnd::of(&path),
+            is_successor: true,
         };
         let settings = Settings { home: Some(home.clone()), original: Some(original), ..Settings::default() };
         settings.keep(place.path()).unwrap();

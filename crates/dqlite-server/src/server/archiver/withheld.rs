@@ -56,7 +56,10 @@ impl WithheldStore {
 
     /// This does not probe the original's lock, which could make its start fail.
     fn inspect_original(&self) {
-        if self.is_proven_copy.load(Ordering::Relaxed) || self.original.home.is_gone() {
+        if self.is_proven_copy.load(Ordering::Relaxed)
+            || self.original.is_successor
+            || self.original.home.is_gone()
+        {
             return;
         }
         let has_run = self.original.copied_at.is_some_and(|then| LogEnd::of(&self.path) > Some(then))

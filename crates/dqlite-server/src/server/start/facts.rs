@@ -79,7 +79,7 @@ pub struct Directory {
     pub above: Option<NodeAbove>,
 }
 
-/// The directory that this one was copied from. It is proven to be still there, with a node's options.
+/// The directory that this one was copied from. If it has the same archive, it is proven to be still there.
 pub struct FoundOriginal {
     pub record: Original,
     pub path: PathBuf,
@@ -183,11 +183,10 @@ fn may_move(
 /// Finds the directory that this one was copied from. The candidates are the directory in which the options were
 /// stored, and the original that they record.
 fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Settings) -> Option<FoundOriginal> {
-    let record = |home: &Home, of: &Settings, copied_at| Original {
-        home: home.clone(),
+    let with_options = |known: Original, of: &Settings| Original {
         archive: restore_source::archive(&of.options).map(str::to_owned),
         address: of.address.clone(),
-        copied_at,
+        ..known
     };
     let has_same_archive = |other: &Original| match (&other.archive, restore_source::archive(&merged.options))
     {
@@ -206,14 +205,14 @@ fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Setting
         if kept.original.is_none() && has_founded_other_cluster(&path, directory) {
             return None;
         }
-        // Its log is another one, which says nothing about when this directory was copied.
+        let known = Original { home, is_successor: true, ..known };
         let record = match Settings::read(&path.join(KEPT), false) {
             Ok(theirs) => {
-                let has_run_there = !theirs.home.as_ref()?.differs_from(&home);
+                let has_run_there = !theirs.home.as_ref()?.differs_from(&known.home);
                 let is_our_copy = theirs.original.as_ref().is_some_and(|it| !it.home.differs_from(own));
-                (has_run_there && !is_our_copy).then(|| record(&home, &theirs, None))?
+                (has_run_there && !is_our_copy).then(|| with_options(known, &theirs))?
             }
-            Err(_) => Original { home, copied_at: None, ..known },
+            Err(_) => known,
         };
         Some(FoundOriginal { has_same_archive: has_same_archive(&record), record, path })
     };
@@ -223,19 +222,30 @@ fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Setting
         }
         let path = known.home.find()?.to_owned();
         // The copy's log may have grown before its first start, by a recovery.
-        let copied_at = known.copied_at.into_iter().chain(LogEnd::of(&path)).min();
+        let their_end = LogEnd::of(&path).filter(|_| !known.is_successor);
+        let known = Original { copied_at: known.copied_at.into_iter().chain(their_end).min(), ..known };
         // Another user's options cannot be read.
         let record = match Settings::read(&path.join(KEPT), false) {
-            Ok(theirs) => record(&known.home, &theirs, copied_at),
-            Err(_) => Original { copied_at, ..known },
+            Ok(theirs) => with_options(known, &theirs),
+            Err(_) => known,
         };
         Some(FoundOriginal { has_same_archive: has_same_archive(&record), record, path })
     };
+    // One that is missing may only be unmounted. So it is forgotten only by a start that takes its archive over.
+    let remember = |record: Original| {
+        let path = record.home.path().filter(|it| Some(*it) != own.path())?.to_owned();
+        let keeps_archive = record.archive.is_some() && !has_same_archive(&record);
+        keeps_archive.then_some(FoundOriginal { record, path, has_same_archive: false })
+    };
     let earlier = kept.original.clone().filter(|it| it.home.differs_from(own));
     // Before its first start, a copy has the log that its original had then.
-    let source = kept.home.as_ref().filter(|home| home.differs_from(own));
-    let others = earlier.into_iter().chain(source.map(|home| record(home, kept, LogEnd::of(directory))));
-    others.filter_map(inspect).min_by_key(|it| !it.has_same_archive)
+    let source = kept.home.clone().filter(|home| home.differs_from(own)).map(|home| {
+        let copied_at = LogEnd::of(directory);
+        with_options(Original { home, archive: None, address: None, copied_at, is_successor: false }, kept)
+    });
+    let others = earlier.into_iter().chain(source);
+    let found = others.clone().filter_map(inspect).min_by_key(|it| !it.has_same_archive);
+    found.or_else(|| others.rev().find_map(remember))
 }
 
 /// Whether the node at `path` began empty, as after a stray start, and not in the cluster of `directory`. The archive's

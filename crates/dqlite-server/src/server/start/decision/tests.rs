@@ -232,8 +232,13 @@ fn an_embedded_node_that_ran_alone_gives_way_or_asks_its_peers_before_and_after_
 fn a_copy_leaves_the_archive_to_an_original_that_has_the_same() {
     let owner = |directory, has_same_archive| {
         let address = Some("a:1".to_owned());
-        let record =
-            Original { home: Home::of(".".as_ref()).unwrap(), archive: None, address, copied_at: None };
+        let record = Original {
+            home: Home::of(".".as_ref()).unwrap(),
+            archive: None,
+            address,
+            copied_at: None,
+            is_successor: false,
+        };
         let original = Some(FoundOriginal { record, path: "site".into(), has_same_archive });
         let case = start(Caller::Embedded, "archive = '/backups'", "", Directory { original, ..directory });
         let choice = choose(&case.facts).unwrap();
