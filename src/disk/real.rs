@@ -167,6 +167,8 @@ impl RealDisk {
                 files.push((name.to_owned(), u64::try_from(stat.st_size).unwrap_or(0)));
             }
         }
+        // Each file system has its own order, which messages would repeat.
+        files.sort_unstable();
         Ok(files)
     }
 
@@ -397,6 +399,16 @@ mod tests {
             let flags = rustix::io::fcntl_getfd(descriptor).unwrap();
             assert!(flags.contains(rustix::io::FdFlags::CLOEXEC));
         }
+    }
+
+    #[test]
+    fn files_are_listed_by_name() {
+        let place = tempfile::tempdir().unwrap();
+        let mut disk = RealDisk::open(place.path()).unwrap();
+        for number in 0..20 {
+            disk.create(&format!("{:02}", number * 7 % 20)).unwrap();
+        }
+        assert_eq!(disk.list().unwrap(), Vec::from_iter((0..20).map(|number| (format!("{number:02}"), 0))));
     }
 
     #[test]
