@@ -152,7 +152,8 @@ fn a_snapshot_that_exceeds_a_quota_is_compressed_when_it_is_sent_again() {
         let attempt =
             |mut disk| receive_snapshot(&mut disk, &header(), &bytes[..], len, &compression, Ok, Ok);
         let failing = SimulatedDisk::new(1);
-        failing.fail_at(2, fault);
+        // The first write of the data.
+        failing.fail_at(1, fault);
         attempt(failing).unwrap_err();
         // A transfer that breaks off says nothing about disk space.
         receive_snapshot(&mut SimulatedDisk::new(1), &header(), &bytes[..99], len, &compression, Ok, Ok)
