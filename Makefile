@@ -89,7 +89,7 @@ remember = mkdir -p $(@D) && text=$(call quote,$(1)) && { printf '%s\n' "$$text"
 CHOICES := $(PROFILE) $(SQLITE) $(SYSTEM) $(PLATFORM) $(CARGO_BUILD_TARGET) $(TOOLCHAIN) \
 	$(foreach name,RUSTC RUSTUP_TOOLCHAIN RUSTFLAGS,$(if $(strip $($(name))),$(name)=$(subst $(space),+,$(strip $($(name))))))
 # The processor and the C library must both match.
-THIS_MACHINE = $(if $(and $(CARGO_BUILD_TARGET),$(filter-out $(shell uname -m)-%-$(lastword $(subst -, ,$(HOST_TARGET))),$(CARGO_BUILD_TARGET))),,this-machine)
+THIS_MACHINE = $(if $(and $(CARGO_BUILD_TARGET),$(filter-out $(HOST_TARGET) $(shell uname -m)-%-$(lastword $(subst -, ,$(HOST_TARGET))),$(CARGO_BUILD_TARGET))),,this-machine)
 MARK_BUILT = mkdir -p $(WORK) && printf '%s\n' "$$($(COMPILER) -V 2>/dev/null)" $(if $(INSTALL_ONLY),implicit) \
 	$(foreach choice,$(CHOICES) $(THIS_MACHINE),$(call quote,$(choice))) > $(WORK)/$@.built
 

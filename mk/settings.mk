@@ -38,7 +38,12 @@ endif
 # Some builds set these later. They are never inherited: Portage exports FEATURES, and many cross builds CROSS.
 $(foreach name,FEATURES PLATFORM_FEATURES CROSS CANNOT_RUN CHECK_TOOLS NO_UNLOAD NO_UNDEFINED RPATH_LINK ONLY_USED_LIBRARIES,$(eval $(name) :=))
 
-# GNU's names count on the command line. Ours win, since a nested make inherits its caller's.
+# GNU's names count on the command line. A nested make inherits its caller's, so they do not count there beside PREFIX.
+ifneq ($(and $(filter-out 0,$(MAKELEVEL)),$(filter command $(if $(call on_command_line,prefix),,environment),$(origin PREFIX))),)
+GNU_NAMES := $(strip $(foreach name,exec_prefix bindir datarootdir datadir mandir libdir includedir,$(if $(filter command,$(origin $(name))),$(name))))
+$(if $(and $(GNU_NAMES),$(SHIPS)),$(warning ignoring $(GNU_NAMES) beside PREFIX in a nested make: use prefix with these names))
+$(foreach name,$(GNU_NAMES),$(eval override undefine $(name)))
+endif
 PREFIX      := $(if $(filter command,$(origin prefix)),$(prefix),$(if $(filter undefined,$(origin PREFIX)),/usr/local,$(PREFIX)))
 override prefix := $(PREFIX)
 exec_prefix := $(prefix)

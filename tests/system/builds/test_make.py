@@ -130,6 +130,14 @@ def test_no_build_for_another_processor_or_c_library_replaces_the_installed_one(
     small.refuse("was built for another machine", INSTALL, CARGO="false")
 
 
+def test_the_compilers_own_target_is_this_machine_however_uname_spells_it(small):
+    small.write("../bin/uname", f'#!/bin/sh\nif [ "$1" = -m ]; then echo armv7l; else exec {small.run("command -v uname").strip()} "$@"; fi\n')
+    small.environment["PATH"] = f"{small.path.parent}/bin:{os.environ['PATH']}"
+    small.run("make shared", CARGO_BUILD_TARGET=small.run("rustc --print host-tuple").strip())
+    small.run(INSTALL, CARGO="false")
+    assert traits(small, "prefix/lib") == set()
+
+
 def test_an_installation_without_cargo_warns_of_what_an_earlier_one_has_built(small):
     small.run(f"{INSTALL} SQLITE=bundled")
     assert "although it was not built for 'system'" in small.run(INSTALL, CARGO="false")
@@ -178,8 +186,13 @@ def test_only_our_variables_choose_the_build(small):
     for setting in "DEBUG=1 PROFILE=quick SQLITE=bundled PREFIX=/p PREFIX= LIBDIR=/l INCLUDEDIR=/i PKGCONFIGDIR=/c DESTDIR=/d DIST=d CC=c".split():
         assert plan(setting) == plan(arguments=setting) != usual, setting
     assert plan(arguments="prefix=/p libdir=/l includedir=/i") == plan(arguments="PREFIX=/p LIBDIR=/l INCLUDEDIR=/i")
-    # A nested make inherits `prefix` from its caller's command line.
+    # A nested make inherits GNU's names from its caller's command line.
     assert plan(arguments="prefix=/usr PREFIX=/p") == plan(arguments="PREFIX=/p")
+    for nested in "PREFIX=/p $(MAKE)", "$(MAKE) PREFIX=/p":
+        small.write("outer.mk", f"install:\n\t@{nested} --no-print-directory install\n")
+        assert plan(arguments="-f outer.mk libdir=/l includedir=/i bindir=/b mandir=/m") == plan(arguments="-f outer.mk")
+    assert "ignoring libdir" in small.run("make --dry-run -f outer.mk libdir=/l")
+    assert plan("MAKELEVEL=1 PREFIX=/unrelated", "prefix=/p libdir=/l") == plan("MAKELEVEL=1", "PREFIX=/p LIBDIR=/l")
     assert plan(arguments="PREFIX=/p 'libdir=${exec_prefix}/lib64'") == plan(arguments="PREFIX=/p LIBDIR=/p/lib64")
 
 
