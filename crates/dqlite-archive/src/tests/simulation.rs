@@ -226,10 +226,8 @@ fn check_alone(site: &mut Site, fault: Fault) -> anyhow::Result<()> {
         Fault::EmptyCluster => {
             site.run(NOTICE_TICKS);
             let taken = unattended(site).ok().flatten().map(|archive| archive.timelines()[0].history());
-            ensure!(
-                taken == Some(site.clusters[0].nodes.get().position().history),
-                "an empty cluster hides the data"
-            );
+            let newest = site.archived_positions(0);
+            ensure!(newest.iter().any(|it| Some(it.history) == taken), "an empty cluster hides the data");
         }
         Fault::RestoredCluster if site.random.bool() => {
             site.run(NOTICE_TICKS);
@@ -260,6 +258,19 @@ fn check_alone(site: &mut Site, fault: Fault) -> anyhow::Result<()> {
 #[test]
 fn healthy_implies_restorable_and_remedies_work() {
     Seeds::named("ARCHIVE", 6).try_run(|seed| simulate(seed, &FAULTS, 14));
+}
+
+#[test]
+fn an_empty_cluster_does_not_hide_a_restored_one_that_has_not_written() {
+    let mut site = Site::new(0);
+    site.run(10);
+    let restored = site.restored(|_| {}).unwrap();
+    site.clusters.clear();
+    site.add(restored);
+    site.run(10);
+    site.found(None);
+    check_alone(&mut site, Fault::EmptyCluster).unwrap();
+    site.check_restore(0, 0).unwrap();
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use dqlite_formats::cluster::Origin;
+use dqlite_wire::follow::Position;
 use fastrand::Rng;
 
 use super::operator::{self, KEY_FILE};
@@ -190,14 +191,20 @@ impl Site {
         Some(stuck.reported.map(|(health, _)| health.problem).unwrap_or_default())
     }
 
+    /// The positions at which an archive may have the cluster's newest state. A restored cluster archives nothing before
+    /// its first change.
+    pub fn archived_positions(&self, cluster: usize) -> Vec<Position> {
+        let nodes = self.clusters[cluster].nodes.get();
+        let source = nodes.lineage.as_ref().filter(|_| nodes.model.commits.len() == 1);
+        source.map(|it| it.position).into_iter().chain([nodes.position()]).collect()
+    }
+
     /// Fails unless a plain restore gives the cluster's newest state.
     pub fn check_restore(&self, cluster: usize, location: usize) -> anyhow::Result<()> {
         let (moment, state) = self.restore(location)?;
+        let is_newest = self.archived_positions(cluster).contains(&moment.position);
         let nodes = self.clusters[cluster].nodes.get();
-        let unchanged =
-            if nodes.model.commits.len() == 1 { nodes.lineage.as_ref().map(|it| it.position) } else { None };
-        let is_right = (moment.position == nodes.position() || Some(moment.position) == unchanged)
-            && state == nodes.model.last().state;
+        let is_right = is_newest && state == nodes.model.last().state;
         ensure!(is_right, "a restore gives {}, not {}", moment.position, nodes.position());
         Ok(())
     }
