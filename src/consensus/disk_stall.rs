@@ -16,9 +16,8 @@
 //! A leader leaves because of a disk only if the other voters may do better: see `other_disks`. A follower whose answers
 //! wait for its disk sends receipts meanwhile, so that its leader does not take it for dead.
 //!
-//! Health reports show these stalls for any node. A leader's report also shows members that have stalled.
+//! Health reports show these stalls for any node. How a leader judges its members is in `leader::standing`.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::leader::Standing;
@@ -26,8 +25,8 @@ use super::other_disks::OtherDisks;
 use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use super::timer::tick_length;
+use crate::base::NodeId;
 use crate::base::health::ProblemKind;
-use crate::base::{Index, NodeId};
 
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
@@ -144,12 +143,21 @@ pub(super) enum Remedy {
     TestOthers,
 }
 
+/// What a node has yet to store.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unstored {
+    /// The first log write that is not done.
+    pub(super) oldest_ticket: Option<u64>,
+    /// A leader has announced entries that this node lacks. A snapshot brings them without any log write.
+    pub(super) awaits_entries: bool,
+}
+
 /// Stalls that make this node useless as a leader. Outlives leaderships.
 #[derive(Debug)]
 pub(super) struct StallDetector {
     /// The oldest outstanding log write.
     disk: Stall,
-    /// The same, counted only while another leader commits without this node.
+    /// The work that keeps this follower behind, counted only while its leader commits without it.
     left_behind: Stall,
     /// This leader's oldest uncommitted entry.
     commit: Stall,
@@ -164,8 +172,6 @@ pub(super) struct StallDetector {
     election_ticks: usize,
     /// Ticks for which others wait for this disk before leadership is handed over.
     late_ticks_max: usize,
-    /// This leader's last index at each of the past `operation_ticks_max` ticks.
-    last_indexes: VecDeque<Index>,
     others: OtherDisks,
     /// A receipt was sent since the last tick.
     has_sent_receipt: bool,
@@ -185,7 +191,6 @@ impl StallDetector {
             operation_ticks_max: stall_ticks(replica),
             election_ticks,
             late_ticks_max: LATE_TIMEOUTS * election_ticks,
-            last_indexes: VecDeque::new(),
             others: OtherDisks::default(),
             has_sent_receipt: false,
         }
@@ -209,10 +214,15 @@ impl StallDetector {
         self.disk.ticks.max(self.operation.ticks) >= self.election_ticks
     }
 
-    /// Whether a log write has hung for long while the cluster went on. A stall that a majority shares does not count.
-    pub(super) fn hangs_alone(&self, replica: &RaftReplica, oldest_ticket: Option<u64>) -> bool {
+    /// Whether storing has hung for long while the cluster went on. A stall that a majority shares does not count.
+    pub(super) fn hangs_alone(&self, replica: &RaftReplica, unstored: Unstored) -> bool {
         let limit = long_stall_ticks(replica);
-        self.left_behind.exceeds(oldest_ticket, limit) && self.hung_ticks() > limit
+        self.left_behind.exceeds(self.awaited_work(unstored), limit) && self.hung_ticks() > limit
+    }
+
+    /// The log write, or else the disk operation, for which this node waits.
+    fn awaited_work(&self, unstored: Unstored) -> Option<u64> {
+        unstored.oldest_ticket.or(self.operation_mark.filter(|_| unstored.awaits_entries))
     }
 
     /// Ticks without any progress of the disk. One log write takes several syncs when it begins a segment.
@@ -234,9 +244,15 @@ impl StallDetector {
 
     /// An append has arrived. Returns whether to send a receipt, because answers have waited for the disk for a third of
     /// the time after which the leader would step down.
-    pub(super) fn take_receipt(&mut self, oldest_ticket: Option<u64>) -> bool {
-        self.disk.exceeds(oldest_ticket, self.election_ticks / 3)
-            && !std::mem::replace(&mut self.has_sent_receipt, true)
+    ///
+    /// A snapshot delays no answer, so there a receipt only reports a hang. Slow syncs must not count: a leader that leaves
+    /// for them ends the transfer, and its successor begins it anew.
+    pub(super) fn take_receipt(&mut self, replica: &RaftReplica, unstored: Unstored) -> bool {
+        let is_due = match unstored.oldest_ticket {
+            Some(ticket) => self.disk.exceeds(Some(ticket), self.election_ticks / 3),
+            None => self.operation.exceeds(self.awaited_work(unstored), long_stall_ticks(replica)),
+        };
+        is_due && !std::mem::replace(&mut self.has_sent_receipt, true)
     }
 
     /// The stalls of this node, whatever its role.
@@ -256,34 +272,17 @@ impl StallDetector {
         found
     }
 
-    /// Whether a member has taken longer to store an entry than a disk operation may take. A new leader cannot know how
-    /// long a member has lagged, so the entries that it had when elected are due immediately.
-    pub(super) fn lags(&self, replica: &RaftReplica, id: NodeId) -> bool {
-        replica.stored_by(id) < self.last_indexes.front().copied().unwrap_or(replica.last_index())
-    }
-
-    fn note_last_index(&mut self, replica: &RaftReplica) {
-        if !replica.leads() {
-            return self.last_indexes.clear();
-        }
-        if self.last_indexes.len() > self.operation_ticks_max {
-            self.last_indexes.pop_front();
-        }
-        self.last_indexes.push_back(replica.last_index());
-    }
-
-    /// Counts one tick. `oldest_ticket` is the first work for the disk that is not done.
-    pub(super) fn tick(&mut self, replica: &RaftReplica, oldest_ticket: Option<u64>, is_committing: bool) {
+    /// Counts one tick.
+    pub(super) fn tick(&mut self, replica: &RaftReplica, unstored: Unstored, is_committing: bool) {
         self.has_sent_receipt = false;
-        self.disk.tick(oldest_ticket);
+        self.disk.tick(unstored.oldest_ticket);
         self.sql.tick(self.sql_mark);
         self.operation.tick(self.operation_mark);
         if is_committing && !replica.leads() {
-            self.left_behind.tick(oldest_ticket);
+            self.left_behind.tick(self.awaited_work(unstored));
         }
         let committed = replica.commit_index();
         self.commit.tick((replica.leads() && committed < replica.last_index()).then_some(committed.0));
-        self.note_last_index(replica);
     }
 
     /// Decides after each tick whether this node should go on leading.

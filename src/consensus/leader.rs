@@ -17,22 +17,20 @@ mod snapshots;
 mod standing;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use raft::{GetEntriesContext, ProgressState};
 
 use self::snapshots::Delivery;
 pub use self::snapshots::snapshot_pause;
 pub(super) use self::standing::Standing;
-use super::disk_stall::{Lag, Stall};
+use self::standing::{Evidence, OwnProgress};
+use super::disk_stall::Lag;
 use super::known_peers::KnownPeers;
 use super::lease::Lease;
-use super::membership::is_voter;
 use super::read_index::{ReadIndexId, ReadIndexRounds};
 use super::read_leases::Grants;
 use super::replica::RaftReplica;
 use super::{Effect, Reads};
-use crate::base::limits::SNAPSHOT_RETRY_MAX;
 use crate::base::{Index, NodeId, Prng, Term, Time};
 
 /// The current leadership, and the state that carries over from one leadership to the next.
@@ -68,8 +66,7 @@ pub(super) struct Leadership {
     /// The commit index at the last tick.
     committed_at_tick: Index,
     lag: Lag,
-    /// This node's own disk stalled at the last tick.
-    is_disk_stalled: bool,
+    own: OwnProgress,
     /// Disk reads in progress for lagging peers, keyed by first index: the last index, and raft-rs's waiting requests.
     reading: BTreeMap<Index, (Index, Vec<GetEntriesContext>)>,
 }
@@ -83,15 +80,9 @@ struct PeerProgress {
     commit_sent: Index,
     /// A heartbeat was sent, and raft-rs has not yet been given a response to it.
     heartbeat_due: bool,
-    /// When the peer answered last.
-    heard: Option<Time>,
-    /// The same without receipts, which a peer sends even if its disk hangs.
-    replicated: Option<Time>,
-    /// For how long the peer has answered without storing the entries that it lacks.
-    storing: Stall,
+    evidence: Evidence,
     /// Consecutive responses in which the peer lacked entries that it had acknowledged.
     denials: u32,
-    copies: Copies,
     snapshot: Delivery,
 }
 
@@ -140,7 +131,7 @@ impl Leader {
             grants: Grants::default(),
             committed_at_tick: Index(0),
             lag: Lag::default(),
-            is_disk_stalled: false,
+            own: OwnProgress::default(),
             reading: BTreeMap::new(),
         });
 
@@ -252,44 +243,6 @@ impl Leadership {
         replica.call("tell commit", |raw| behind.into_iter().for_each(|id| raw.raft.send_append(id)));
     }
 
-    /// Whether the peer has answered within an election timeout.
-    pub(super) fn is_in_contact(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
-        self.has_heard(id, replica.config().election_timeout, now)
-    }
-
-    /// Whether the peer has responded within two heartbeat intervals.
-    pub(super) fn is_up(&self, replica: &RaftReplica, id: NodeId, now: Time) -> bool {
-        self.has_heard(id, 2 * replica.config().heartbeat, now)
-    }
-
-    /// Whether this leader cannot commit because voters that answer do not store its entries (see [`Copies`]).
-    pub(super) fn lacks_storing_majority(&self, replica: &RaftReplica, now: Time) -> bool {
-        let members = replica.configuration();
-        let committed = replica.commit_index();
-        let is_full = |id: NodeId| {
-            self.peers.get(&id).zip(replica.progress(id)).is_some_and(|(peer, progress)| {
-                stores_nothing(
-                    &peer.copies,
-                    progress.matched,
-                    peer.snapshot.failures(),
-                    committed >= self.first,
-                )
-            })
-        };
-        if committed == replica.last_index()
-            || !self.peers.keys().any(|&id| is_full(id) && is_voter(members, id))
-        {
-            return false;
-        }
-        let in_contact = |id| id == replica.id() || self.is_in_contact(replica, id, now);
-        let storing = members.voters().filter(|voter| in_contact(voter.id) && !is_full(voter.id));
-        storing.count() <= members.voters().count() / 2
-    }
-
-    pub(super) fn has_heard(&self, id: NodeId, within: Duration, now: Time) -> bool {
-        self.peers.get(&id).and_then(|peer| peer.heard).is_some_and(|at| now.since(at) < within)
-    }
-
     /// The progress of a member. Callers have checked the membership, since any peer that connects can send
     /// any id.
     fn peer(&mut self, id: NodeId) -> &mut PeerProgress {
@@ -298,67 +251,12 @@ impl Leadership {
 }
 
 impl PeerProgress {
-    fn note_answer(&mut self, now: Time) {
-        self.heard = Some(now);
-        self.replicated = Some(now);
-    }
-
     /// An append that ends at `end` was sent with the commit index `commit`. The peer takes that commit index
     /// as far as it has the entries.
     fn note_sent(&mut self, end: Index, commit: Index) {
         self.sent_to = self.sent_to.max(Some(end));
         self.commit_sent = self.commit_sent.max(commit.min(end));
     }
-}
-
-/// How long a follower may drop entries while it frees disk space. Writes that fail have an unknown outcome.
-const DROP_TIME_MAX: Duration = Duration::from_secs(30);
-
-/// The shorter limit that applies before a term's first commit, when reads wait too, and failed requests have not run.
-const FIRST_DROP_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// The number of repetitions that indicates a full disk. Fewer can be caused by a broken connection.
-const COPIES_MIN: u32 = 5;
-
-// The pause doubles with each failed snapshot, so it also measures how long snapshots have been failing.
-const _: () = assert!(DROP_TIME_MAX.as_secs() <= SNAPSHOT_RETRY_MAX.as_secs());
-
-/// Counts how often the same append was sent to a peer, to detect followers that answer heartbeats but have a full
-/// disk.
-///
-/// The peer protocol has no message for a full disk. Such a follower drops the entries, so the leader sends the same
-/// append again after each heartbeat. A slow link or disk causes no such repetitions, because answers come in order.
-///
-/// Even if that prevents commits, the leader stays unless a majority without it may work: see `other_disks`. It can still
-/// serve reads, which a successor could not do before committing an entry of its own term.
-#[derive(Debug, Default)]
-struct Copies {
-    /// The last entry that the peer was known to have, and the entry before the append.
-    matched: u64,
-    prev_index: Index,
-    count: u32,
-    first: Time,
-    last: Time,
-}
-
-impl Copies {
-    /// Records that an append with entries was sent.
-    fn handle_sent(&mut self, matched: u64, prev_index: Index, now: Time) {
-        if self.count == 0 || matched != self.matched || prev_index < self.prev_index {
-            *self = Self { matched, prev_index, count: 1, first: now, last: now };
-        } else if prev_index == self.prev_index {
-            self.count = self.count.saturating_add(1);
-            self.last = now;
-        }
-    }
-}
-
-/// Whether a peer that has the entries up to `matched` has stored nothing for too long. `has_committed`: an entry of
-/// the leader's term is committed.
-fn stores_nothing(copies: &Copies, matched: u64, snapshot_failures: u32, has_committed: bool) -> bool {
-    let time_max = if has_committed { DROP_TIME_MAX } else { FIRST_DROP_TIME_MAX };
-    (copies.matched == matched && copies.count >= COPIES_MIN && copies.last.since(copies.first) >= time_max)
-        || snapshot_pause(snapshot_failures) >= time_max
 }
 
 #[cfg(test)]

@@ -87,9 +87,11 @@ impl Consensus {
             self.follower.take_append(replica, from, append, features, durable)
         });
         self.send(answer);
-        // Before the term is durable, a receipt would only wait with the answer.
+        // Before the term is durable, a receipt would only wait with the answer. A C leader cannot be told of a hang.
+        let unstored = self.unstored();
         if durable == Some(self.term())
-            && self.stalls.take_receipt(self.persistence.oldest_ticket())
+            && (is_this_library || unstored.oldest_ticket.is_some())
+            && self.stalls.take_receipt(&self.replica, unstored)
             && !self.has_bug(SeededBug::SilentWhileStoring)
         {
             if is_this_library || self.has_bug(SeededBug::ReceiptsAsRejections) {

@@ -4,7 +4,7 @@ use super::Consensus;
 use crate::base::health::ProblemKind;
 use crate::base::{EntryKind, NodeId, Time};
 use crate::consensus::SeededBug;
-use crate::consensus::disk_stall::Remedy;
+use crate::consensus::disk_stall::{Remedy, Unstored};
 use crate::consensus::leader::Standing;
 use crate::consensus::log_view::barrier;
 
@@ -87,7 +87,11 @@ impl Consensus {
 
     /// Whether this node's disk hangs while the cluster goes on, so that another member should get its role.
     pub fn hangs_alone(&self) -> bool {
-        self.stalls.hangs_alone(&self.replica, self.persistence.oldest_ticket())
+        self.stalls.hangs_alone(&self.replica, self.unstored())
+    }
+
+    pub(super) fn unstored(&self) -> Unstored {
+        Unstored { oldest_ticket: self.persistence.oldest_ticket(), awaits_entries: self.awaits_entries() }
     }
 
     /// Notes whether entries wait for a commit. Call it after the events of each moment.
@@ -102,7 +106,7 @@ impl Consensus {
 
     /// Whether a member has taken too long to store one of this leader's entries.
     pub fn lags(&self, id: NodeId) -> bool {
-        self.stalls.lags(&self.replica, id)
+        self.leader.current().is_some_and(|it| it.lags(&self.replica, id))
     }
 
     /// When this follower last heard a leader, if its log is applied and ends at that leader's commit index.
@@ -144,7 +148,7 @@ impl Consensus {
         let now = self.clock.now();
         self.watch_commits(now);
         let is_committing = self.commits.is_committing(&self.replica, now);
-        self.stalls.tick(&self.replica, self.persistence.oldest_ticket(), is_committing);
+        self.stalls.tick(&self.replica, self.unstored(), is_committing);
         if let Some(leadership) = self.leader.current_mut() {
             leadership.tick(&self.replica, self.stalls.is_disk_stalled(), now);
         }

@@ -44,11 +44,7 @@ impl Leadership {
         // A receipt only keeps this leader from stepping down. Its sender's disk may hang, so it must not
         // count as replication.
         if is_member && result.rejected == AppendResult::RECEIPT {
-            let peer = self.peer(from);
-            peer.heard = Some(now);
-            if !result.awaits_disk() {
-                peer.storing.tick(None);
-            }
+            self.peer(from).evidence.handle_receipt(result.awaits_disk(), now);
             replica.note_active(from);
             return None;
         }
@@ -116,7 +112,7 @@ impl Leadership {
         // If nothing was sent in this term, the response cannot belong to it.
         let peer = self.peer(from);
         let Some(sent_to) = peer.sent_to else { return };
-        peer.note_answer(now);
+        peer.evidence.handle_answer(now);
 
         let mut message = raft_message(MessageType::MsgAppendResponse, from, replica.id(), result.term);
         let matched = progress.matched;

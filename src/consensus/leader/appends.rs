@@ -117,7 +117,7 @@ impl Leadership {
         let peer = self.peer(to);
         peer.note_sent(end, commit);
         if !entries.is_empty() {
-            peer.copies.handle_sent(progress.matched, prev_index, now);
+            peer.evidence.handle_entries_sent(progress.matched, prev_index, now);
         }
 
         let term = self.term;

@@ -242,7 +242,7 @@ impl Leadership {
         let last = answer.last_index;
         if progress.state == ProgressState::Snapshot && answer.rejected != AppendResult::RECEIPT {
             // The peer may be sent nothing but read-index probes, whose answers do not count elsewhere.
-            peer.note_answer(now);
+            peer.evidence.handle_answer(now);
         }
         if answer.rejected == 0 && last.0 == progress.matched && last > Index(0) {
             // The peer has accepted a heartbeat. That proves nothing, since it also does so during an installation.

@@ -143,7 +143,10 @@ fn three_servers_agree_on_everything_committed() {
         cluster.cut.clear();
         // Timeouts are random, so two nodes may campaign at once. Only that excuses a later leader.
         let is_split = |cluster: &Cluster| {
-            let candidates = (1..).zip(&cluster.nodes).filter(|(id, node)| node.stored.vote == NodeId(*id));
+            let term = cluster.nodes.iter().map(|node| node.stored.term).max();
+            let candidates = (1..)
+                .zip(&cluster.nodes)
+                .filter(|(id, node)| node.stored.vote == NodeId(*id) && Some(node.stored.term) == term);
             cluster.leader().is_none() && candidates.count() > 1
         };
         for round in 0..12 {

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use super::cluster::Cluster;
 use super::harness::*;
+use super::snapshots::head;
 use crate::base::health::ProblemKind;
 use crate::base::{EntryKind, NodeId, Prng};
 use crate::codec::peer::{AppendResult, Message};
 use crate::consensus::log_view::barrier;
+use crate::consensus::{Effect, Offer};
 
 /// Time passes; the disk of node `frozen` does nothing.
 fn wait_frozen(cluster: &mut Cluster, frozen: u64, duration: Duration) {
@@ -216,11 +218,14 @@ pub(super) fn a_hung_leader_makes_way_for_a_majority_that_it_does_not_reach() {
 
 #[test]
 fn a_stall_that_the_last_follower_shares_deposes_nobody() {
-    for is_shared in [false, true] {
+    for (is_shared, has_follower_stored) in [(false, false), (true, false), (true, true)] {
         let (mut cluster, leader) = led(3);
         cluster.cut.push(leader % 3 + 1);
         cluster.node(leader).take_news();
         cluster.node(leader).propose(7);
+        if has_follower_stored {
+            wait_frozen(&mut cluster, leader, HEARTBEAT);
+        }
         let frozen = Vec::from_iter((1..=3).filter(|id| is_shared || *id != leader));
         wait_all_frozen(&mut cluster, &frozen, 20 * ELECTION);
         wait_frozen(&mut cluster, leader, ELECTION / 2);
@@ -228,20 +233,6 @@ fn a_stall_that_the_last_follower_shares_deposes_nobody() {
         assert_eq!(cluster.node(leader).take_news(), []);
         assert_eq!(cluster.node(leader).applied_numbers(), [7]);
     }
-}
-
-#[test]
-fn a_shared_stall_deposes_nobody_although_the_last_follower_has_stored_the_write() {
-    let (mut cluster, leader) = led(3);
-    cluster.cut.push(leader % 3 + 1);
-    cluster.node(leader).take_news();
-    cluster.node(leader).propose(7);
-    wait_frozen(&mut cluster, leader, HEARTBEAT);
-    wait_all_frozen(&mut cluster, &[1, 2, 3], 20 * ELECTION);
-    wait_frozen(&mut cluster, leader, ELECTION / 2);
-    cluster.settle();
-    assert_eq!(cluster.node(leader).take_news(), []);
-    assert_eq!(cluster.node(leader).applied_numbers(), [7]);
 }
 
 #[test]
@@ -520,4 +511,69 @@ fn a_follower_whose_disk_hangs_is_noticed_by_itself_and_by_the_leader_after_thre
     assert_eq!(found(&mut cluster), (vec![hung], vec![ProblemKind::DiskStalled]));
     cluster.wait(2 * HEARTBEAT);
     assert_eq!(found(&mut cluster), (vec![], vec![]));
+}
+
+/// A leader, and a follower to which it has begun to send a snapshot. `also_cut` other followers are silent.
+fn sending_snapshot(count: u64, also_cut: usize) -> (Cluster, u64, u64) {
+    let (mut cluster, leader) = led(count);
+    let behind = leader % count + 1;
+    cluster.cut = vec![behind];
+    for number in 10..20 {
+        cluster.node(leader).propose(number);
+    }
+    cluster.wait(HEARTBEAT);
+    let consensus = &mut cluster.node(leader).consensus;
+    let head =
+        head(consensus.term().0, consensus.last_index().0, consensus.term().0, consensus.configuration());
+    consensus.compact(head.meta.clone(), head.meta.index.next());
+    cluster.cut = (1..=count).filter(|id| ![leader, behind].contains(id)).take(also_cut).collect();
+    cluster.wait(2 * HEARTBEAT);
+    assert!(cluster.node(leader).consensus.awaits_snapshot(NodeId(behind), head.term));
+    assert_eq!(cluster.node(behind).offer(leader, head), Offer::Take);
+    cluster.node(leader).propose(20);
+    (cluster, leader, behind)
+}
+
+/// Time passes while each disk operation of node `id` takes `each`.
+fn wait_with_operations(cluster: &mut Cluster, id: u64, each: Duration, operations: u64) {
+    for operation in 0..operations {
+        cluster.node(id).consensus.handle_disk_waits(Some(operation));
+        cluster.wait(each);
+    }
+}
+
+#[test]
+fn a_follower_that_hangs_in_a_snapshot_is_found_and_a_slow_one_is_not() {
+    for (each, operations, hangs) in [(4 * ELECTION, 20, false), (9 * ELECTION, 1, true)] {
+        let (mut cluster, leader, behind) = sending_snapshot(3, 0);
+        wait_with_operations(&mut cluster, behind, each, operations);
+        let replicates = cluster.node(leader).consensus.replicating().any(|id| id.0 == behind);
+        assert_eq!((cluster.node(behind).consensus.hangs_alone(), replicates), (hangs, !hangs));
+        wait_with_operations(&mut cluster, behind, ELECTION, 3);
+        assert!(!cluster.node(behind).consensus.hangs_alone());
+    }
+}
+
+#[test]
+fn a_leader_that_needs_a_follower_in_a_snapshot_leaves_only_if_that_hangs() {
+    for (each, operations, leaves) in [(4 * ELECTION, 20, false), (14 * ELECTION, 1, true)] {
+        let (mut cluster, leader, behind) = sending_snapshot(5, 2);
+        cluster.node(leader).take_news();
+        wait_with_operations(&mut cluster, behind, each, operations);
+        let news = cluster.node(leader).take_news();
+        assert_eq!(news.iter().any(|it| matches!(it, Effect::BecameFollower { .. })), leaves, "{news:?}");
+        assert!(!cluster.node(behind).consensus.hangs_alone(), "nothing commits, so no role may change");
+    }
+}
+
+#[test]
+fn a_follower_with_a_hung_operation_keeps_its_role_while_it_stores_entries() {
+    let (mut cluster, leader) = led(3);
+    let follower = leader % 3 + 1;
+    for number in 0..20 {
+        cluster.node(leader).propose(number);
+        wait_with_operations(&mut cluster, follower, ELECTION, 1);
+        assert!(!cluster.node(follower).consensus.hangs_alone());
+        assert_eq!(cluster.node(leader).consensus.replicating().count(), 3);
+    }
 }

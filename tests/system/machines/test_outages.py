@@ -135,6 +135,24 @@ def test_a_voter_whose_disk_hangs_is_replaced(machines):
     until("a write", lambda: writes(machines))
 
 
+@pytest.mark.soak
+@pytest.mark.lasts(70)
+def test_a_voter_whose_disk_hangs_while_it_receives_a_snapshot_is_replaced(machines):
+    leader, hung, _ = start(machines, 4, "--role-grace", "30")
+    machines.power_off(hung)
+    # A log that is far larger than the database.
+    for _ in range(60):
+        machines.execute("REPLACE INTO t(rowid, a) VALUES(2, randomblob(1000000))")
+    machines.start(hung, wait=False)
+    machines.cut(hung)
+    until("the start", lambda: "serves at" in hung.output().rpartition("starts")[2])
+    machines.hang_disk(hung)
+    machines.heal()
+    leader.wait_for(f"at {hung.address} answers again")
+    assert machines.roles()[machines.number(hung)] == "voter"
+    until("a new voter", lambda: writes(machines) and machines.roles()[machines.number(hung)] == "spare", seconds=120)
+
+
 def test_a_leader_that_stops_does_not_count_on_a_hung_voter(machines):
     leader, hung, _ = start(machines, 4, "--role-grace", "1h")
     machines.hang_disk(hung)

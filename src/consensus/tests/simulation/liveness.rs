@@ -1,19 +1,25 @@
 //! Liveness: only a random majority of the voters is healed, and all other faults are permanent. Writes must commit, and
 //! leaders must not send much more than their followers store.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use dqlite_seeds::{Seeds, search};
 
 use super::checker::{Verdict, must};
 use super::net::MS;
 use super::scenario::Scenario;
 use super::{Event, Kind, Server, Simulation};
+use crate::base::{Entry, Index};
 use crate::consensus::SeededBug;
 
 const SECOND: u64 = 1000 * MS;
 const NEVER: u64 = u64::MAX / 4;
 
-/// The time for a majority to find a lasting leader. Three snapshots to a hung voter may have to time out first.
-const RECOVERY_MAX: u64 = 400 * SECOND;
+/// The time for a majority to find a lasting leader.
+const RECOVERY_MAX: u64 = 150 * SECOND;
+
+/// The same with C nodes. They do not report a hung disk, so three snapshots to one may have to time out first.
+const MIXED_RECOVERY_MAX: u64 = 400 * SECOND;
 
 /// Writes go on if one leader commits in each of so many seconds. That outlasts all its limits for a stall.
 const STEADY_SECONDS: u64 = 25;
@@ -143,7 +149,8 @@ impl Simulation {
     fn outlast_faults(&mut self) -> Verdict {
         let majority = self.choose_majority();
         self.heal_only(&majority);
-        let deadline = self.now + RECOVERY_MAX;
+        let limit = if self.scenario.kinds == [Kind::Ours] { RECOVERY_MAX } else { MIXED_RECOVERY_MAX };
+        let deadline = self.now + limit;
         let mut steady = 0;
         while steady < STEADY_SECONDS {
             if self.now > deadline {
@@ -154,18 +161,39 @@ impl Simulation {
                     self.describe()
                 ));
             }
-            self.switch_off_obstructing_c_nodes(
-                &majority,
-                steady == 0 && self.now > deadline - RECOVERY_MAX / 2,
-            );
+            self.switch_off_obstructing_c_nodes(&majority, steady == 0 && self.now > deadline - limit / 2);
             self.end_deadlocks_between_c_nodes();
             let acknowledged = self.acknowledged;
             let leaderships = self.done.leaderships;
             self.pass(5 * SECOND)?;
             let goes_on = self.acknowledged > acknowledged && self.done.leaderships == leaderships;
             steady = if goes_on { steady + 5 } else { 0 };
+            // A new leader first has to find where the logs differ.
+            if steady <= 5 {
+                self.traffic = Traffic::default();
+            }
         }
-        Ok(())
+        let mut traffic = std::mem::take(&mut self.traffic);
+        traffic.0.retain(|id, _| !self.invites_repetitions(*id));
+        traffic.check().map_err(|text| text + &self.describe())
+    }
+
+    /// Whether a leader has to send this node its entries again and again, because it hears nothing of them. A node with
+    /// a hung disk reports them only if it is ours, and has stored the leader's term.
+    fn invites_repetitions(&mut self, id: u64) -> bool {
+        let leaders = self.leaders();
+        let is_cut =
+            leaders.iter().any(|it| [(id, *it), (*it, id)].iter().any(|way| self.net.cuts.contains_key(way)));
+        let now = self.now;
+        let place = self.place(id);
+        let is_mute = match (place.defect, &place.server) {
+            (None, _) => place.stalled > now,
+            (Some(Defect::DiskHangs), Server::Ours(it)) => {
+                place.stalled > now || it.disk.stored.term < it.consensus.term()
+            }
+            (Some(_), _) => true,
+        };
+        is_cut || is_mute
     }
 
     /// The disks of some followers hang, and the leader's too if they are needed for a majority.
@@ -190,11 +218,7 @@ impl Simulation {
         self.traffic = Traffic::default();
         self.pass(40 * SECOND)?;
         must!(self.leaders() == [leader] && self.done.leaderships == leaderships, "{hung:?} depose {leader}");
-        let Traffic { sent, stored, .. } = self.traffic;
-        must!(
-            sent <= AMPLIFICATION_MAX * (self.count() - 1) * stored,
-            "{sent} bytes are sent to store {stored}"
-        );
+        self.traffic.check()?;
         for (id, place) in (1..).zip(&self.places) {
             let Server::Ours(it) = &place.server else { continue };
             let found = (it.consensus.commits_nothing(it.now), it.consensus.hangs_alone());
@@ -207,24 +231,37 @@ impl Simulation {
     }
 }
 
-/// The bytes of entries in appends.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Traffic {
+/// The entries in appends, by receiver.
+#[derive(Default)]
+pub(super) struct Traffic(BTreeMap<u64, Flow>);
+
+#[derive(Default)]
+struct Flow {
+    /// In bytes.
     sent: u64,
     /// Counts each index once.
-    stored: u64,
-    last: u64,
+    distinct: u64,
+    indexes: BTreeSet<Index>,
 }
 
 impl Traffic {
-    pub(super) fn count(&mut self, entries: &[crate::base::Entry]) {
+    pub(super) fn count(&mut self, to: u64, entries: &[Entry]) {
+        let flow = self.0.entry(to).or_default();
         for entry in entries {
-            self.sent += entry.payload.len() as u64;
-            if entry.index.0 > self.last {
-                self.last = entry.index.0;
-                self.stored += entry.payload.len() as u64;
-            }
+            let bytes = entry.payload.len() as u64;
+            flow.sent += bytes;
+            flow.distinct += if flow.indexes.insert(entry.index) { bytes } else { 0 };
         }
+    }
+
+    fn check(&self) -> Verdict {
+        for (id, Flow { sent, distinct, .. }) in &self.0 {
+            must!(
+                *sent <= AMPLIFICATION_MAX * distinct,
+                "{sent} bytes are sent to node {id} to store {distinct}"
+            );
+        }
+        Ok(())
     }
 }
 

@@ -304,7 +304,7 @@ impl Simulation {
         self.checker.says(id, ours, to, &message, disk)?;
         self.check_vote(id, &message)?;
         if let Message::AppendEntries(it) = &message {
-            self.traffic.count(&it.entries);
+            self.traffic.count(to, &it.entries);
         }
         if let (Some(sent), Message::AppendEntries(it)) = (&mut self.sent, &message)
             && let (Some(first), Some(last)) = (it.entries.first(), it.entries.last())
