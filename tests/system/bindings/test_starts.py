@@ -296,7 +296,9 @@ def test_a_copy_keeps_an_archive_of_its_own_and_an_original_takes_its_copy_back(
         start("site").stop()
         assert archived() == ["real", "next"]
     """
-    assert python(SITE + program).stderr.count("--archive: this node archives nothing") == 1
+    log = python(SITE + program).stderr
+    assert log.count("--archive: this node archives nothing") == 1
+    assert "no longer finds" not in log
 
 
 @pytest.mark.parametrize("change", ["mv site moved", "cp -a site moved && rm -r site/data/*", "mv site moved && RENUMBER"])

@@ -130,8 +130,10 @@ impl ArchivePlan {
         let Some(own) = &settings.home else { return };
         let location = &self.options.location;
         let recorded = kept.original.as_ref().map(|it| (&it.home, it.archive.as_deref()));
+        // A copy that was copied back into its original has never had the archive.
+        let is_back = recorded.is_some_and(|(home, _)| !home.differs_from(own));
         // Some sandboxes give a directory another inode at each start.
-        let source = kept.home.as_ref().filter(|home| home.path() != own.path());
+        let source = kept.home.as_ref().filter(|home| home.path() != own.path() && !is_back);
         let source = source.map(|home| (home, kept.options.text(&ARCHIVE)));
         let owner = recorded.into_iter().chain(source).find(|(home, archive)| {
             let is_found = settings.original.as_ref().is_some_and(|it| it.home == **home);

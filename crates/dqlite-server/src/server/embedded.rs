@@ -16,8 +16,8 @@ use crate::messages::log;
 use crate::settings::addresses::{NO_ADDRESS, canonical};
 use crate::settings::{KEPT, Settings};
 
-/// A marker file in [`EMBED`]: the directory must get its data from peers or an archive, or its peers may have begun to
-/// join it.
+/// A marker file in [`EMBED`]: the directory must get its data from peers or an archive. If peers may have begun to join
+/// its node instead, the file may list them, one on each line.
 const EXPECTS_DATA: &str = "expects-data";
 
 impl Options {
@@ -89,7 +89,16 @@ pub(super) fn marker(directory: &Path) -> PathBuf {
 }
 
 pub(super) fn expect_data(directory: &Path) -> anyhow::Result<()> {
-    files::replace(&marker(directory), b"", 0o600)
+    expect_peers(directory, &[])
+}
+
+pub(super) fn expect_peers(directory: &Path, peers: &[String]) -> anyhow::Result<()> {
+    files::replace(&marker(directory), peers.join("\n").as_bytes(), 0o600)
+}
+
+/// Empty if there is no marker, or it belongs to another user.
+pub(super) fn expected_peers(directory: &Path) -> Vec<String> {
+    fs::read_to_string(marker(directory)).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
 /// Options that are stored ahead of a restart, since other processes write as soon as the library runs. Dropping this

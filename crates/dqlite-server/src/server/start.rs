@@ -2,6 +2,7 @@
 
 mod decision;
 mod facts;
+mod original;
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -124,6 +125,7 @@ impl Attempt {
         loop {
             match next_step(&mut self.facts, &self.plan)? {
                 Step::ExpectData => self.expect_data()?,
+                Step::ExpectPeers => self.expect_peers(),
                 Step::GiveWay => {
                     debug_assert_eq!(
                         self.facts.answers.is_unused,
@@ -153,9 +155,14 @@ impl Attempt {
 
     fn expect_data(&mut self) -> anyhow::Result<()> {
         self.facts.directory.expects_data = true;
-        let written = embedded::expect_data(&self.plan.directory).classify(ErrorKind::Directory);
+        embedded::expect_data(&self.plan.directory).classify(ErrorKind::Directory)
+    }
+
+    fn expect_peers(&mut self) {
+        self.facts.directory.expects_data = true;
+        self.facts.directory.expected_peers.clone_from(&self.plan.settings.join);
         // A node with data must start on a full disk.
-        if self.plan.start.is_first() { written } else { Ok(()) }
+        let _ = embedded::expect_peers(&self.plan.directory, &self.plan.settings.join);
     }
 
     fn warn_at_start(&self, mut warnings: Vec<String>, listener: Option<&TcpListener>) -> anyhow::Result<()> {

@@ -32,9 +32,14 @@ impl WithheldStore {
 
     /// Why the node archives nothing, with both remedies.
     pub fn reason(&self) -> String {
+        let since = if self.original.is_successor {
+            " Another node has run there since the copy was made."
+        } else {
+            ""
+        };
         format!(
-            "its directory is a copy of {}, which has the same archive. Give the copy another archive, or turn it off. \
-             If the copy replaces the original, rename or delete that, and restart the node",
+            "its directory is a copy of {}, which has the same archive.{since} Give the copy another archive, or turn it \
+             off. If the copy replaces the original, rename or delete that, and restart the node",
             self.path.display()
         )
     }

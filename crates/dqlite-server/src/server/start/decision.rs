@@ -17,7 +17,8 @@ use dqlite_formats::cluster::{ClusterIdentity, Origin};
 use dqlite_formats::settings::ARCHIVE;
 use dqlite_wire::NodeView;
 
-use super::facts::{Caller, FIRST_SEGMENT, Facts, FoundOriginal, Stage};
+use super::facts::{Caller, FIRST_SEGMENT, Facts, Stage};
+use super::original::FoundOriginal;
 use crate::directory::{Content, renumbering};
 use crate::refusal::{Refusal, Wait};
 use crate::server::{Start, embedded, identity, restore_source};
@@ -41,8 +42,10 @@ pub struct Choice {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     Learn(Question),
-    /// Write the marker that says that the directory's data comes from, or is shared with, its peers or its archive.
+    /// Write the marker that says that the directory's data comes from its peers or its archive.
     ExpectData,
+    /// Write the marker with the peers that may now begin to join this node.
+    ExpectPeers,
     /// Delete the unused node, and begin again.
     GiveWay,
     Listen {
@@ -303,15 +306,20 @@ fn solitary<'a>(facts: &'a Facts, choice: &Choice) -> Option<&'a NodeView> {
     (facts.caller.is_embedded() && has_peers && is_alone).then_some(own)
 }
 
+/// Whether the peers may have begun to join this node. They then wait for it, although it lists no other member yet.
+///
+/// A founder's marker lists nobody, but its stored options do. A start that is refused takes its options back.
+fn has_met_peers(facts: &Facts, choice: &Choice) -> bool {
+    let nodes = |list: &[String]| BTreeSet::from_iter(list.iter().map(|it| canonical(it)));
+    let met = [&facts.directory.expected_peers, &facts.kept.join];
+    facts.directory.expects_data && met.iter().any(|list| nodes(list) == nodes(&choice.settings.join))
+}
+
 /// A solitary node without tables is deleted, so that its directory joins.
 fn give_way(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
     let can_join =
         facts.directory.has_options && check_peers(&choice.settings.peers, &choice.address).is_ok();
-    // Its peers may have begun to join it, and then wait for it although it lists no other member yet.
-    let nodes = |list: &[String]| BTreeSet::from_iter(list.iter().map(|it| canonical(it)));
-    let has_met_peers =
-        facts.directory.expects_data && nodes(&facts.kept.join) == nodes(&choice.settings.join);
-    if solitary(facts, choice).is_none() || !can_join || has_met_peers {
+    if solitary(facts, choice).is_none() || !can_join || has_met_peers(facts, choice) {
         return Ok(None);
     }
     Ok(match facts.answers.is_unused {
@@ -378,7 +386,7 @@ fn find_original(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal
 
 /// Peers may begin to join a solitary node once it listens. The marker keeps it from being deleted as unused later.
 fn expect_peers(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
-    Ok((solitary(facts, choice).is_some() && !facts.directory.expects_data).then_some(Step::ExpectData))
+    Ok((solitary(facts, choice).is_some() && !has_met_peers(facts, choice)).then_some(Step::ExpectPeers))
 }
 
 fn list_option(choice: &Choice) -> &'static str {

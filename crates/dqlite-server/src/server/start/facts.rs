@@ -3,19 +3,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use dqlite_formats::cluster::Origin;
 use dqlite_formats::cluster::names::{NODE_STORE, SERVER_INFO};
-use dqlite_formats::cluster::{ClusterIdentity, Origin};
 use dqlite_wire::NodeView;
 
-use crate::archive::Location;
+use super::original::{self, FoundOriginal};
 use crate::directory::journal::Journal;
 use crate::directory::{self, Content, Member, renumbering};
 use crate::error::{Classify, ErrorKind};
 use crate::files;
+use crate::server::embedded;
 use crate::server::identity::view_of;
-use crate::server::{embedded, restore_source};
 use crate::settings::addresses::NO_ADDRESS;
-use crate::settings::{Home, KEPT, LogEnd, Original, Settings, Sources};
+use crate::settings::{Home, Settings, Sources};
 
 /// The file with the first entry of a new cluster.
 pub const FIRST_SEGMENT: &str = "0000000000000001-0000000000000001";
@@ -73,18 +73,12 @@ pub struct Directory {
     pub has_options: bool,
     /// A start with peers or an archive has left its marker.
     pub expects_data: bool,
+    /// The peers that the marker lists.
+    pub expected_peers: Vec<String>,
     /// A start was killed after it had begun the log of a new cluster, and before it stored its identity.
     pub has_log_without_identity: bool,
     /// The node in the parent of an empty directory.
     pub above: Option<NodeAbove>,
-}
-
-/// The directory that this one was copied from. If it has the same archive, it is proven to be still there.
-pub struct FoundOriginal {
-    pub record: Original,
-    pub path: PathBuf,
-    /// Its archive is the one that this start names.
-    pub has_same_archive: bool,
 }
 
 pub struct NodeAbove {
@@ -125,13 +119,14 @@ impl Facts {
         };
         let directory = Directory {
             path: path.to_owned(),
-            original: home.as_ref().and_then(|own| find_original(path, own, &kept, &merged)),
+            original: home.as_ref().and_then(|own| original::find(path, own, &kept, &merged)),
             home,
             view: view_of(path, &content, &members),
             stored_members,
             may_move: may_move(caller, path, &content, &members, merged.address.as_deref()),
             has_options,
             expects_data: caller.is_embedded() && embedded::marker(path).try_exists()?,
+            expected_peers: embedded::expected_peers(path),
             has_log_without_identity: size(FIRST_SEGMENT).is_some()
                 && size(SERVER_INFO) == Some(0)
                 && size(NODE_STORE) == Some(0),
@@ -178,82 +173,6 @@ fn may_move(
     }
     let members = renumbering::findings(path, id).map(|found| renumbering::logged_members(&found));
     members.is_ok_and(|members| matches!(members[..], [(only, _)] if only == id))
-}
-
-/// Finds the directory that this one was copied from. The candidates are the directory in which the options were
-/// stored, and the original that they record.
-fn find_original(directory: &Path, own: &Home, kept: &Settings, merged: &Settings) -> Option<FoundOriginal> {
-    let with_options = |known: Original, of: &Settings| Original {
-        archive: restore_source::archive(&of.options).map(str::to_owned),
-        address: of.address.clone(),
-        ..known
-    };
-    let has_same_archive = |other: &Original| match (&other.archive, restore_source::archive(&merged.options))
-    {
-        (Some(theirs), Some(ours)) => Location::is_same(theirs, ours),
-        _ => false,
-    };
-    // A copy was copied back into its original.
-    if kept.original.as_ref().is_some_and(|it| !it.home.differs_from(own) && has_same_archive(it)) {
-        return None;
-    }
-    // A node that has run at the original's path since, as after a restore, has succeeded it.
-    let successor = |known: Original| {
-        let path = known.home.path()?.to_owned();
-        let home = Home::of(&path).filter(|it| it.differs_from(own) && !it.is_gone())?;
-        // A copy that has run beside its original may be a trial, and the original only unmounted.
-        if kept.original.is_none() && has_founded_other_cluster(&path, directory) {
-            return None;
-        }
-        let known = Original { home, is_successor: true, ..known };
-        let record = match Settings::read(&path.join(KEPT), false) {
-            Ok(theirs) => {
-                let has_run_there = !theirs.home.as_ref()?.differs_from(&known.home);
-                let is_our_copy = theirs.original.as_ref().is_some_and(|it| !it.home.differs_from(own));
-                (has_run_there && !is_our_copy).then(|| with_options(known, &theirs))?
-            }
-            Err(_) => known,
-        };
-        Some(FoundOriginal { has_same_archive: has_same_archive(&record), record, path })
-    };
-    let inspect = |known: Original| {
-        if known.home.is_gone() {
-            return successor(known);
-        }
-        let path = known.home.find()?.to_owned();
-        // The copy's log may have grown before its first start, by a recovery.
-        let their_end = LogEnd::of(&path).filter(|_| !known.is_successor);
-        let known = Original { copied_at: known.copied_at.into_iter().chain(their_end).min(), ..known };
-        // Another user's options cannot be read.
-        let record = match Settings::read(&path.join(KEPT), false) {
-            Ok(theirs) => with_options(known, &theirs),
-            Err(_) => known,
-        };
-        Some(FoundOriginal { has_same_archive: has_same_archive(&record), record, path })
-    };
-    // One that is missing may only be unmounted. So it is forgotten only by a start that takes its archive over.
-    let remember = |record: Original| {
-        let path = record.home.path().filter(|it| Some(*it) != own.path())?.to_owned();
-        let keeps_archive = record.archive.is_some() && !has_same_archive(&record);
-        keeps_archive.then_some(FoundOriginal { record, path, has_same_archive: false })
-    };
-    let earlier = kept.original.clone().filter(|it| it.home.differs_from(own));
-    // Before its first start, a copy has the log that its original had then.
-    let source = kept.home.clone().filter(|home| home.differs_from(own)).map(|home| {
-        let copied_at = LogEnd::of(directory);
-        with_options(Original { home, archive: None, address: None, copied_at, is_successor: false }, kept)
-    });
-    let others = earlier.into_iter().chain(source);
-    let found = others.clone().filter_map(inspect).min_by_key(|it| !it.has_same_archive);
-    found.or_else(|| others.rev().find_map(remember))
-}
-
-/// Whether the node at `path` began empty, as after a stray start, and not in the cluster of `directory`. The archive's
-/// claims decide between two such clusters.
-fn has_founded_other_cluster(path: &Path, directory: &Path) -> bool {
-    let identity =
-        |path| -> Option<ClusterIdentity> { view_of(path, &Content::of(path).ok()?, &[])?.view.identity };
-    identity(path).zip(identity(directory)).is_some_and(|(theirs, ours)| theirs.was_founded_apart_from(&ours))
 }
 
 fn node_above(child: &Path) -> Option<NodeAbove> {

@@ -37,6 +37,7 @@ fn empty() -> Directory {
         may_move: false,
         has_options: false,
         expects_data: false,
+        expected_peers: Vec::new(),
         has_log_without_identity: false,
         above: None,
     }
@@ -108,6 +109,7 @@ impl Case {
                 Step::Enter { way, warnings } => format!("{way:?}{}", " and warn".repeat(warnings.len())),
                 step => format!("{step:?}"),
             });
+            let peers = choose(&self.facts).unwrap().settings.join;
             let Facts { answers, stage, directory, .. } = &mut self.facts;
             match step {
                 Step::Learn(Question::IsUnused) => answers.is_unused = Some(!self.has_tables),
@@ -116,6 +118,7 @@ impl Case {
                 Step::Learn(Question::Originals(_)) => answers.originals = Some(self.others.clone()),
                 Step::Learn(Question::Servers { .. }) => answers.servers = Some(self.others.clone()),
                 Step::ExpectData => directory.expects_data = true,
+                Step::ExpectPeers => (directory.expects_data, directory.expected_peers) = (true, peers),
                 Step::Listen { .. } => *stage = Stage::Listening,
                 Step::Enter { way: Way::Restart, .. } => {
                     *stage = Stage::Running;
@@ -210,11 +213,18 @@ fn a_node_restarts_and_only_a_sole_member_moves() {
 fn an_embedded_node_that_ran_alone_gives_way_or_asks_its_peers_before_and_after_it_listens() {
     let lone = |caller| start(caller, PEERS, "", alone(NO_ADDRESS));
     let founder = Directory { expects_data: true, ..alone("a:1") };
+    let refused = |peer: &str| {
+        let directory =
+            Directory { expects_data: true, expected_peers: vec![peer.to_owned()], ..alone("a:1") };
+        start(Caller::Embedded, PEERS, "", directory).without_tables()
+    };
     check([
+        (refused("b:1"), "ask Peers, listen, Restart, ask Peers, Serve"),
+        (refused("c:1"), "ask IsUnused, GiveWay"),
         (lone(Caller::Embedded).without_tables(), "ask IsUnused, GiveWay"),
         (
             lone(Caller::Embedded),
-            "ask IsUnused, ask Peers, ask Originals, ExpectData, listen, Restart, ask Peers, Serve",
+            "ask IsUnused, ask Peers, ask Originals, ExpectPeers, listen, Restart, ask Peers, Serve",
         ),
         (lone(Caller::Embedded).beside(foreign()), "ask IsUnused, ask Peers, refuse CannotMerge"),
         (lone(SERVER).without_tables(), "ask Originals, listen, Restart, Serve"),

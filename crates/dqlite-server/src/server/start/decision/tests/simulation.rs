@@ -22,6 +22,8 @@ enum Bug {
     FounderGivesWayUnseen,
     /// Only an empty directory gets the marker.
     OnlyEmptyNodesAreMarked,
+    /// Only the stored options name the peers that may have begun to join, as in release 9.
+    MarkerListsNoPeers,
     /// The unfinished cluster of a script is taken for that of the peers.
     AnyFoundingIsFinished,
 }
@@ -31,6 +33,7 @@ struct Disk {
     node: Option<Node>,
     options: Option<Settings>,
     has_marker: bool,
+    expected_peers: Vec<String>,
     has_stray_log: bool,
 }
 
@@ -161,13 +164,16 @@ impl World {
             _ => Directory { has_options: disk.options.is_some(), ..empty() },
         };
         directory.expects_data = disk.has_marker;
+        directory.expected_peers.clone_from(&disk.expected_peers);
         directory.has_log_without_identity = disk.has_stray_log;
         let mut facts =
             facts(Caller::Embedded, given.clone(), disk.options.clone().unwrap_or_default(), directory);
         match self.bug {
             Some(Bug::FounderGivesWay | Bug::FounderGivesWayUnseen) if disk.node.is_some() => {
-                facts.kept.join.clear()
+                facts.kept.join.clear();
+                facts.directory.expected_peers.clear();
             }
+            Some(Bug::MarkerListsNoPeers) => facts.directory.expected_peers.clear(),
             Some(Bug::AnyFoundingIsFinished) if disk.has_stray_log => {
                 facts.kept.address.clone_from(&given.address)
             }
@@ -237,11 +243,18 @@ impl World {
             Step::Learn(Question::Originals(_)) => facts.answers.originals = others,
             Step::Learn(Question::Servers { .. }) => facts.answers.servers = others,
             Step::ExpectData => {
-                disk.has_marker |= disk.node.is_none() || self.bug != Some(Bug::OnlyEmptyNodesAreMarked);
+                disk.has_marker = true;
                 facts.directory.expects_data = true;
             }
+            Step::ExpectPeers => {
+                let peers = choose(&facts)?.settings.join;
+                if self.bug != Some(Bug::OnlyEmptyNodesAreMarked) {
+                    (disk.has_marker, disk.expected_peers) = (true, peers.clone());
+                }
+                (facts.directory.expects_data, facts.directory.expected_peers) = (true, peers);
+            }
             Step::GiveWay => {
-                disk.has_marker = true;
+                (disk.has_marker, disk.expected_peers) = (true, Vec::new());
                 return Ok(Phase::GivingWay);
             }
             Step::Listen { .. } => facts.stage = Stage::Listening,

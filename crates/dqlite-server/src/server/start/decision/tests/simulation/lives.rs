@@ -136,3 +136,12 @@ fn the_simulation_finds_each_seeded_bug() {
         assert!(is_found, "{expected}");
     }
 }
+
+/// Two nodes with tables refuse each other while a third begins to join one, whose tables are dropped later. That is
+/// too rare to search for.
+#[test]
+fn a_refused_start_remembers_that_its_peers_may_have_begun_to_join() {
+    let seed = 519_244_931_950;
+    assert!(simulate(seed, Some(Bug::MarkerListsNoPeers)).is_err_and(|it| it.contains("has begun to join")));
+    assert!(simulate(seed, None).is_ok());
+}
