@@ -4,19 +4,28 @@ A node (tools/host.c) is filled with a table, loaded by the writers until it has
 by each of the other connections, which then stay. While it is loaded, its resident memory is taken four times a second. The growth is
 that of the last fifth of the figures: its largest and smallest against the median of those before, the first fifth apart. Flat is
 within 2 % both ways.
+
+With --endurance, three nodes serve a mixed load on 7 MB instead, while the lead moves and two of them restart. The third has its anonymous
+memory, descriptors, threads and disk space sampled, and each tenth of the requests gives a row with their medians. A server has a
+budget of 16 MiB, an archiver and a change feed; `go` is Debian's dqlite-demo, which also runs on C. The target is at most a tenth more memory
+at the end than after a tenth of the requests. The nodes inherit variables such as MALLOC_ARENA_MAX.
 """
 
 from __future__ import annotations
 
 import statistics
 import sys
+import tempfile
 import threading
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
+from pathlib import Path
 
 from driver import OUT, Bench, Build, Figures, Parser, Results
-from harness import probes
+from harness import Cluster, Failure, GoApp, Node, probes
+from harness.busy import HOST_STEPS, SERVER_STEPS, BusyCluster
 
 ROW_BYTES = 3600
 FILL = f"WITH RECURSIVE n(i) AS (SELECT {{}} UNION ALL SELECT i + 1 FROM n WHERE i < {{}}) INSERT INTO load SELECT i, randomblob({ROW_BYTES}) FROM n"
@@ -28,6 +37,8 @@ def arguments(parser: Parser) -> None:
     parser.number("--writers", 16, "connections that write")
     parser.number("--connections", 1000, "connections that scan")
     parser.number("--mib", 50, "the size of the table")
+    parser.add_argument("--endurance", choices=["server", "go"], help="the host for the mixed load")
+    parser.number("--requests", 1_000_000, "the length of the mixed load")
     parser.flag("--verbose", "print the memory while the writers run")
 
 
@@ -81,6 +92,39 @@ def measure(bench: Bench, build: Build) -> Results:
         node.end_input()
 
 
+def resources(node: Node) -> dict[str, float]:
+    blocks = 0
+    for path in node.directory.rglob("*"):
+        with suppress(FileNotFoundError):
+            blocks += path.stat().st_blocks
+    counts = {name: len(list(Path(f"/proc/{node.pid}/{folder}").iterdir())) for name, folder in (("descriptors", "fd"), ("threads", "task"))}
+    return {"anonymous MiB": probes.status_mib(node.pid, "RssAnon"), **counts, "disk MiB": blocks / 2048}
+
+
+def endure(bench: Bench, build: Build) -> Results:
+    is_server = bench.options.endurance == "server"
+    host = build.server() if is_server else GoApp(build.name if build.is_c else str(build.folder))
+    with tempfile.TemporaryDirectory(prefix="bench-") as folder, Cluster(host, folder=Path(folder)) as cluster:
+        steady = cluster.grow(3, *(["--memory", "16M", "--pages", "write", "--archive", f"{folder}/archive"] if is_server else []))[0]
+        busy, memory = BusyCluster(cluster, seed=1), []
+        if is_server:
+            cluster.spawn("changes", "sh", "-c", 'exec "$@" >/dev/null', "sh", *cluster.program.command, "changes", "--servers", cluster.servers(), "app")
+        with busy.clients():
+            for tenth in range(1, 11):
+                requests, samples = bench.options.requests * tenth // 10, [resources(steady)]
+                while busy.requests() < requests:
+                    time.sleep(2)
+                    busy.disturb(SERVER_STEPS if is_server else HOST_STEPS)
+                    samples.append(resources(steady))
+                medians = {name: statistics.median(sample[name] for sample in samples[len(samples) // 2 :]) for name in samples[0]}
+                memory.append(medians["anonymous MiB"])
+                yield f"{requests:,} requests", medians
+    if busy.wrong_sums():
+        raise Failure(f"{build.label}: {busy.wrong_sums()} queries gave a wrong sum")
+    bench.target(build, "flat memory", memory[-1] <= 1.1 * memory[0])
+
+
 def run(bench: Bench) -> None:
-    bench.prepare()
-    bench.compare(partial(measure, bench))
+    if not bench.options.endurance:
+        bench.prepare()
+    bench.compare(partial(endure if bench.options.endurance else measure, bench))

@@ -3,15 +3,20 @@
 //! The standard library ends the process when an allocation fails that was not made by `try_reserve`. So this
 //! library allocates through [`Allocator`], which then releases reserved address space. The reserve costs no
 //! memory, as it is never touched. It buys time in which statements are refused and free their memory.
+//!
+//! It also returns the memory of large blocks when they are freed: see `discards`.
 #![expect(unsafe_code, reason = "calls the C library's allocator")]
+
+mod discards;
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ptr;
 
+use self::discards::Discards;
 use crate::base::limits::MEMORY_RESERVE_BYTES;
 use crate::base::memory;
-use crate::platform::Heap;
 pub use crate::platform::trim_heap as reclaim;
+use crate::platform::{HEAP_KEEPS_FREE_BLOCKS, Heap, discard, monotonic_time};
 
 /// The global allocator, except in a program that uses `dqlite-embed`, which has its own, and no reserve.
 pub struct Allocator;
@@ -38,6 +43,11 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
+        static DISCARDS: Discards = Discards::new();
+        if HEAP_KEEPS_FREE_BLOCKS && DISCARDS.admit(layout.size(), monotonic_time) {
+            // SAFETY: the caller gives up the block, and the system's allocator does not have it yet.
+            unsafe { discard(place, layout.size()) };
+        }
         // SAFETY: as above.
         unsafe { Heap.dealloc(place, layout) }
     }

@@ -44,11 +44,30 @@ fn close_many_connections(node: &TestNode) {
     drop(clients);
 }
 
+/// Once glibc has seen a large block, it keeps the smaller ones of each thread in that thread's arena.
+fn free_large_blocks_on_several_threads() {
+    drop(std::hint::black_box(vec![1_u8; 3 << 20]));
+    let before = resident_mib();
+    let all_run = std::sync::Barrier::new(5);
+    std::thread::scope(|scope| {
+        for _ in 0..5 {
+            scope.spawn(|| {
+                let block = std::hint::black_box(vec![1_u8; 2 << 20]);
+                all_run.wait();
+                drop(block);
+            });
+        }
+    });
+    let kept = resident_mib().saturating_sub(before);
+    assert!(kept <= 3, "{kept} of 10 MiB stay");
+}
+
 /// Only one test in this process: the memory of another one would count too.
 #[test]
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     const MIB: u64 = 128;
+    free_large_blocks_on_several_threads();
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
     client.exec("CREATE TABLE small(a)", &[]).assert_ok();

@@ -48,7 +48,7 @@ pub use access_socket::{
     send_descriptor, send_last_descriptor,
 };
 #[cfg(feature = "heap")]
-pub use allocator::{Heap, trim_heap};
+pub use allocator::{HEAP_KEEPS_FREE_BLOCKS, Heap, discard, trim_heap};
 pub use bound_socket::BoundSocket;
 pub use cgroup::memory_limit;
 pub use credentials::peer_user;
@@ -71,7 +71,7 @@ pub use implementation::sockets::{
 pub use open_files::writer_in;
 pub use posix::{
     KEEPALIVE_IDLE, MAP_UNRESERVED, address_space_limit, is_unavailable, is_unsupported, keep_alive,
-    thread_cpu_time,
+    monotonic_time, thread_cpu_time,
 };
 pub use signals::with_signals_blocked;
 pub use socket_file::SocketFile;

@@ -29,6 +29,8 @@ COMMANDS = {
     "latency": ("latency sid --seconds 1", "beside a SELECT that counts | commits/s"),
     "latency-large": ("latency sid --mib 4 --seconds 0.05", "a dump | peak MiB"),
     "memory": ("memory sid --mib 1 --commits 1 --connections 5 --seconds 1", "writers | peak MiB"),
+    "memory-go": ("memory sid --endurance go --requests 500", "500 requests | descriptors"),
+    "memory-server": ("memory --endurance server --requests 500", "500 requests | anonymous MiB"),
     "mixed": ("mixed --seeds 1 --seconds 1 --rtt 1", "1 | 0 |"),
     "programs": ("programs --only '1 writer' --rtt 0,1 --runs 1 --seconds 1", "1 writer |"),
     "tls": ("tls sid --runs 1 --seconds 1 --connections 5", "16 |"),

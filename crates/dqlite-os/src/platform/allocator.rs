@@ -7,6 +7,25 @@ pub use std::alloc::System as Heap;
 #[cfg(target_env = "musl")]
 pub use mimalloc::MiMalloc as Heap;
 
+/// Whether a freed block can stay resident for good, in spite of [`trim_heap`]. glibc leaves the free end of each
+/// thread's arena alone until that is twice as large as the largest block that was ever freed.
+pub const HEAP_KEEPS_FREE_BLOCKS: bool = cfg!(target_env = "gnu");
+
+/// Returns the memory of a block to the system, except for its ends. The block stays allocated, and loses its content.
+///
+/// # Safety
+///
+/// The caller must own these bytes exclusively, and not read them afterwards.
+#[expect(unsafe_code, reason = "calls the system on memory of the allocator")]
+pub unsafe fn discard(block: *mut u8, size: usize) {
+    // A multiple of the page size on all supported machines. The call fails harmlessly otherwise.
+    const STEP: usize = 64 << 10;
+    let skipped = block.addr().wrapping_neg() % STEP;
+    let length = size.saturating_sub(skipped) / STEP * STEP;
+    // SAFETY: the range is within the caller's block. It fails for locked memory, which then stays.
+    let _ = unsafe { libc::madvise(block.wrapping_add(skipped).cast(), length, libc::MADV_DONTNEED) };
+}
+
 /// Makes the allocator return its free memory to the system. Takes long where that is much, and threads that
 /// allocate from the same arena wait. So do not call it on a thread that others wait for.
 ///

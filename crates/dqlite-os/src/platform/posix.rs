@@ -56,6 +56,11 @@ pub fn keep_alive(tcp: BorrowedFd<'_>) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepcnt(tcp, KEEPALIVE_PROBES)
 }
 
+/// Time since an arbitrary moment. It neither allocates nor waits, so an allocator may call it.
+pub fn monotonic_time() -> Duration {
+    read_clock(ClockId::Monotonic)
+}
+
 /// Processor time of the calling thread.
 pub fn thread_cpu_time() -> Duration {
     read_clock(ClockId::ThreadCPUTime)
