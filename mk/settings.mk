@@ -39,18 +39,17 @@ endif
 $(foreach name,FEATURES PLATFORM_FEATURES CROSS CANNOT_RUN CHECK_TOOLS NO_UNLOAD NO_UNDEFINED RPATH_LINK ONLY_USED_LIBRARIES,$(eval $(name) :=))
 
 # GNU's names count on the command line. A nested make inherits its caller's, so they do not count there beside PREFIX.
-ifneq ($(and $(filter-out 0,$(MAKELEVEL)),$(filter command $(if $(call on_command_line,prefix),,environment),$(origin PREFIX))),)
-GNU_NAMES := $(strip $(foreach name,exec_prefix bindir datarootdir datadir mandir libdir includedir,$(if $(filter command,$(origin $(name))),$(name))))
-$(if $(and $(GNU_NAMES),$(SHIPS)),$(warning ignoring $(GNU_NAMES) beside PREFIX in a nested make: use prefix with these names))
-$(foreach name,$(GNU_NAMES),$(eval override undefine $(name)))
-endif
+IGNORED_NAMES := $(if $(and $(filter-out 0,$(MAKELEVEL)),$(filter-out undefined,$(origin PREFIX))),$(strip \
+	$(foreach name,prefix exec_prefix bindir datarootdir datadir mandir libdir includedir,$(if $(filter command,$(origin $(name))),$(name)))))
+$(if $(and $(IGNORED_NAMES),$(SHIPS)),$(warning ignoring $(IGNORED_NAMES) beside PREFIX in a nested make: use prefix instead of PREFIX))
+$(foreach name,$(IGNORED_NAMES),$(eval override $(name) :=))
 PREFIX      := $(if $(filter command,$(origin prefix)),$(prefix),$(if $(filter undefined,$(origin PREFIX)),/usr/local,$(PREFIX)))
-override prefix := $(PREFIX)
-exec_prefix := $(prefix)
-bindir      := $(exec_prefix)/bin
-datarootdir := $(prefix)/share
-datadir     := $(datarootdir)
-mandir      := $(datarootdir)/man
+override prefix      := $(PREFIX)
+override exec_prefix := $(if $(filter command,$(origin exec_prefix)),$(exec_prefix),$(prefix))
+override bindir      := $(or $(call on_command_line,bindir),$(exec_prefix)/bin)
+override datarootdir := $(or $(call on_command_line,datarootdir),$(prefix)/share)
+override datadir     := $(or $(call on_command_line,datadir),$(datarootdir))
+override mandir      := $(or $(call on_command_line,mandir),$(datarootdir)/man)
 LIBDIR      := $(or $(call on_command_line,libdir),$(LIBDIR),$(exec_prefix)/lib)
 INCLUDEDIR  := $(or $(call on_command_line,includedir),$(INCLUDEDIR),$(prefix)/include)
 

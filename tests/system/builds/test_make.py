@@ -190,9 +190,9 @@ def test_only_our_variables_choose_the_build(small):
     assert plan(arguments="prefix=/usr PREFIX=/p") == plan(arguments="PREFIX=/p")
     for nested in "PREFIX=/p $(MAKE)", "$(MAKE) PREFIX=/p":
         small.write("outer.mk", f"install:\n\t@{nested} --no-print-directory install\n")
-        assert plan(arguments="-f outer.mk libdir=/l includedir=/i bindir=/b mandir=/m") == plan(arguments="-f outer.mk")
+        assert plan(arguments="-f outer.mk prefix=/usr libdir=/l includedir=/i bindir=/b mandir=/m") == plan(arguments="-f outer.mk")
     assert "ignoring libdir" in small.run("make --dry-run -f outer.mk libdir=/l")
-    assert plan("MAKELEVEL=1 PREFIX=/unrelated", "prefix=/p libdir=/l") == plan("MAKELEVEL=1", "PREFIX=/p LIBDIR=/l")
+    assert plan("MAKELEVEL=1", "prefix=/p libdir=/l") == plan("MAKELEVEL=1", "PREFIX=/p LIBDIR=/l")
     assert plan(arguments="PREFIX=/p 'libdir=${exec_prefix}/lib64'") == plan(arguments="PREFIX=/p LIBDIR=/p/lib64")
 
 
