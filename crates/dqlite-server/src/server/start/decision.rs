@@ -94,10 +94,8 @@ pub fn decide(facts: &Facts) -> Result<Step, Refusal> {
     let choice = choose(facts)?;
     let rules: &[Rule] = match facts.stage {
         Stage::Begun if facts.caller == Caller::Attaching => &[await_empty_node, check_peer_clusters],
-        Stage::Begun => {
-            &[guard_empty_directory, give_way, check_peer_clusters, find_original, expect_peers, listen]
-        }
-        Stage::Listening => &[enter],
+        Stage::Begun => &[guard_empty_directory, give_way, check_peer_clusters, find_original, listen],
+        Stage::Listening => &[expect_peers, enter],
         // Of two nodes that start together, at least one finds the other now.
         Stage::Running => &[check_peer_clusters],
     };
@@ -384,7 +382,7 @@ fn find_original(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal
     }
 }
 
-/// Peers may begin to join a solitary node once it listens. The marker keeps it from being deleted as unused later.
+/// Peers may begin to join a solitary node once it runs. The marker keeps it from being deleted as unused later.
 fn expect_peers(facts: &Facts, choice: &Choice) -> Result<Option<Step>, Refusal> {
     Ok((solitary(facts, choice).is_some() && !has_met_peers(facts, choice)).then_some(Step::ExpectPeers))
 }

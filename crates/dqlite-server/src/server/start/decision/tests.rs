@@ -224,7 +224,7 @@ fn an_embedded_node_that_ran_alone_gives_way_or_asks_its_peers_before_and_after_
         (lone(Caller::Embedded).without_tables(), "ask IsUnused, GiveWay"),
         (
             lone(Caller::Embedded),
-            "ask IsUnused, ask Peers, ask Originals, ExpectPeers, listen, Restart, ask Peers, Serve",
+            "ask IsUnused, ask Peers, ask Originals, listen, ExpectPeers, Restart, ask Peers, Serve",
         ),
         (lone(Caller::Embedded).beside(foreign()), "ask IsUnused, ask Peers, refuse CannotMerge"),
         (lone(SERVER).without_tables(), "ask Originals, listen, Restart, Serve"),
