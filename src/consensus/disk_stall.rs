@@ -25,8 +25,8 @@ use super::other_disks::OtherDisks;
 use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use super::timer::tick_length;
-use crate::base::NodeId;
 use crate::base::health::ProblemKind;
+use crate::base::{Index, NodeId};
 
 /// Election timeouts without any progress of the disk after which a leader gives up.
 const TIMEOUTS: usize = 3;
@@ -159,6 +159,8 @@ pub(super) struct StallDetector {
     disk: Stall,
     /// The work that keeps this follower behind, counted only while its leader commits without it.
     left_behind: Stall,
+    /// The end of the log at the last tick without a log write.
+    stored: Index,
     /// This leader's oldest uncommitted entry.
     commit: Stall,
     /// Statements that wait for SQLite.
@@ -183,6 +185,7 @@ impl StallDetector {
         Self {
             disk: Stall::default(),
             left_behind: Stall::default(),
+            stored: Index(0),
             commit: Stall::default(),
             sql: Stall::default(),
             sql_mark: None,
@@ -278,6 +281,11 @@ impl StallDetector {
         self.disk.tick(unstored.oldest_ticket);
         self.sql.tick(self.sql_mark);
         self.operation.tick(self.operation_mark);
+        // Quick log writes begin and end between two ticks.
+        let last = replica.last_index();
+        if unstored.oldest_ticket.is_none() && std::mem::replace(&mut self.stored, last) != last {
+            self.left_behind = Stall::default();
+        }
         if is_committing && !replica.leads() {
             self.left_behind.tick(self.awaited_work(unstored));
         }

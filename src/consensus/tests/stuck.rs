@@ -567,13 +567,14 @@ fn a_leader_that_needs_a_follower_in_a_snapshot_leaves_only_if_that_hangs() {
 }
 
 #[test]
-fn a_follower_with_a_hung_operation_keeps_its_role_while_it_stores_entries() {
-    let (mut cluster, leader) = led(3);
-    let follower = leader % 3 + 1;
-    for number in 0..20 {
-        cluster.node(leader).propose(number);
-        wait_with_operations(&mut cluster, follower, ELECTION, 1);
-        assert!(!cluster.node(follower).consensus.hangs_alone());
-        assert_eq!(cluster.node(leader).consensus.replicating().count(), 3);
+fn a_follower_with_a_hung_operation_keeps_its_role_while_it_catches_up() {
+    let mut node = Node::start(config(2), Stored::fresh(&voters(&[1, 2, 3])));
+    node.consensus.handle_disk_waits(Some(0));
+    for prev in 1..100 {
+        let next = entry(prev + 1, 2, EntryKind::Command, bytes(prev));
+        node.receive(1, append(2, (prev, prev.min(2)), 1000, &[next]));
+        node.persist_all();
+        node.wait(HEARTBEAT);
+        assert!(node.consensus.awaits_entries() && !node.consensus.hangs_alone());
     }
 }

@@ -136,21 +136,22 @@ def test_a_voter_whose_disk_hangs_is_replaced(machines):
 
 
 @pytest.mark.soak
-@pytest.mark.lasts(70)
+@pytest.mark.lasts(85)
 def test_a_voter_whose_disk_hangs_while_it_receives_a_snapshot_is_replaced(machines):
-    leader, hung, _ = start(machines, 4, "--role-grace", "30")
+    leader, hung, _ = start(machines, 4, "--role-grace", "45")
     machines.power_off(hung)
     # A log that is far larger than the database.
-    for _ in range(60):
+    for _ in range(40):
         machines.execute("REPLACE INTO t(rowid, a) VALUES(2, randomblob(1000000))")
-    machines.start(hung, wait=False)
     machines.cut(hung)
-    until("the start", lambda: "serves at" in hung.output().rpartition("starts")[2])
+    machines.start(hung, wait=False)
+    until("the start", lambda: bool(hung.call("leader")))
     machines.hang_disk(hung)
     machines.heal()
     leader.wait_for(f"at {hung.address} answers again")
     assert machines.roles()[machines.number(hung)] == "voter"
     until("a new voter", lambda: writes(machines) and machines.roles()[machines.number(hung)] == "spare", seconds=120)
+    assert f"node {hung.id} did not get its snapshot" in leader.output()
 
 
 def test_a_leader_that_stops_does_not_count_on_a_hung_voter(machines):
