@@ -107,8 +107,8 @@ def endure(bench: Bench, build: Build) -> Results:
     with tempfile.TemporaryDirectory(prefix="bench-") as folder, Cluster(host, folder=Path(folder)) as cluster:
         steady = cluster.grow(3, *(["--memory", "16M", "--pages", "write", "--archive", f"{folder}/archive"] if is_server else []))[0]
         busy, memory = BusyCluster(cluster, seed=1), []
-        if is_server:
-            cluster.spawn("changes", "sh", "-c", 'exec "$@" >/dev/null', "sh", *cluster.program.command, "changes", "--servers", cluster.servers(), "app")
+        silently = ["sh", "-c", 'exec "$@" >/dev/null', "sh"]
+        feed = cluster.spawn("changes", *silently, *cluster.program.command, "changes", "--servers", cluster.servers(), "app") if is_server else None
         with busy.clients():
             for tenth in range(1, 11):
                 requests, samples = bench.options.requests * tenth // 10, [resources(steady)]
@@ -116,6 +116,8 @@ def endure(bench: Bench, build: Build) -> Results:
                     time.sleep(2)
                     busy.disturb(SERVER_STEPS if is_server else HOST_STEPS)
                     samples.append(resources(steady))
+                if feed:
+                    feed.require_running()
                 medians = {name: statistics.median(sample[name] for sample in samples[len(samples) // 2 :]) for name in samples[0]}
                 memory.append(medians["anonymous MiB"])
                 yield f"{requests:,} requests", medians

@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager, suppress
 from .client import Busy, Client
 from .cluster import Cluster
 from .node import Node
-from .waiting import Unavailable
+from .waiting import Unavailable, retry
 
 ROWS = 2000
 TABLE = f"""CREATE TABLE t(id INTEGER PRIMARY KEY, n, body);
@@ -66,8 +66,9 @@ class BusyCluster:
             end()
             cluster.start(node)
         else:
-            # A command may fail beside a restart.
-            cluster.run(step, *(["app", cluster.folder / "copy"] if step == "backup" else []))
+            # A command may fail until a restarted node has caught up.
+            words = ["app", cluster.folder / "copy"] if step == "backup" else []
+            retry(step, lambda: cluster.program.attempt(step, "--servers", cluster.servers(), *words))
             (cluster.folder / "copy").unlink(missing_ok=True)
 
     def _raise_errors(self) -> None:
