@@ -41,7 +41,7 @@ reference:
 # With debug assertions, which also find overflows. Cargo locks its folder, so all is built first.
 CHECK = PROFILE=test GO=v3 MAKE='$(MAKE)' DQLITE_TEST_SEED=$(SEED) tools/check $@
 check: deps
-	@$(CHECK) test-build then test 'fmt ffi-example-test go-example-test demo-test smoke-scenarios'
+	@$(CHECK) test-build then rust-tests 'fmt ffi-example-test go-example-test demo-test smoke-scenarios more-rust-tests'
 
 check-all: check
 	@$(CHECK) test-build then 'deny lint install-test ffi-suite-test' check-scenarios 'go-suite-test server-files-test seeded-history-test'
@@ -83,8 +83,17 @@ lint:
 	@tools/check-links
 	@tools/book --check
 
+RUST_TESTS = DQLITE_TEST_SEED=$(SEED) DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
 test: shared
-	DQLITE_TEST_SEED=$(SEED) DQLITE_TEST_LIBRARY='$(abspath $(DIST)/$(REALNAME))' $(CARGO) $(TEST) --no-fail-fast
+	$(RUST_TESTS)
+
+# Cargo runs one test program at a time, and many mostly wait. So two lanes of `make check` share them. The first has the examples in the docs.
+.PHONY: rust-tests more-rust-tests
+SHARE_PROGRAMS = --config 'target."cfg(all())".runner=["$(CURDIR)/tools/run-once"]'
+rust-tests:
+	$(RUST_TESTS) $(SHARE_PROGRAMS)
+more-rust-tests:
+	$(RUST_TESTS) $(SHARE_PROGRAMS) --tests
 
 # On random seeds, unless SEED is given. Only the command line sets MINUTES.
 .PHONY: simulate
