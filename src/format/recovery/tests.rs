@@ -282,3 +282,19 @@ fn a_listing_puts_the_term_of_a_snapshot_before_its_index_and_knows_halves() {
     assert_eq!(listing.closed.iter().map(|(name, ..)| name.as_str()).collect::<Vec<_>>(), ["1-1", "2-3"]);
     assert_eq!((listing.newest_time, listing.aside_ns), (44, 78));
 }
+
+#[test]
+fn a_segment_with_entries_whose_name_ends_before_it_begins_is_refused() {
+    let log = Log { closed: vec![closed(1, 4), closed_of(5, 3, &segment_bytes(5, 6, 0))], open: Vec::new() };
+    for settings in [RECOVER, STRICT] {
+        let text = refusal(&log, None, settings);
+        assert!(text.starts_with("unexpected closed segment 0000000000000005-0000000000000003"), "{text}");
+    }
+}
+
+#[test]
+fn an_open_segment_never_replaces_a_closed_one_of_the_same_entries() {
+    let log = Log { closed: vec![closed(5, 6)], open: vec![file("open-1", &batches(5, 6, 1, true))] };
+    let text = refusal(&log, Some(10), RECOVER);
+    assert!(text.ends_with("0000000000000005-0000000000000006, which is there already"), "{text}");
+}

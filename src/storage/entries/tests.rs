@@ -2,9 +2,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::super::writer::tests::prepare;
 use super::super::{DirectoryWriter, WriterConfig, WriterState};
-use super::{PartReader, read_entries};
+use super::{PartReader, read_entries, scrub_log};
 use crate::base::{Entry, EntryKind, Index, LogReadError, Payload, Prng, Term};
 use crate::disk::{Disk, SimulatedDisk};
+use crate::format::names::closed_name;
+use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 
 fn writer(disk: &SimulatedDisk) -> DirectoryWriter<SimulatedDisk> {
     let state = WriterState { next_index: Index(1), ..WriterState::default() };
@@ -236,4 +238,47 @@ fn each_part_of_an_entry_is_verified_when_it_is_read_and_costs_only_its_blocks()
     assert!(!is_read(&mut reader, 300_000..304_096), "it was intact when the first part was read");
     assert!(is_read(&mut reader, 0..8));
     assert!(!is_read(&mut PartReader::default(), 0..8));
+}
+
+/// A segment with a batch for each entry.
+fn segment_bytes(first: u64, last: u64) -> Vec<u8> {
+    let mut bytes = SEGMENT_HEADER.to_vec();
+    (first..=last).for_each(|index| encode_batch(&[entry(index, 1)], Before::Durable, &mut bytes));
+    bytes
+}
+
+fn with_closed(ranges: &[(u64, u64)]) -> SimulatedDisk {
+    let disk = SimulatedDisk::new(1);
+    for &(first, last) in ranges {
+        disk.put(&closed_name(Index(first), Index(last)), &segment_bytes(first, last));
+    }
+    disk
+}
+
+fn scrub(disk: &SimulatedDisk, oldest: u64, snapshot: u64, durable: u64) -> Vec<String> {
+    scrub_log(&mut disk.clone(), Index(oldest), Index(snapshot), Index(durable)).unwrap()
+}
+
+#[test]
+fn a_scrub_finds_a_gap_unless_it_lies_before_the_log_began() {
+    let disk = with_closed(&[(1, 3), (7, 9)]);
+    assert_eq!(scrub(&disk, 1, 0, 9), ["log entries 4 to 6 are missing"]);
+    assert_eq!(scrub(&disk, 1, 9, 9), ["log entries 4 to 6 are missing"], "before the snapshot");
+    assert_eq!(scrub(&disk, 1, 0, 5), ["log entries 4 to 5 are missing"], "at the durable end");
+    assert_eq!(scrub(&disk, 1, 0, 12).last().unwrap(), "log entries 10 to 12 are missing");
+    assert_eq!(scrub(&disk, 7, 9, 9), [""; 0]);
+}
+
+#[test]
+fn a_scrub_finds_damage_in_closed_and_open_segments_up_to_the_durable_entry() {
+    for (name, first, last) in [(closed_name(Index(1), Index(3)), 1, 3), ("open-1".to_owned(), 4, 6)] {
+        let disk = with_closed(&[(1, 3)]);
+        disk.put("open-1", &segment_bytes(4, 6));
+        assert_eq!(scrub(&disk, 1, 0, 6), [""; 0]);
+        let mut bytes = segment_bytes(first, last);
+        *bytes.last_mut().unwrap() ^= 1;
+        disk.put(&name, &bytes);
+        assert_eq!(scrub(&disk, 1, 0, 6), [format!("log segment {name} is damaged at entry {last}")]);
+        assert_eq!(scrub(&disk, 1, 0, last - 1), [""; 0]);
+    }
 }

@@ -273,3 +273,51 @@ fn a_skimmed_segment_shows_damaged_data_if_it_is_checked() {
     let is_skimmed = |checks| crate::storage::entries::skim(&mut disk, &name, size, checks).is_some();
     assert_eq!([false, true].map(is_skimmed), [true, false]);
 }
+
+/// A copy-on-write file system needs space even to write the same bytes again.
+#[test]
+fn a_start_without_space_to_rewrite_a_vote_goes_on_only_if_the_medium_has_it() {
+    let mut outcomes = std::collections::BTreeSet::new();
+    for seed in 0..16 {
+        let mut disk = SimulatedDisk::new(seed);
+        put_segment(&disk, 1, &[1, 3], &[1, 2, 3]);
+        put_metadata(&disk, 3);
+        let mut file = disk.open("metadata1").unwrap();
+        let newer = Metadata { version: 3, term: Term(4), voted_for: NodeId(3) }.encode();
+        disk.write_at(&mut file, 0, &newer).unwrap();
+        disk.fail_at(0, Fault::Broken);
+        disk.sync(&mut file).unwrap_err();
+        let medium = disk.fork(seed);
+        medium.crash(Survival::Nothing);
+        let is_stored = medium.content("metadata1") == Some(newer.to_vec());
+
+        let mut rehearsal = disk.fork(seed);
+        start(&mut rehearsal, 2).unwrap();
+        let rewrite = rehearsal.take_trace().iter().position(|line| line.starts_with("write metadata1"));
+        disk.fail_at(rewrite.unwrap() as u64, Fault::NoSpace);
+        let vote = start(&mut disk, 2).map(|loaded| loaded.voted_for);
+        assert_eq!(vote.clone().ok(), is_stored.then_some(NodeId(3)), "seed {seed}: {vote:?}");
+        outcomes.insert(is_stored);
+    }
+    assert_eq!(outcomes.len(), 2, "the failed sync loses the vote with some seeds");
+}
+
+#[test]
+fn a_member_that_has_only_its_vote_left_begins_no_second_cluster() {
+    let mut disk = SimulatedDisk::new(1);
+    put_metadata(&disk, 3);
+    let before = disk.list().unwrap();
+    assert_eq!(bootstrap(&mut disk, NodeId(1), "a"), Ok(false));
+    assert_eq!(disk.list().unwrap(), before);
+}
+
+#[test]
+fn a_segment_of_another_format_is_not_skimmed() {
+    let mut disk = SimulatedDisk::new(1);
+    let name = closed_name(Index(2), Index(3));
+    put_segment(&disk, 2, &[1, 1], &[1]);
+    let mut bytes = disk.content(&name).unwrap();
+    bytes[0] += 1;
+    disk.put(&name, &bytes);
+    assert!(crate::storage::entries::skim(&mut disk, &name, bytes.len() as u64, true).is_none());
+}

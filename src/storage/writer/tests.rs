@@ -18,6 +18,8 @@ use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::disk::{Disk, SimulatedDisk};
 use crate::storage::StorageError;
+use crate::storage::io::Io;
+use crate::storage::segment_file::Preparation;
 
 use super::{DirectoryWriter, WriterConfig, WriterState};
 
@@ -137,4 +139,52 @@ fn a_batch_of_many_bytes_is_written_as_several() {
     let sized = |mib: usize| Entry { payload: Payload::on_disk(mib << 20), ..entry(2, 1, 8) };
     let batches = [[3, 5, 1, 20, 2, 2].map(sized).to_vec(), vec![sized(1)]];
     assert_eq!(super::split_batches(&batches).map(<[Entry]>::len).collect::<Vec<_>>(), [2, 1, 1, 2, 1]);
+}
+
+#[test]
+fn nothing_is_appended_to_segments_that_do_not_lead_up_to_the_next_entry() {
+    for closed in [&[(1, 2), (4, 5)][..], &[(1, 2)], &[]] {
+        let disk = SimulatedDisk::new(1);
+        let closed = closed.iter().map(|&(first, last)| (Index(first), Index(last))).collect();
+        let state = WriterState { next_index: Index(6), closed, ..WriterState::default() };
+        let mut writer = DirectoryWriter::new(disk.clone(), state, small(false));
+        let text = writer.append(&[entries(6, 1, 1, 8)]).unwrap_err().to_string();
+        assert!(text.contains("begin: a "), "{text}");
+        assert_eq!(disk.operations(), 0);
+    }
+}
+
+#[test]
+fn an_append_without_entries_needs_no_disk_space() {
+    let disk = SimulatedDisk::new(1);
+    disk.set_capacity(Some(0));
+    fresh(&disk).append(&[Vec::new()]).unwrap();
+    assert_eq!(disk.operations(), 0);
+}
+
+#[test]
+fn a_segment_takes_no_batch_before_its_name_is_durable() {
+    for steps in 0..=4 {
+        let disk = SimulatedDisk::new(1);
+        let mut preparation = Preparation::new(1, 4096, false);
+        for _ in 0..steps {
+            preparation.step_on(disk.clone()).unwrap();
+        }
+        disk.crash(crate::disk::simulated::Survival::Nothing);
+        assert_eq!(preparation.into_segment().is_some(), disk.content("open-1").is_some(), "{steps} steps");
+    }
+}
+
+#[test]
+fn erasing_a_failed_write_does_not_grow_a_segment_beyond_its_durable_length() {
+    let disk = SimulatedDisk::new(1);
+    let mut io = Io::new(disk.clone());
+    let mut preparation = Preparation::new(1, 4096, false);
+    preparation.make_usable(&mut io, [4096; 2]).unwrap();
+    let mut segment = preparation.into_segment().unwrap();
+    let clean = disk.content("open-1");
+    disk.clone().write_at(&mut segment.file, segment.used, &[7; 5000]).unwrap();
+    segment.dirty_to = segment.used + 5000;
+    segment.clean_tail(&mut io).unwrap();
+    assert!(disk.content("open-1") == clean);
 }

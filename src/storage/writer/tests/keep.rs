@@ -117,3 +117,13 @@ fn the_lineage_is_durable_and_a_damaged_one_equals_no_other() {
     disk.put("log-history", b"7 6");
     assert_eq!(records::read_lineage(&mut disk).unwrap().history.id, u64::MAX);
 }
+
+#[test]
+fn a_copy_that_lacks_the_snapshot_does_not_count_as_one_of_this_log() {
+    let (mut disk, mut writer) = writer_with_log(true);
+    let mut copy = disk.open_folder(&writer.keep_copy().unwrap()).unwrap();
+    let snapshot = names(&copy).into_iter().find(|name| name.starts_with("snapshot-")).unwrap();
+    copy.unlink(&snapshot).unwrap();
+    assert_eq!(writer.keep_copy().unwrap(), "dropped-2");
+    assert!(is_whole(&mut disk.open_folder("dropped-2").unwrap()));
+}
