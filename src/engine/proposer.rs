@@ -276,3 +276,40 @@ impl CommitDelay {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::base::PageNo;
+    use crate::engine::scheduler::Timeouts;
+    use crate::pages::{Changes, Page, View, WriterId};
+
+    #[test]
+    fn a_transaction_is_committed_only_by_the_entry_with_its_index_and_term() {
+        let database = Database::new(b"test", 4096, 3_040_001);
+        let pinned = database.pin(View::Head);
+        database.reserve(WriterId(1), &pinned).unwrap();
+        let pages = [(PageNo(2), Page::from_slice(&[7; 4096]))].into();
+        let seq = database.publish(WriterId(1), pinned, Changes { pages, n_pages: 2 }).seq();
+        database.release(WriterId(1));
+
+        let timeouts = Timeouts { wait: Duration::ZERO, is_wait_set: false, idle: None };
+        let mut databases = Databases::new(timeouts, 4096, 3_040_001);
+        let db = databases.insert(Arc::clone(&database));
+        databases.note_ran(db);
+        let mut proposer = Proposer::default();
+        let proposal = proposer.next(&mut databases, |_| false, Time(0)).unwrap();
+        proposer.handle_proposed(&proposal, Index(5), Term(2), Time(0));
+
+        for (index, term, is_own) in [(4, 2, false), (5, 3, false), (5, 2, true)] {
+            let commits = proposer.handle_committed(&mut databases, Index(index), Term(term), Time(1));
+            assert_eq!(
+                (commits, database.committed_seq() == seq),
+                (is_own, is_own),
+                "{index} of term {term}"
+            );
+        }
+    }
+}

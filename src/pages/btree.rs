@@ -189,4 +189,12 @@ mod tests {
             assert!(!ends_within(&page[..len]), "{len} bytes");
         }
     }
+
+    #[test]
+    fn a_page_with_a_length_of_more_than_five_bytes_is_not_lent() {
+        for (padding, is_lent) in [(4, true), (5, false)] {
+            let cell = [&[0x80; 5][..padding], &[6, 3, 1, 17, 7, b'a', b'b']].concat();
+            assert_eq!(ends_within(&page(10, &cell)), is_lent, "{padding}");
+        }
+    }
 }

@@ -206,4 +206,16 @@ mod tests {
             assert_eq!(left(free, trunk), [512 - 4 * trunk.len(), 512, 512], "{what}");
         }
     }
+
+    #[test]
+    fn a_free_page_that_a_later_version_has_written_is_not_blanked() {
+        let mut first = page1::base(512, 1).as_slice().to_vec();
+        first[32..40].copy_from_slice(&[2_u32, 3].map(u32::to_be_bytes).concat());
+        let trunk = [0_u32, 2, 3, 4].map(u32::to_be_bytes).concat();
+        let mut list =
+            Freelist::read_from(4, |no| Some(if no == PageNo(1) { &first } else { &trunk }.clone()));
+        list.note_written(PageNo(4));
+        let left = [3, 4].map(|no| list.blank(PageNo(no), Page::from_slice(&[b'Z'; 512])).as_slice()[0]);
+        assert_eq!(left, [0, b'Z']);
+    }
 }

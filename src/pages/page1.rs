@@ -185,7 +185,7 @@ pub fn check_written(image: &[u8], n_pages: u32) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{base, counter, is_base, is_sound, marker, normalise, page_count, present};
+    use super::{base, check_written, counter, is_base, is_sound, marker, normalise, page_count, present};
 
     #[test]
     fn the_base_page_is_the_one_of_the_c_library() {
@@ -266,5 +266,13 @@ mod tests {
         assert_ne!(image[24..28], image[92..96]);
         assert_eq!((image[43], image[100], image[105], image[300]), (1, 0x0d, 2, 0));
         assert!(is_sound(image, 1) && !is_sound(image, 2));
+    }
+
+    #[test]
+    fn a_client_may_not_write_a_header_that_reserves_bytes() {
+        let mut image = base(512, 1).as_slice().to_vec();
+        assert_eq!(check_written(&image, 1), Ok(()));
+        image[20] = 8;
+        assert_eq!(check_written(&image, 1), Err("pages without reserved bytes expected".to_owned()));
     }
 }

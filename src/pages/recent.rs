@@ -216,4 +216,25 @@ mod tests {
         assert_eq!((recent.base, recent.changes.capacity()), (None, 0));
         assert_eq!(recent.between(99_000, 99_999, (99_999, 9)), None, "such a version is known to nobody");
     }
+
+    #[test]
+    fn recording_goes_on_after_a_version_that_is_too_large_to_record() {
+        let mut recent = Recent::default();
+        recent.between(0, 0, (0, 99_999));
+        let many: Vec<u32> = (1..=u32::try_from(NUMBERS_MAX + 1).unwrap()).collect();
+        recent.note(1, 99_999, &pages(&many));
+        recent.note(2, 99_999, &pages(&[7]));
+        assert_eq!(recent.between(1, 2, (2, 99_999)), Some(vec![PageNo(7)]));
+        assert_eq!(recent.between(0, 2, (2, 99_999)), None);
+    }
+
+    #[test]
+    fn a_query_collects_a_bounded_number_of_pages_even_if_they_repeat() {
+        let mut recent = Recent::default();
+        recent.between(0, 0, (0, 9999));
+        let changed = pages(&(1..=u32::try_from(CHANGED_MAX).unwrap()).collect::<Vec<_>>());
+        (1..=5).for_each(|seq| recent.note(seq, 9999, &changed));
+        let counts = [1, 0].map(|from| recent.between(from, 5, (5, 9999)).map(|found| found.len()));
+        assert_eq!(counts, [Some(CHANGED_MAX), None]);
+    }
 }

@@ -429,3 +429,21 @@ fn random_history(seed: u64) {
 fn the_log_replayed_elsewhere_gives_equal_pages_whatever_happens() {
     (1..=12).for_each(random_history);
 }
+
+#[test]
+fn only_the_last_1024_losses_of_versions_are_remembered() {
+    let db = database();
+    let mut lost = Vec::new();
+    for _ in 0..=1024 {
+        lost.push(write(&db, A, 2, 1, &[(2, 1)]));
+        drop(db.discard_speculative());
+        drop(db.commit_to(write(&db, A, 2, 1, &[(2, 2)])));
+    }
+    assert_eq!([0, 1, 1024].map(|at| db.was_discarded(lost[at])), [false, true, true]);
+}
+
+#[test]
+fn new_databases_have_the_same_digest_whichever_sqlite_made_them() {
+    let digest = |sqlite_version| Database::new(b"test", SIZE, sqlite_version).pin(View::Committed).digest();
+    assert_eq!(digest(3_040_001), digest(3_045_000));
+}

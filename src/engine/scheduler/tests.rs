@@ -466,3 +466,12 @@ fn a_program_keeps_its_place_over_the_sleeps_of_its_busy_handler_and_a_slow_roun
     queue.handle_done(A, false, back);
     assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
 }
+
+#[test]
+fn without_a_busy_timeout_a_granted_writer_that_meets_a_transaction_is_turned_away_at_once() {
+    let mut queue = queue(0);
+    queue.handle_request(A, Time(0));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A)]);
+    queue.handle_refused(A, Some((C, true)), Time(0));
+    assert_eq!(drain(&mut queue), [QueueEffect::Busy(A)]);
+}

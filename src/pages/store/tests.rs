@@ -612,3 +612,20 @@ fn a_request_for_addresses_writes_nothing_to_a_disk_without_free_space() {
     assert_eq!(operations_on_request(Some(disk.used_bytes())), 0);
     assert!(operations_on_request(None) > 0);
 }
+
+#[test]
+fn a_spill_leaves_the_last_bytes_of_the_disk_free() {
+    let mut disk = SimulatedDisk::new(1);
+    let budget = MemoryBudget::new(64 * SLOT_BYTES);
+    let options = PageFileOptions { budget, new_id: 1, threads: Box::new(()), counters: Arc::default() };
+    let file = PageFile::open(&mut disk, options).unwrap();
+    let db = database();
+    file.store().attach(&db);
+    commit_all(&db, 200, 1);
+    let (used, operations) = (disk.used_bytes(), disk.operations());
+    disk.set_capacity(Some(used + 10_000));
+    assert_eq!(file.store().spill().unwrap_err().kind(), io::ErrorKind::StorageFull);
+    assert_eq!((disk.used_bytes(), disk.operations()), (used, operations));
+    disk.set_capacity(None);
+    assert!(file.store().spill().unwrap() > 0);
+}
