@@ -261,3 +261,26 @@ impl LineageGuard {
 fn fingerprint(replica: &RaftReplica, index: Index) -> Option<NonZeroU32> {
     replica.log()?.fingerprints().digest(index, 1)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peers_that_claim_many_ids_are_not_all_remembered() {
+        let append = AppendEntries {
+            term: Term(2),
+            prev_index: Index(1),
+            prev_term: Term(1),
+            commit: Index(1),
+            entries: Vec::new(),
+            tag: None,
+            summary: None,
+        };
+        let mut guard = LineageGuard::default();
+        for id in (1..100).map(NodeId) {
+            guard.note_leader(id, &append);
+            assert!(guard.leaders.len() <= LEADERS_MAX && guard.leaders.contains_key(&id), "{id}");
+        }
+    }
+}

@@ -298,3 +298,16 @@ fn a_restarted_leader_that_looks_alone_does_not_make_a_lagging_follower_fresh() 
     node.hear_for(ELECTION, &[(2, &from_log(&cluster, 2))]);
     assert_eq!((node.applied_numbers(), node.consensus.up_to_date_at().is_some()), (vec![7, 8], true));
 }
+
+#[test]
+fn an_append_of_an_earlier_leadership_gets_no_summary_of_the_present_log() {
+    let mut node = leader();
+    let current = from_log(&node.stored, 1);
+    let earlier = AppendEntries { term: Term(1), ..current.clone() };
+    let (leadership, replica) = node.consensus.leading();
+    let has_summary = [earlier, current].map(|append| {
+        crate::consensus::history::summarize(replica, leadership, &append, History::default(), node.now)
+            .is_some()
+    });
+    assert_eq!(has_summary, [false, true]);
+}

@@ -6,6 +6,7 @@ use super::harness::*;
 use crate::base::limits::PROMISE_MAX;
 use crate::base::{EntryKind, NodeId, Role, Term};
 use crate::codec::peer::{AppendResult, LeaseRequest, LeaseTag, Message, RequestVote, TimeoutNow};
+use crate::consensus::read_leases::Grants;
 use crate::consensus::{Change, Config, Consensus, Reads};
 
 const LENGTH: Duration = Duration::from_millis(900);
@@ -410,4 +411,32 @@ fn a_follower_that_stops_is_freed_by_a_leader_that_relies_on_no_promise_so_far()
     leader.wait(HEARTBEAT);
     leader.echo_all(&[3]);
     assert!(leader.has_lease());
+}
+
+#[test]
+fn a_member_gets_four_read_leases_at_most_and_may_renew_those() {
+    let mut node = leader_with_lease();
+    let mut grants = Grants::default();
+    let is_granted = [(2, 1), (2, 2), (2, 3), (2, 4), (2, 5), (2, 1), (3, 5)].map(|(holder, id)| {
+        grants.grant(node.consensus.replica_mut(), NodeId(holder), (id, 0), node.now.after(LENGTH), node.now);
+        grants.take_unsent(NodeId(holder)).is_some()
+    });
+    assert_eq!(is_granted, [true, true, true, true, false, true, true]);
+}
+
+#[test]
+fn the_holder_of_a_read_lease_is_told_of_each_commit_once() {
+    let mut node = leader_with_lease();
+    let mut grants = Grants::default();
+    grants.grant(node.consensus.replica_mut(), NodeId(2), (1, 0), node.now.after(LENGTH), node.now);
+    node.propose(3);
+    node.persist_all();
+    node.echo_all(&[2, 3]);
+    node.sent.clear();
+    grants.advance(node.consensus.replica_mut(), node.now);
+    node.poll();
+    assert!(matches!(&node.sent_to(2)[..], [Message::AppendEntries(it)] if it.commit.0 == 3));
+    grants.advance(node.consensus.replica_mut(), node.now);
+    node.poll();
+    assert_eq!(node.sent_to(2), []);
 }

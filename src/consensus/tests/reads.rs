@@ -303,3 +303,13 @@ fn a_follower_answers_labels_at_once_and_stays_loyal() {
     node.receive(2, append(2, (label, 2), 3, &[]));
     assert_eq!(node.take_sent(), [(NodeId(2), exact(4, label, 3))]);
 }
+
+#[test]
+fn an_only_voter_answers_reads_at_once_while_it_adds_a_spare() {
+    let mut node = Node::bootstrap();
+    node.persist_all();
+    node.consensus.propose_change(&servers(&[(1, Role::Voter), (2, Role::Spare)])).unwrap();
+    node.poll();
+    assert!(node.consensus.has_pending_change());
+    assert_eq!(node.consensus.request_read(node.now), Ok(None));
+}

@@ -376,3 +376,25 @@ fn what_waited_for_the_vote_leaves_before_what_came_later() {
     let commits: Vec<u64> = node.take_sent().into_iter().map(commit).collect();
     assert!(commits.is_sorted() && commits.len() > 3, "what leaders have committed never falls: {commits:?}");
 }
+
+#[test]
+fn the_lease_of_an_only_voter_begins_with_its_first_entry_and_never_ends() {
+    let mut node = Node::start(config(1), Stored::fresh(&voters(&[1])));
+    assert_eq!(node.consensus.lease_end(), None);
+    node.persist_all();
+    assert_eq!(node.consensus.lease_end(), Some(Time(u64::MAX)));
+}
+
+#[test]
+fn appends_that_waited_for_the_disk_are_dropped_with_their_leadership() {
+    let mut node = Node::start(config(1), Stored::fresh(&servers(&[(1, Role::Voter), (3, Role::StandBy)])));
+    assert_eq!((node.consensus.term(), node.take_sent()), (Term(2), Vec::new()));
+    node.receive(3, result(9, 1, 0));
+    assert!(node.consensus.term() > Term(2));
+    node.persist_all();
+    let sent = node.sent_to(3);
+    assert!(
+        !sent.iter().any(|it| matches!(it, Message::AppendEntries(it) if it.term == Term(2))),
+        "{sent:?}"
+    );
+}

@@ -794,3 +794,34 @@ fn a_promotion_waits_for_a_snapshot_that_takes_minutes_unless_its_peer_fails_or_
         answers(node);
     }));
 }
+
+#[test]
+fn a_written_snapshot_times_out_only_if_it_is_not_acknowledged() {
+    for is_acknowledged in [false, true] {
+        let mut node = far_ahead();
+        node.consensus.handle_snapshot_sent(NodeId(3), Ok(8));
+        for _ in 0..70 {
+            node.wait(HEARTBEAT);
+            node.receive(2, result(2, 0, 20));
+            if is_acknowledged {
+                node.receive(3, result(2, 0, 20));
+            }
+        }
+        assert_eq!(node.consensus.leading().0.snapshot_failures(NodeId(3)), u32::from(!is_acknowledged));
+        assert_ne!(node.progress(3).state, raft::ProgressState::Snapshot);
+    }
+}
+
+#[test]
+fn a_peer_does_not_wait_for_a_snapshot_that_was_replaced_before_it_left() {
+    let configuration = servers(&[(1, Role::Voter), (3, Role::StandBy)]);
+    let mut stored = Stored::fresh(&configuration);
+    stored.snapshot = Some(meta(20, 1, &configuration));
+    stored.entries = vec![entry(21, 1, EntryKind::Command, bytes(21))];
+    let mut node = Node::start(config(1), stored);
+    node.receive(3, result(2, 21, 0));
+    assert_eq!(node.progress(3).state, raft::ProgressState::Snapshot);
+    node.consensus.compact(meta(21, 1, &configuration), Index(22));
+    node.persist_all();
+    assert_eq!((node.snapshot_of(), node.progress(3).state), (None, raft::ProgressState::Probe));
+}

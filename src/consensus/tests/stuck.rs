@@ -578,3 +578,45 @@ fn a_follower_with_a_hung_operation_keeps_its_role_while_it_catches_up() {
         assert!(node.consensus.awaits_entries() && !node.consensus.hangs_alone());
     }
 }
+
+#[test]
+fn with_slow_commits_a_target_is_ordered_to_take_over_only_after_it_has_answered() {
+    let (mut cluster, leader) = led(3);
+    for number in 0..2 {
+        cluster.node(leader).propose(number);
+        wait_all_frozen(&mut cluster, &[1, 2, 3], 2 * ELECTION);
+        cluster.wait(HEARTBEAT);
+    }
+    let target = leader % 3 + 1;
+    cluster.cut.push(target);
+    cluster.wait(HEARTBEAT / 5);
+    let node = cluster.node(leader);
+    node.consensus.transfer(NodeId(target)).unwrap();
+    node.poll();
+    node.wait(HEARTBEAT);
+    assert!(!node.sent.iter().any(|(_, message)| matches!(message, Message::TimeoutNow(_))));
+    cluster.cut.clear();
+    cluster.wait(ELECTION);
+    assert_eq!(cluster.leader(), Some(target));
+}
+
+#[test]
+fn a_voter_reports_blocked_sql_until_a_statement_runs() {
+    let (mut cluster, leader) = led(3);
+    let blocked = leader % 3 + 1;
+    wait_still(&mut cluster, blocked, 2 * TICKS);
+    assert_eq!(cluster.node(blocked).consensus.stalls(), [ProblemKind::SqlBlocked]);
+    cluster.node(blocked).consensus.handle_sql_waits(None);
+    cluster.wait(HEARTBEAT);
+    assert_eq!(cluster.node(blocked).consensus.stalls(), []);
+}
+
+#[test]
+fn a_node_reports_its_full_disk() {
+    let mut node = Node::bootstrap();
+    node.persist_all();
+    node.propose(2);
+    assert_eq!(node.consensus.stalls(), []);
+    node.run_full();
+    assert_eq!(node.consensus.stalls(), [ProblemKind::DiskFull]);
+}

@@ -702,3 +702,17 @@ fn a_leader_with_another_history_is_not_followed_and_nothing_is_acknowledged_to_
         assert_eq!(node.consensus.unavailable(), None);
     }
 }
+
+#[test]
+fn entries_of_another_log_that_were_read_for_a_peer_are_neither_sent_nor_read_again_at_once() {
+    let mut node = with_node_3_behind();
+    node.consensus.handle_send_failed(NodeId(3));
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().forget_payloads();
+    node.receive(3, result(2, 0, 3));
+    node.take_news();
+    node.sent.clear();
+    let others = (4..=9).map(|index| entry(index, 1, EntryKind::Command, bytes(index))).collect();
+    node.consensus.handle_entries_read(Index(4), Ok(others));
+    node.poll();
+    assert_eq!((node.take_news(), node.sent_to(3)), (Vec::new(), Vec::new()));
+}

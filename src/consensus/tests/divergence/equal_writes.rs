@@ -134,3 +134,16 @@ fn a_recovered_log_starts_in_the_next_million_once() {
         assert_eq!(node.stored.term, Term(expected));
     }
 }
+
+#[test]
+fn a_node_whose_disk_is_busy_takes_nothing_until_it_can_drop_its_differing_entries() {
+    let own = recovered(log(ALL, &[(1, 7)]), ALL, &[]);
+    let mut cluster = recovered(log(ALL, &[(1, 7), (1, 8)]), ALL, &[(4, 0), (4, 9)]);
+    let mut node = started(own.clone());
+    node.receive(2, Message::RequestVote(asks(2, 4, (6, 4), false)));
+    assert_eq!(node.queue.len(), 1, "its vote is being stored");
+    node.hear(2, &from_log(&cluster, 2));
+    assert_eq!(node.stored.entries, own.entries);
+    node.meet(&mut cluster, ELECTION, false);
+    assert_eq!(node.stored.entries, cluster.entries);
+}

@@ -243,3 +243,18 @@ fn a_follower_takes_the_voters_of_its_leaders_recovery() {
         assert_eq!(node.copies_requested(), 0);
     }
 }
+
+#[test]
+fn no_copy_begins_before_the_last_write_is_on_its_way_to_the_disk() {
+    let mut node = started(log(ALL, &[(2, 7)]));
+    let write = AppendEntries { commit: Index(1), ..from_log(&log(ALL, &[(2, 7), (2, 8)]), 2) };
+    let stepped = from_log(&recovered(log(ALL, &[(2, 7)]), ALL, &[(STEPPED, 0), (STEPPED, 9)]), 2);
+    for append in [write, stepped.clone()] {
+        node.consensus.handle_peer(NodeId(2), "node-2", Message::AppendEntries(append), node.now);
+    }
+    node.poll();
+    node.persist_all();
+    assert_eq!((node.copies_requested(), node.stored.terms()), (0, vec![1, 2, 2]));
+    node.hear(2, &stepped);
+    assert_eq!(node.copies_requested(), 1);
+}
