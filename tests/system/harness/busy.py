@@ -67,7 +67,7 @@ class BusyCluster:
             cluster.start(node)
         else:
             # A command may fail until a restarted node has caught up.
-            words = ["app", cluster.folder / "copy"] if step == "backup" else []
+            words = ["app", str(cluster.folder / "copy")] if step == "backup" else []
             retry(step, lambda: cluster.program.attempt(step, "--servers", cluster.servers(), *words))
             (cluster.folder / "copy").unlink(missing_ok=True)
 
