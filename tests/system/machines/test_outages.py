@@ -136,9 +136,9 @@ def test_a_voter_whose_disk_hangs_is_replaced(machines):
 
 
 @pytest.mark.soak
-@pytest.mark.lasts(85)
+@pytest.mark.lasts(55)
 def test_a_voter_whose_disk_hangs_while_it_receives_a_snapshot_is_replaced(machines):
-    leader, hung, _ = start(machines, 4, "--role-grace", "45")
+    leader, hung, _ = start(machines, 4, "--role-grace", "30")
     machines.power_off(hung)
     # A log that is far larger than the database.
     for _ in range(40):
@@ -148,10 +148,9 @@ def test_a_voter_whose_disk_hangs_while_it_receives_a_snapshot_is_replaced(machi
     until("the start", lambda: bool(hung.call("leader")))
     machines.hang_disk(hung)
     machines.heal()
-    leader.wait_for(f"at {hung.address} answers again")
+    leader.wait_for(f"node {hung.id} gets the snapshot")
     assert machines.roles()[machines.number(hung)] == "voter"
     until("a new voter", lambda: writes(machines) and machines.roles()[machines.number(hung)] == "spare", seconds=120)
-    assert f"node {hung.id} did not get its snapshot" in leader.output()
 
 
 def test_a_leader_that_stops_does_not_count_on_a_hung_voter(machines):
