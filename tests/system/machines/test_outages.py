@@ -151,6 +151,8 @@ def test_a_voter_whose_disk_hangs_while_it_receives_a_snapshot_is_replaced(machi
     leader.wait_for(f"node {hung.id} gets the snapshot")
     assert machines.roles()[machines.number(hung)] == "voter"
     until("a new voter", lambda: writes(machines) and machines.roles()[machines.number(hung)] == "spare", seconds=120)
+    # After three failures the leader sends entries instead, if it still has them.
+    assert "attempt 3" not in leader.output()
 
 
 def test_a_leader_that_stops_does_not_count_on_a_hung_voter(machines):
