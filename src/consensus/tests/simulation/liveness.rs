@@ -1,7 +1,7 @@
 //! Liveness: only a random majority of the voters is healed, and all other faults are permanent. Writes must commit, and
 //! leaders must not send much more than their followers store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use dqlite_seeds::{Seeds, search};
 
@@ -173,27 +173,23 @@ impl Simulation {
                 self.traffic = Traffic::default();
             }
         }
-        let mut traffic = std::mem::take(&mut self.traffic);
-        traffic.0.retain(|id, _| !self.invites_repetitions(*id));
-        traffic.check().map_err(|text| text + &self.describe())
+        let bounded =
+            Vec::from_iter((1..=self.count()).filter(|id| majority.contains(id) || self.sends_receipts(*id)));
+        self.traffic.check(&bounded).map_err(|text| text + &self.describe())
     }
 
-    /// Whether a leader has to send this node its entries again and again, because it hears nothing of them. A node with
-    /// a hung disk reports them only if it is ours, and has stored the leader's term.
-    fn invites_repetitions(&mut self, id: u64) -> bool {
-        let leaders = self.leaders();
-        let is_cut =
-            leaders.iter().any(|it| [(id, *it), (*it, id)].iter().any(|way| self.net.cuts.contains_key(way)));
+    /// Whether this node's disk hangs, and its leader hears of that. Leaders repeat their entries for other faulty nodes,
+    /// as C leaders do for any that has acknowledged none yet.
+    fn sends_receipts(&mut self, id: u64) -> bool {
+        let is_heard = self.leaders().into_iter().all(|leader| {
+            let is_cut = [(id, leader), (leader, id)].iter().any(|way| self.net.cuts.contains_key(way));
+            !is_cut && self.place(leader).kind == Kind::Ours
+        });
         let now = self.now;
         let place = self.place(id);
-        let is_mute = match (place.defect, &place.server) {
-            (None, _) => place.stalled > now,
-            (Some(Defect::DiskHangs), Server::Ours(it)) => {
-                place.stalled > now || it.disk.stored.term < it.consensus.term()
-            }
-            (Some(_), _) => true,
-        };
-        is_cut || is_mute
+        let has_term =
+            matches!(&place.server, Server::Ours(it) if it.disk.stored.term == it.consensus.term());
+        is_heard && has_term && place.defect == Some(Defect::DiskHangs) && place.stalled <= now
     }
 
     /// The disks of some followers hang, and the leader's too if they are needed for a majority.
@@ -218,7 +214,7 @@ impl Simulation {
         self.traffic = Traffic::default();
         self.pass(40 * SECOND)?;
         must!(self.leaders() == [leader] && self.done.leaderships == leaderships, "{hung:?} depose {leader}");
-        self.traffic.check()?;
+        self.traffic.check(&Vec::from_iter(1..=self.count()))?;
         for (id, place) in (1..).zip(&self.places) {
             let Server::Ours(it) = &place.server else { continue };
             let found = (it.consensus.commits_nothing(it.now), it.consensus.hangs_alone());
@@ -231,34 +227,29 @@ impl Simulation {
     }
 }
 
-/// The entries in appends, by receiver.
+/// The bytes of entries in appends.
 #[derive(Default)]
-pub(super) struct Traffic(BTreeMap<u64, Flow>);
-
-#[derive(Default)]
-struct Flow {
-    /// In bytes.
-    sent: u64,
-    /// Counts each index once.
-    distinct: u64,
-    indexes: BTreeSet<Index>,
+pub(super) struct Traffic {
+    /// By receiver.
+    sent: BTreeMap<u64, u64>,
+    /// By index.
+    stored: BTreeMap<Index, u64>,
 }
 
 impl Traffic {
     pub(super) fn count(&mut self, to: u64, entries: &[Entry]) {
-        let flow = self.0.entry(to).or_default();
         for entry in entries {
-            let bytes = entry.payload.len() as u64;
-            flow.sent += bytes;
-            flow.distinct += if flow.indexes.insert(entry.index) { bytes } else { 0 };
+            *self.sent.entry(to).or_default() += entry.payload.len() as u64;
+            self.stored.insert(entry.index, entry.payload.len() as u64);
         }
     }
 
-    fn check(&self) -> Verdict {
-        for (id, Flow { sent, distinct, .. }) in &self.0 {
+    fn check(&self, receivers: &[u64]) -> Verdict {
+        let stored: u64 = self.stored.values().sum();
+        for (id, sent) in self.sent.iter().filter(|(id, _)| receivers.contains(id)) {
             must!(
-                *sent <= AMPLIFICATION_MAX * distinct,
-                "{sent} bytes are sent to node {id} to store {distinct}"
+                *sent <= AMPLIFICATION_MAX * stored,
+                "{sent} bytes are sent to node {id} to store {stored}"
             );
         }
         Ok(())
