@@ -303,6 +303,10 @@ fn may_lack_entries(replica: &RaftReplica, request: &RequestVote) -> bool {
         Some(lost) => (request.last_term, request.last_index) < lost,
         None => replica.last_index() == Index(0) && !replica.has_bug(SeededBug::EmptyLogVotes),
     };
-    // The log of another history can be shorter, and still end in a higher term.
-    lacks_forgotten || request.last_index < replica.commit_index()
+    // The log of another history can be shorter, and still end in a higher term. A candidate that merely lags is left to
+    // raft-rs, which takes its term: a C candidate names that term in no answer, and refuses all that ask in a lower one.
+    let seems_current = replica
+        .raw()
+        .is_some_and(|raw| raw.raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0));
+    lacks_forgotten || (seems_current && request.last_index < replica.commit_index())
 }

@@ -160,3 +160,26 @@ fn a_label_gets_no_handshake() {
     leadership.with_handshake(replica, peer, label, now, &mut outgoing);
     assert_eq!(outgoing.len(), 1);
 }
+
+/// A C candidate that has passed its pre-vote raises its term for ever, and refuses lower ones without naming its own.
+#[test]
+fn a_voter_without_a_leader_takes_the_term_of_a_candidate_that_lacks_committed_entries() {
+    let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
+    node.receive(3, append(2, (1, 1), 2, &[entry(2, 2, EntryKind::Command, bytes(2))]));
+    node.persist_all();
+    let request = Message::RequestVote(asks(2, 86, (1, 1), false));
+    node.receive(2, request.clone());
+    assert_eq!(
+        (node.consensus.commit_index(), node.consensus.term()),
+        (Index(2), Term(2)),
+        "it has a leader"
+    );
+
+    node.wait(2 * ELECTION);
+    node.receive(2, request);
+    node.persist_all();
+    assert_eq!((node.stored.term, node.stored.vote.0), (Term(86), 0));
+    node.sent.clear();
+    node.wait(2 * ELECTION);
+    assert!(node.sent_to(2).contains(&Message::RequestVote(asks(1, 87, (2, 2), true))));
+}
