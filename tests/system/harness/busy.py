@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import random
 import threading
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 
 from .client import Busy, Client
 from .cluster import Cluster
-from .node import Node
 from .waiting import Unavailable, retry
 
 ROWS = 2000
@@ -78,14 +77,20 @@ class BusyCluster:
     def _work(self, number: int) -> None:
         chance = random.Random(f"{self._seed} {number}")
         try:
+            # Only the main thread may look at the processes, which it restarts.
+            addresses = deque(node.address for node in self._cluster)
             while not self._is_over.is_set():
-                with suppress(Busy, Unavailable):
-                    self._session(self._cluster.leader(), chance, self._counts[number])
+                try:
+                    with suppress(Busy):
+                        self._session(addresses[0], chance, self._counts[number])
+                except Unavailable:
+                    addresses.rotate()
+                    self._is_over.wait(0.05)
         except Exception as error:  # noqa: BLE001 - the main thread raises it
             self._errors.append(error)
 
-    def _session(self, leader: Node, chance: random.Random, counts: Counter[str]) -> None:
-        with closing(Client(leader.address, self._cluster.patience)) as client:
+    def _session(self, address: str, chance: random.Random, counts: Counter[str]) -> None:
+        with closing(Client(address, self._cluster.patience)) as client:
             client.call("open", filename="app")
             while not self._is_over.is_set():
                 kind, one, other = chance.choice(REQUESTS), chance.randint(1, ROWS // 2), chance.randint(ROWS // 2 + 1, ROWS)
