@@ -108,7 +108,8 @@ def endure(bench: Bench, build: Build) -> Results:
         steady = cluster.grow(3, *(["--memory", "16M", "--pages", "write", "--archive", f"{folder}/archive"] if is_server else []))[0]
         busy, memory = BusyCluster(cluster, seed=1), []
         silently = ["sh", "-c", 'exec "$@" >/dev/null', "sh"]
-        feed = cluster.spawn("changes", *silently, *cluster.program.command, "changes", "--servers", cluster.servers(), "app") if is_server else None
+        changes = ["changes", "--servers", cluster.servers(), "--state", f"{folder}/feed", "app"]
+        feed = cluster.spawn("changes", *silently, *cluster.program.command, *changes) if is_server else None
         with busy.clients():
             for tenth in range(1, 11):
                 requests, samples = bench.options.requests * tenth // 10, [resources(steady)]
