@@ -24,7 +24,7 @@ from functools import partial
 from pathlib import Path
 
 from driver import OUT, Bench, Build, Figures, Parser, Results
-from harness import Cluster, Failure, GoApp, Node, probes
+from harness import Busy, Cluster, Failure, GoApp, Node, probes
 from harness.busy import HOST_STEPS, SERVER_STEPS, BusyCluster
 
 ROW_BYTES = 3600
@@ -106,7 +106,8 @@ def endure(bench: Bench, build: Build) -> Results:
     host = build.server() if is_server else GoApp(build.name if build.is_c else str(build.folder))
     with tempfile.TemporaryDirectory(prefix="bench-") as folder, Cluster(host, folder=Path(folder)) as cluster:
         steady = cluster.grow(3, *(["--memory", "16M", "--pages", "write", "--archive", f"{folder}/archive"] if is_server else []))[0]
-        busy, memory = BusyCluster(cluster, seed=1), []
+        # The C library also fails some queries with code 1 under this load.
+        busy, memory = BusyCluster(cluster, seed=1, tolerated=Failure if build.is_c else Busy), []
         silently = ["sh", "-c", 'exec "$@" >/dev/null', "sh"]
         changes = ["changes", "--servers", cluster.servers(), "--state", f"{folder}/feed", "app"]
         feed = cluster.spawn("changes", *silently, *cluster.program.command, *changes) if is_server else None

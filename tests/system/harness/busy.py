@@ -6,11 +6,11 @@ import random
 import threading
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 
 from .client import Busy, Client
 from .cluster import Cluster
-from .waiting import Unavailable, retry
+from .waiting import Failure, Unavailable, retry
 
 ROWS = 2000
 TABLE = f"""CREATE TABLE t(id INTEGER PRIMARY KEY, n, body);
@@ -25,8 +25,9 @@ SERVER_STEPS = [*HOST_STEPS, "verify", "backup", "top", "status"]
 class BusyCluster:
     """Six clients on the database `app`. The first node is never restarted."""
 
-    def __init__(self, cluster: Cluster, seed: int) -> None:
-        self._cluster, self._chance, self._seed = cluster, random.Random(seed), seed
+    def __init__(self, cluster: Cluster, seed: int, tolerated: type[Failure] = Busy) -> None:
+        """After a `tolerated` error, a client connects again."""
+        self._cluster, self._chance, self._seed, self._tolerated = cluster, random.Random(seed), seed, tolerated
         self._is_over = threading.Event()
         self._counts = [Counter[str]() for _ in range(6)]
         self._errors: list[Exception] = []
@@ -81,11 +82,12 @@ class BusyCluster:
             addresses = deque(node.address for node in self._cluster)
             while not self._is_over.is_set():
                 try:
-                    with suppress(Busy):
-                        self._session(addresses[0], chance, self._counts[number])
+                    self._session(addresses[0], chance, self._counts[number])
                 except Unavailable:
                     addresses.rotate()
                     self._is_over.wait(0.05)
+                except self._tolerated:
+                    continue
         except Exception as error:  # noqa: BLE001 - the main thread raises it
             self._errors.append(error)
 
