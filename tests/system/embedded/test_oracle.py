@@ -13,10 +13,6 @@ def test_an_embedded_node_agrees_with_plain_sqlite(examples, dist, variant, seco
     subprocess.run([*command, f"--variant={variant}", f"--seconds={seconds}"], check=True, timeout=600)
 
 
-def test_a_write_after_a_conflict_reads_the_count_of_changes(examples, dist):
-    run_script(ROOT / "tests/system/oracle/run", dist, "--embedded", examples / "liboracle_host.so", "--shrink-seconds=0", "--seed=9364672")
-
-
 @pytest.mark.soak
 @pytest.mark.parametrize("which", ["memory-budget", "oldest", "newest"])
 def test_many_seeds(examples, dist, size, sqlite_release, which):

@@ -24,8 +24,6 @@ pub struct StatementKey {
     /// If one such statement has written a database, the next one will too. This is false for
     /// `CREATE TABLE IF NOT EXISTS`, for example.
     pub writes_again: bool,
-    /// It calls `changes()`, which a restart of the statement would reset.
-    pub reads_changes: bool,
 }
 
 /// The program that runs SQLite.

@@ -102,11 +102,12 @@ impl MainFile {
         self.source.session()?.leave_earlier_node()?;
         // Without a busy handler, a restart requires `sqlite3_prepare_v2`. Bindings use it, but an old
         // program that opens a stub may not.
-        let intent = if self.is_read_only() { Intent::Read } else { program.intent() };
-        let reads_changes = matches!(intent, Intent::MayWrite(key) if key.reads_changes);
-        let can_restart =
-            self.busy.has_handler() || (self.source.target().directory.is_some() && !reads_changes);
-        let intent = self.known_writes.resolve(intent, can_restart);
+        let can_restart = self.busy.has_handler() || self.source.target().directory.is_some();
+        let intent = if self.is_read_only() {
+            Intent::Read
+        } else {
+            self.known_writes.resolve(program.intent(), can_restart)
+        };
         if !matches!(intent, Intent::Write { .. }) {
             self.ask_exclusive(program, Exclusive::admit_reader)?;
         }

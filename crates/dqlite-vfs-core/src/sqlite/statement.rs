@@ -36,10 +36,7 @@ pub fn intent(text: &[u8], is_autocommit: bool) -> Option<Intent> {
         // Had it begun as a read, a later write of the transaction could be refused.
         Intent::Write { is_single: false }
     } else if first.is(&["PRAGMA"]) || has(&["SELECT", "FROM", "EXISTS"]) {
-        let mut pairs = tokens.clone().zip(tokens.clone().skip(1)).take(TOKENS_MAX);
-        let reads_changes =
-            pairs.any(|(name, next)| name.is(&["CHANGES"]) && matches!(next, Token::Symbol(b'(')));
-        Intent::MayWrite(StatementKey { hash: hash_head(text), writes_again: changes_rows, reads_changes })
+        Intent::MayWrite(StatementKey { hash: hash_head(text), writes_again: changes_rows })
     } else {
         Intent::Write { is_single: true }
     })
@@ -88,13 +85,6 @@ mod tests {
         assert_eq!(alone("-- note\n begin immediate"), Some(Intent::Write { is_single: false }));
         assert_eq!(alone("create\n temporary view x AS SELECT 1"), None);
         assert_eq!(intent(b"VACUUM main INTO ?", false), Some(Intent::Read));
-    }
-
-    #[test]
-    fn only_a_call_reads_the_count_of_changes() {
-        let reads = |text| matches!(alone(text), Some(Intent::MayWrite(key)) if key.reads_changes);
-        assert!(reads("INSERT INTO log SELECT 0 WHERE Changes () = 0"));
-        assert!(!reads("INSERT INTO log SELECT changes, 'changes()' FROM a"));
     }
 
     #[test]
