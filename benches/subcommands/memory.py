@@ -5,10 +5,11 @@ by each of the other connections, which then stay. While it is loaded, its resid
 that of the last fifth of the figures: its largest and smallest against the median of those before, the first fifth apart. Flat is
 within 2 % both ways.
 
-With --endurance, three nodes serve a mixed load on 7 MB instead, while the lead moves and two of them restart. The third has its anonymous
-memory, descriptors, threads and disk space sampled, and each tenth of the requests gives a row with their medians. A server has a
-budget of 16 MiB, an archiver and a change feed; `go` is Debian's dqlite-demo, which also runs on C. The target is at most a tenth more memory
-at the end than after a tenth of the requests. The nodes inherit variables such as MALLOC_ARENA_MAX.
+With --endurance, three nodes serve a mixed load on 7 MB instead, while the lead moves and two of them restart. The remaining node has its
+anonymous memory, descriptors, threads and disk space sampled. Each tenth of the requests gives a row with the medians of its second half,
+and its highest sample of memory, since a node needs more while it leads. A server has a budget of 16 MiB, an archiver and a change feed;
+`go` is Debian's dqlite-demo, which also runs on C. The target is at most a tenth more memory in the last row than in the first.
+The nodes inherit variables such as MALLOC_ARENA_MAX.
 """
 
 from __future__ import annotations
@@ -122,7 +123,7 @@ def endure(bench: Bench, build: Build) -> Results:
                     feed.require_running()
                 medians = {name: statistics.median(sample[name] for sample in samples[len(samples) // 2 :]) for name in samples[0]}
                 memory.append(medians["anonymous MiB"])
-                yield f"{requests:,} requests", medians
+                yield f"{requests:,} requests", {**medians, "highest anonymous MiB": max(sample["anonymous MiB"] for sample in samples)}
     if busy.wrong_sums():
         raise Failure(f"{build.label}: {busy.wrong_sums()} queries gave a wrong sum")
     bench.target(build, "flat memory", memory[-1] <= 1.1 * memory[0])
