@@ -349,6 +349,10 @@ pub const MEMORY_RESERVE_BYTES: usize = 32 << 20;
 /// Page buffers of 4 KiB that the process keeps for later use; more are freed.
 pub const FREE_PAGES_MAX: usize = 8192;
 
+/// Those that stay when the memory of closed connections is returned. A busy node soon needs them again. It would allocate
+/// them in other arenas, and their old places lie between pages in use, so they stay resident.
+pub const FREE_PAGES_KEPT: usize = 2048;
+
 /// Bytes of freed pages after which the allocator is asked to return memory to the system. Otherwise it would keep
 /// nearly all of it forever.
 pub const RECLAIM_BYTES: usize = 32 << 20;

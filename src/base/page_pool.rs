@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::sync::{Arc, MutexGuard};
 
 use super::fork_safe::{ProcessMutex, ProcessOnce};
-use super::limits::FREE_PAGES_MAX;
+use super::limits::{FREE_PAGES_KEPT, FREE_PAGES_MAX};
 
 /// The usual page size. Other sizes are rare, and are not pooled.
 pub const BUFFER_BYTES: usize = 4096;
@@ -38,7 +38,7 @@ struct Free {
     /// The number of nodes in the process.
     users: usize,
     buffers: Vec<Arc<[u8]>>,
-    /// Bytes of buffers that were not kept since the last [`empty`].
+    /// Bytes of buffers that were not kept since the last [`empty`] or [`shrink`].
     freed: usize,
 }
 
@@ -163,15 +163,25 @@ fn is_reusable(buffer: &mut Arc<[u8]>) -> bool {
     buffer.len() == BUFFER_BYTES && Arc::strong_count(buffer) == 1 && Arc::get_mut(buffer).is_some()
 }
 
-/// Bytes of buffers that were freed instead of pooled since the last call of [`empty`].
+/// Bytes of buffers that were freed instead of pooled since the last call of [`empty`] or [`shrink`].
 pub fn freed() -> usize {
     free().freed
 }
 
 /// Frees all pooled buffers, and resets [`freed`].
 pub fn empty() {
+    free_beyond(0);
+}
+
+/// The same, but keeps [`FREE_PAGES_KEPT`].
+pub fn shrink() {
+    free_beyond(FREE_PAGES_KEPT);
+}
+
+fn free_beyond(kept: usize) {
     let mut pool = free();
-    let waiting = std::mem::take(&mut pool.buffers);
+    let kept = kept.min(pool.buffers.len());
+    let waiting = pool.buffers.split_off(kept);
     pool.freed = 0;
     drop(pool);
     drop(waiting);

@@ -4,7 +4,7 @@
 //! library allocates through [`Allocator`], which then releases reserved address space. The reserve costs no
 //! memory, as it is never touched. It buys time in which statements are refused and free their memory.
 //!
-//! It also returns the memory of large blocks when they are freed: see `discards`.
+//! It also returns memory that glibc would keep: see `discards` and [`reclaim_own_arena`].
 #![expect(unsafe_code, reason = "calls the C library's allocator")]
 
 mod discards;
@@ -74,6 +74,27 @@ fn release(reserve: Option<usize>) {
     if let Some(address) = reserve {
         // SAFETY: `keep_reserve` mapped this for this purpose only, and only one caller gets the address.
         unsafe { libc::munmap(ptr::without_provenance_mut(address), MEMORY_RESERVE_BYTES) };
+    }
+}
+
+/// For a thread that ends: returns the first free memory of its arena to the system.
+///
+/// The next thread of its kind may get another arena, so in time each arena would keep what the largest kind needs.
+/// [`reclaim`] leaves the free end of an arena alone, and only allocating it reaches it. That grows a small arena, so
+/// the blocks together stay below a huge page, which the kernel could otherwise make resident as a whole.
+pub fn reclaim_own_arena() {
+    const BLOCK: Layout = Layout::new::<[u8; 256 << 10]>();
+    if !HEAP_KEEPS_FREE_BLOCKS {
+        return;
+    }
+    // SAFETY: the size is not zero.
+    let blocks = [(); 6].map(|()| unsafe { Heap.alloc(BLOCK) });
+    for block in blocks.into_iter().filter(|block| !block.is_null()) {
+        // SAFETY: allocated right here, and never read.
+        unsafe {
+            discard(block, BLOCK.size());
+            Heap.dealloc(block, BLOCK);
+        }
     }
 }
 

@@ -7,8 +7,11 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
+use dqlite::base::page_pool;
+use dqlite::runtime::os::threads;
 use support::client::Client;
 use support::node::TestNode;
 
@@ -48,7 +51,7 @@ fn close_many_connections(node: &TestNode) {
 fn free_large_blocks_on_several_threads() {
     drop(std::hint::black_box(vec![1_u8; 3 << 20]));
     let before = resident_mib();
-    let all_run = std::sync::Barrier::new(5);
+    let all_run = Barrier::new(5);
     std::thread::scope(|scope| {
         for _ in 0..5 {
             scope.spawn(|| {
@@ -62,17 +65,47 @@ fn free_large_blocks_on_several_threads() {
     assert!(kept <= 3, "{kept} of 10 MiB stay");
 }
 
+/// The same holds for small blocks, which stay after their thread has ended.
+fn free_small_blocks_on_threads_that_end() {
+    let before = resident_mib();
+    let all_run = Arc::new(Barrier::new(7));
+    let start = |_| {
+        let all_run = Arc::clone(&all_run);
+        threads::start("test", move || {
+            let blocks = std::hint::black_box(vec![vec![1_u8; 8 << 10]; 160]);
+            all_run.wait();
+            drop(blocks);
+        })
+    };
+    let started: Vec<_> = (0..7).map(start).collect();
+    started.into_iter().for_each(|thread| thread.unwrap().join().unwrap());
+    let kept = resident_mib().saturating_sub(before);
+    assert!(kept <= 3, "{kept} of 8 MiB stay");
+}
+
+/// Pooled pages keep their content, and new ones have zeros.
+fn keep_pooled_pages_during(work: impl FnOnce()) {
+    for _ in 0..1000 {
+        page_pool::give_back(&mut Arc::from([7; 4096].as_slice()));
+    }
+    work();
+    let pages: Vec<_> = (0..1000).map(|_| page_pool::filled_by::<()>(|_| Ok(())).unwrap()).collect();
+    let kept = pages.iter().filter(|page| page[0] == 7).count();
+    assert!(kept >= 900, "{kept} of 1000 pages stay in the pool");
+}
+
 /// Only one test in this process: the memory of another one would count too.
 #[test]
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     const MIB: u64 = 128;
     free_large_blocks_on_several_threads();
+    free_small_blocks_on_threads_that_end();
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
     client.exec("CREATE TABLE small(a)", &[]).assert_ok();
     client.exec("CREATE TABLE large(a)", &[]).assert_ok();
-    close_many_connections(&node);
+    keep_pooled_pages_during(|| close_many_connections(&node));
     for _ in 0..MIB / 8 {
         for (table, rows) in [("small", 512), ("large", 1536)] {
             let rows =

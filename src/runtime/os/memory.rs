@@ -41,7 +41,7 @@ fn after_many_closes() {
         }
     }
     CLOSED.store(0, Ordering::Relaxed);
-    page_pool::empty();
+    page_pool::shrink();
     memory::reclaim();
 }
 

@@ -20,7 +20,7 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// The system cannot start another thread.
 pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    Builder::new().name(name.to_owned()).spawn(panics::reported(body))
+    spawn(Builder::new(), name, body)
 }
 
 /// Starts a thread that runs SQL, with the stack that SQLite needs, whatever the program's threads have.
@@ -28,10 +28,17 @@ pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
 /// # Errors
 /// The system cannot start another thread.
 pub fn start_for_sql(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    let body = panics::reported(body);
-    Builder::new().name(name.to_owned()).stack_size(SQL_STACK_BYTES).spawn(|| {
+    spawn(Builder::new().stack_size(SQL_STACK_BYTES), name, || {
         sqlite::set_stack(SQL_STACK_BYTES);
         body();
+    })
+}
+
+fn spawn(builder: Builder, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    let body = panics::reported(body);
+    builder.name(name.to_owned()).spawn(|| {
+        body();
+        sqlite::memory::reclaim_own_arena();
     })
 }
 

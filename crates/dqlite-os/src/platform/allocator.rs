@@ -18,10 +18,10 @@ pub const HEAP_KEEPS_FREE_BLOCKS: bool = cfg!(target_env = "gnu");
 /// The caller must own these bytes exclusively, and not read them afterwards.
 #[expect(unsafe_code, reason = "calls the system on memory of the allocator")]
 pub unsafe fn discard(block: *mut u8, size: usize) {
-    // A multiple of the page size on all supported machines. The call fails harmlessly otherwise.
-    const STEP: usize = 64 << 10;
-    let skipped = block.addr().wrapping_neg() % STEP;
-    let length = size.saturating_sub(skipped) / STEP * STEP;
+    // SAFETY: takes no pointer.
+    let Ok(page @ 1..) = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }) else { return };
+    let skipped = block.addr().wrapping_neg() % page;
+    let length = size.saturating_sub(skipped) / page * page;
     // SAFETY: the range is within the caller's block. It fails for locked memory, which then stays.
     let _ = unsafe { libc::madvise(block.wrapping_add(skipped).cast(), length, libc::MADV_DONTNEED) };
 }
