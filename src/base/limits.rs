@@ -351,7 +351,7 @@ pub const FREE_PAGES_MAX: usize = 8192;
 
 /// Those that stay when the memory of closed connections is returned. A busy node soon needs them again. It would allocate
 /// them in other arenas, and their old places lie between pages in use, so they stay resident.
-pub const FREE_PAGES_KEPT: usize = 2048;
+pub const FREE_PAGES_KEPT: usize = 4096;
 
 /// Bytes of freed pages after which the allocator is asked to return memory to the system. Otherwise it would keep
 /// nearly all of it forever.

@@ -170,21 +170,18 @@ pub fn freed() -> usize {
 
 /// Frees all pooled buffers, and resets [`freed`].
 pub fn empty() {
-    free_beyond(0);
-}
-
-/// The same, but keeps [`FREE_PAGES_KEPT`].
-pub fn shrink() {
-    free_beyond(FREE_PAGES_KEPT);
-}
-
-fn free_beyond(kept: usize) {
     let mut pool = free();
-    let kept = kept.min(pool.buffers.len());
-    let waiting = pool.buffers.split_off(kept);
+    let waiting = std::mem::take(&mut pool.buffers);
     pool.freed = 0;
     drop(pool);
     drop(waiting);
+}
+
+/// Frees the pooled buffers beyond [`FREE_PAGES_KEPT`], and resets [`freed`].
+pub fn shrink() {
+    let mut pool = free();
+    pool.buffers.truncate(FREE_PAGES_KEPT);
+    pool.freed = 0;
 }
 
 #[cfg(test)]

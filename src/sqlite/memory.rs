@@ -25,7 +25,7 @@ pub struct Allocator;
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-// SAFETY: each call is the system allocator's own, made once or twice.
+// SAFETY: each block comes from the system's allocator, and returns to it with its layout.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promises are those that the system's allocator wants.
@@ -38,18 +38,45 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // The system's allocator would free the old block without returning its memory.
+        if is_to_discard(layout)
+            && let Ok(wanted) = Layout::from_size_align(size, layout.align())
+            // SAFETY: the caller promises that the size is not zero.
+            && let moved = unsafe { Heap.alloc(wanted) }
+            && !moved.is_null()
+        {
+            // SAFETY: the blocks are distinct and have this many bytes, and the caller gives up the old one.
+            unsafe {
+                ptr::copy_nonoverlapping(place, moved, size.min(layout.size()));
+                discard_and_free(place, layout);
+            }
+            return moved;
+        }
         // SAFETY: as above; a call that fails leaves the old allocation as it was, so that it can be repeated.
         or_from_reserve(size, || unsafe { Heap.realloc(place, layout, size) })
     }
 
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        static DISCARDS: Discards = Discards::new();
-        if HEAP_KEEPS_FREE_BLOCKS && DISCARDS.admit(layout.size(), monotonic_time) {
-            // SAFETY: the caller gives up the block, and the system's allocator does not have it yet.
-            unsafe { discard(place, layout.size()) };
+        // SAFETY: the caller gives up the block.
+        unsafe {
+            if is_to_discard(layout) { discard_and_free(place, layout) } else { Heap.dealloc(place, layout) }
         }
-        // SAFETY: as above.
-        unsafe { Heap.dealloc(place, layout) }
+    }
+}
+
+#[inline]
+fn is_to_discard(block: Layout) -> bool {
+    static DISCARDS: Discards = Discards::new();
+    HEAP_KEEPS_FREE_BLOCKS && DISCARDS.admit(block.size(), monotonic_time)
+}
+
+/// # Safety
+/// As for [`GlobalAlloc::dealloc`].
+unsafe fn discard_and_free(block: *mut u8, layout: Layout) {
+    // SAFETY: the caller gives up the block, and the system's allocator gets it only afterwards.
+    unsafe {
+        discard(block, layout.size());
+        Heap.dealloc(block, layout);
     }
 }
 
@@ -80,8 +107,8 @@ fn release(reserve: Option<usize>) {
 /// For a thread that ends: returns the first free memory of its arena to the system.
 ///
 /// The next thread of its kind may get another arena, so in time each arena would keep what the largest kind needs.
-/// [`reclaim`] leaves the free end of an arena alone, and only allocating it reaches it. That grows a small arena, so
-/// the blocks together stay below a huge page, which the kernel could otherwise make resident as a whole.
+/// [`reclaim`] leaves the free end of an arena alone, and only allocating it reaches it. That can grow the arena, so
+/// the blocks together stay below the size of a huge page, which the kernel makes resident as a whole.
 pub fn reclaim_own_arena() {
     const BLOCK: Layout = Layout::new::<[u8; 256 << 10]>();
     if !HEAP_KEEPS_FREE_BLOCKS {
@@ -91,10 +118,7 @@ pub fn reclaim_own_arena() {
     let blocks = [(); 6].map(|()| unsafe { Heap.alloc(BLOCK) });
     for block in blocks.into_iter().filter(|block| !block.is_null()) {
         // SAFETY: allocated right here, and never read.
-        unsafe {
-            discard(block, BLOCK.size());
-            Heap.dealloc(block, BLOCK);
-        }
+        unsafe { discard_and_free(block, BLOCK) };
     }
 }
 

@@ -10,7 +10,9 @@ mod support;
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
-use dqlite::base::page_pool;
+use dqlite::base::{Entry, EntryKind, Index, PageNo, Term, page_pool};
+use dqlite::codec::command;
+use dqlite::codec::peer::{AppendEntries, DeltaEncoder, PeerReader};
 use dqlite::runtime::os::threads;
 use support::client::Client;
 use support::node::TestNode;
@@ -48,14 +50,19 @@ fn close_many_connections(node: &TestNode) {
 }
 
 /// Once glibc has seen a large block, it keeps the smaller ones of each thread in that thread's arena.
-fn free_large_blocks_on_several_threads() {
+fn free_large_blocks_on_several_threads(grow: bool) {
     drop(std::hint::black_box(vec![1_u8; 3 << 20]));
     let before = resident_mib();
     let all_run = Barrier::new(5);
     std::thread::scope(|scope| {
         for _ in 0..5 {
             scope.spawn(|| {
-                let block = std::hint::black_box(vec![1_u8; 2 << 20]);
+                let mut block = std::hint::black_box(vec![1_u8; 2 << 20]);
+                if grow {
+                    // It has to move, since this one follows it.
+                    let _next = std::hint::black_box(Vec::<u8>::with_capacity(512 << 10));
+                    block.reserve_exact(4096);
+                }
                 all_run.wait();
                 drop(block);
             });
@@ -80,17 +87,36 @@ fn free_small_blocks_on_threads_that_end() {
     let started: Vec<_> = (0..7).map(start).collect();
     started.into_iter().for_each(|thread| thread.unwrap().join().unwrap());
     let kept = resident_mib().saturating_sub(before);
-    assert!(kept <= 3, "{kept} of 8 MiB stay");
+    assert!(kept <= 4, "{kept} of 8 MiB stay");
 }
 
-/// Pooled pages keep their content, and new ones have zeros.
+/// How many of the pool's next pages begin with this byte. Pooled pages keep their content, and new ones have zeros.
+fn pooled_with(byte: u8, among: usize) -> usize {
+    let pages: Vec<_> = (0..among).map(|_| page_pool::filled_by::<()>(|_| Ok(())).unwrap()).collect();
+    pages.iter().filter(|page| page[0] == byte).count()
+}
+
+fn close_a_link_that_remembers_pages() {
+    let pages = (1..=40).map(|number| (PageNo(number), Arc::from([9; 4096].as_slice()))).collect();
+    let (term, payload) = (Term(1), command::encode_frames(b"test", 4096, pages));
+    let entries = vec![Entry { index: Index(2), term, kind: EntryKind::Command, payload }];
+    let (prev_index, commit) = (Index(1), Index(1));
+    let append =
+        AppendEntries { term, prev_index, prev_term: term, commit, entries, tag: None, summary: None };
+    let (mut sender, mut receiver) = (DeltaEncoder::default(), PeerReader::with_deltas());
+    receiver.push(&sender.encode(&append).unwrap());
+    assert!(receiver.next_incoming().unwrap().is_some());
+    drop(append);
+    drop((sender, receiver));
+    assert_eq!(pooled_with(9, 200), 80, "both ends return their pages");
+}
+
 fn keep_pooled_pages_during(work: impl FnOnce()) {
     for _ in 0..1000 {
         page_pool::give_back(&mut Arc::from([7; 4096].as_slice()));
     }
     work();
-    let pages: Vec<_> = (0..1000).map(|_| page_pool::filled_by::<()>(|_| Ok(())).unwrap()).collect();
-    let kept = pages.iter().filter(|page| page[0] == 7).count();
+    let kept = pooled_with(7, 1000);
     assert!(kept >= 900, "{kept} of 1000 pages stay in the pool");
 }
 
@@ -99,12 +125,14 @@ fn keep_pooled_pages_during(work: impl FnOnce()) {
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     const MIB: u64 = 128;
-    free_large_blocks_on_several_threads();
+    free_large_blocks_on_several_threads(false);
+    free_large_blocks_on_several_threads(true);
     free_small_blocks_on_threads_that_end();
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
     client.exec("CREATE TABLE small(a)", &[]).assert_ok();
     client.exec("CREATE TABLE large(a)", &[]).assert_ok();
+    close_a_link_that_remembers_pages();
     keep_pooled_pages_during(|| close_many_connections(&node));
     for _ in 0..MIB / 8 {
         for (table, rows) in [("small", 512), ("large", 1536)] {

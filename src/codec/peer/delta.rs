@@ -226,10 +226,22 @@ impl RunWriter<'_> {
     }
 }
 
+impl Drop for DeltaEncoder {
+    fn drop(&mut self) {
+        self.slots.iter_mut().for_each(|slot| page_pool::give_back(&mut slot.image));
+    }
+}
+
 /// The receiving end of one connection.
 #[derive(Debug, Default)]
 pub(super) struct DeltaDecoder {
     slots: Vec<Arc<[u8]>>,
+}
+
+impl Drop for DeltaDecoder {
+    fn drop(&mut self) {
+        self.slots.iter_mut().for_each(page_pool::give_back);
+    }
 }
 
 impl DeltaDecoder {

@@ -15,8 +15,8 @@ const BLOCK_BYTES: Range<usize> = 512 << 10..32 << 20;
 /// Taking this much from the system again costs about a hundredth of a processor.
 const BYTES_PER_SECOND: u64 = 16 << 20;
 
-/// How far the returned blocks may run ahead of that rate.
-const BURST_MICROS: u64 = 1_000_000;
+/// How far the returned blocks may run ahead of that rate. An archiver frees several copies of each object at once.
+const BURST_MICROS: u64 = 4_000_000;
 
 pub(super) struct Discards {
     /// When the rate will have covered all blocks so far.
@@ -62,7 +62,7 @@ mod tests {
             times.filter(|now| discards.admit(1 << 20, || *now)).count()
         };
         assert_eq!(returned_mib(100), 600);
-        assert_eq!(returned_mib(1), 16 * 61);
+        assert_eq!(returned_mib(1), 16 * 64);
     }
 
     #[test]
