@@ -155,6 +155,16 @@ impl RaftReplica {
         });
     }
 
+    /// For the request of a candidate that cannot win. raft-rs restarts the election timer with each new term, so such a
+    /// candidate with a short timeout would keep this node from ever campaigning.
+    pub(super) fn step_without_delaying_election(&mut self, message: RaftMessage) {
+        let Some(elapsed) = self.raw().map(|raw| raw.raft.election_elapsed) else { return };
+        self.step(message);
+        if let Some(raw) = self.raw_mut() {
+            raw.raft.election_elapsed = elapsed;
+        }
+    }
+
     /// Sends an answer that raft-rs does not know of.
     pub(super) fn answer(&mut self, message: RaftMessage) {
         self.call("answer", |raw| raw.raft.msgs.push(message));

@@ -207,7 +207,14 @@ impl Elections {
 
         let has_leader = replica.active_leader().is_some();
         let stale = request.term < term || request.term == Term(0);
-        let lacking = self.recovered.denies(replica, &request) || may_lack_entries(replica, &request);
+        let lags = request.last_index < replica.commit_index();
+        // The log of another history can be shorter, and still end in a higher term.
+        let seems_current = raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
+        // Without a leader, a candidate that merely lags is left to raft-rs, which refuses it but takes its term. A C
+        // candidate names that term in no answer, and refuses all that ask in a lower one.
+        let lacking = self.recovered.denies(replica, &request)
+            || may_lack_forgotten_entries(replica, &request)
+            || (lags && (seems_current || has_leader));
         // Not even a handover overrides a promise: C candidates set that flag too, while the leader may still
         // serve reads on its lease.
         let disrupts = request.disrupt_leader && replica.has_bug(SeededBug::DisruptWhilePromised);
@@ -219,7 +226,7 @@ impl Elections {
         let refused = foreign || lacking || stale || promised || installing || (has_leader && !is_handover);
 
         if request.pre_vote {
-            let granted = !refused && raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
+            let granted = !refused && seems_current;
             // Without a leader, nothing else would inform a stale candidate of the term, and it may be the only one
             // that can win.
             let told = if has_leader { request.term } else { request.term.max(term) };
@@ -242,8 +249,12 @@ impl Elections {
             if request.disrupt_leader {
                 message.context = TRANSFER_CONTEXT.to_vec();
             }
-            self.failover.handle_vote_granted(now);
-            replica.step(message);
+            if lags {
+                replica.step_without_delaying_election(message);
+            } else {
+                self.failover.handle_vote_granted(now);
+                replica.step(message);
+            }
         }
     }
 
@@ -297,16 +308,10 @@ impl Elections {
     }
 }
 
-/// Whether the candidate may lack committed entries, even if Raft's comparison of the logs is in its favour.
-fn may_lack_entries(replica: &RaftReplica, request: &RequestVote) -> bool {
-    let lacks_forgotten = match replica.lacks() {
+/// Whether the candidate may lack committed entries that this node has lost too.
+fn may_lack_forgotten_entries(replica: &RaftReplica, request: &RequestVote) -> bool {
+    match replica.lacks() {
         Some(lost) => (request.last_term, request.last_index) < lost,
         None => replica.last_index() == Index(0) && !replica.has_bug(SeededBug::EmptyLogVotes),
-    };
-    // The log of another history can be shorter, and still end in a higher term. A candidate that merely lags is left to
-    // raft-rs, which takes its term: a C candidate names that term in no answer, and refuses all that ask in a lower one.
-    let seems_current = replica
-        .raw()
-        .is_some_and(|raw| raw.raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0));
-    lacks_forgotten || (seems_current && request.last_index < replica.commit_index())
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::harness::*;
 use crate::base::{EntryKind, Index, Term};
-use crate::codec::peer::{AppendResult, Message};
+use crate::codec::peer::{AppendResult, Message, RequestVote};
 use crate::consensus::inbound::READ_PROBES_FROM;
 
 /// An answer in the short form.
@@ -164,9 +164,7 @@ fn a_label_gets_no_handshake() {
 /// A C candidate that has passed its pre-vote raises its term for ever, and refuses lower ones without naming its own.
 #[test]
 fn a_voter_without_a_leader_takes_the_term_of_a_candidate_that_lacks_committed_entries() {
-    let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
-    node.receive(3, append(2, (1, 1), 2, &[entry(2, 2, EntryKind::Command, bytes(2))]));
-    node.persist_all();
+    let mut node = follower_with_a_commit();
     let request = Message::RequestVote(asks(2, 86, (1, 1), false));
     node.receive(2, request.clone());
     assert_eq!(
@@ -182,4 +180,35 @@ fn a_voter_without_a_leader_takes_the_term_of_a_candidate_that_lacks_committed_e
     node.sent.clear();
     node.wait(2 * ELECTION);
     assert!(node.sent_to(2).contains(&Message::RequestVote(asks(1, 87, (2, 2), true))));
+}
+
+/// Node 1 has the committed entry 2 from its leader, node 3.
+fn follower_with_a_commit() -> Node {
+    let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
+    node.receive(3, append(2, (1, 1), 2, &[entry(2, 2, EntryKind::Command, bytes(2))]));
+    node.persist_all();
+    node
+}
+
+/// A C candidate keeps the flag of a handover for all its later terms.
+#[test]
+fn a_candidate_that_lacks_committed_entries_deposes_no_leader_with_the_flag_of_a_handover() {
+    let mut node = follower_with_a_commit();
+    node.wait(2 * ELECTION);
+    node.receive(3, append(2, (2, 2), 2, &[]));
+    node.receive(2, Message::RequestVote(RequestVote { disrupt_leader: true, ..asks(2, 86, (1, 1), false) }));
+    assert_eq!(node.consensus.term(), Term(2));
+}
+
+#[test]
+fn a_candidate_that_lacks_committed_entries_and_asks_often_delays_no_election() {
+    let mut node = follower_with_a_commit();
+    node.wait(2 * ELECTION);
+    node.sent.clear();
+    for term in 86..96 {
+        node.receive(2, Message::RequestVote(asks(2, term, (1, 1), false)));
+        node.persist_all();
+        node.wait(ELECTION / 4);
+    }
+    assert!(node.sent_to(3).iter().any(|it| matches!(it, Message::RequestVote(_))));
 }
