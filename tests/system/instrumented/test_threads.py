@@ -55,7 +55,8 @@ def sanitized(online):
     if not runtime:
         raise Missing("this compiler has no ThreadSanitizer")
     with online():
-        if not (sysroot / "lib/rustlib/src").exists() and subprocess.call(["sh", "-c", "rustup component add rust-src"], cwd=ROOT):
+        install = '[ -d "$0/lib/rustlib/src" ] || rustup component add rust-src'
+        if subprocess.call(["flock", sysroot, "sh", "-c", install, sysroot], cwd=ROOT):
             raise Missing("the component rust-src cannot be installed")
         place = ["--target", host, "--target-dir", TARGET / "thread-sanitizer", "--message-format=json-render-diagnostics"]
         messages = output("cargo", "build", "--locked", "-Zbuild-std", *place, *PACKAGES, *TARGETS, env={**os.environ, **VARIABLES})
