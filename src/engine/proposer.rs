@@ -286,8 +286,8 @@ mod tests {
     use crate::engine::scheduler::Timeouts;
     use crate::pages::{Changes, Page, View, WriterId};
 
-    #[test]
-    fn a_transaction_is_committed_only_by_the_entry_with_its_index_and_term() {
+    /// A database whose only transaction is in flight at index 5 of term 2, and that transaction's version.
+    fn proposed() -> (Proposer, Databases, Arc<Database>, u64) {
         let database = Database::new(b"test", 4096, 3_040_001);
         let pinned = database.pin(View::Head);
         database.reserve(WriterId(1), &pinned).unwrap();
@@ -302,7 +302,12 @@ mod tests {
         let mut proposer = Proposer::default();
         let proposal = proposer.next(&mut databases, |_| false, Time(0)).unwrap();
         proposer.handle_proposed(&proposal, Index(5), Term(2), Time(0));
+        (proposer, databases, database, seq)
+    }
 
+    #[test]
+    fn a_transaction_is_committed_only_by_the_entry_with_its_index_and_term() {
+        let (mut proposer, mut databases, database, seq) = proposed();
         for (index, term, is_own) in [(4, 2, false), (5, 3, false), (5, 2, true)] {
             let commits = proposer.handle_committed(&mut databases, Index(index), Term(term), Time(1));
             assert_eq!(
@@ -311,5 +316,12 @@ mod tests {
                 "{index} of term {term}"
             );
         }
+    }
+
+    #[test]
+    fn a_database_whose_entries_are_all_committed_takes_no_memory_here() {
+        let (mut proposer, mut databases, ..) = proposed();
+        assert!(proposer.handle_committed(&mut databases, Index(5), Term(2), Time(1)));
+        assert_eq!((proposer.in_flight(), proposer.counts.len()), (0, 0));
     }
 }

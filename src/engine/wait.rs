@@ -92,4 +92,11 @@ mod tests {
             assert_eq!(parse(&sql), Some((WaitPragma::BadArgument, false)), "{sql}");
         }
     }
+
+    #[test]
+    fn a_function_or_table_of_the_same_name_is_left_to_sqlite() {
+        for sql in ["SELECT dqlite_wait('7 500')", "ANALYZE main.dqlite_wait"] {
+            assert_eq!(parse(sql), None, "{sql}");
+        }
+    }
 }

@@ -123,4 +123,11 @@ mod tests {
         assert_eq!((ids.outcome(id(3), 1 << 39), ids.entry()), (CommitOutcome::Unknown, 1 << 40));
         assert_eq!(ids.outcome(id(1000 + IDS_MAX), 0), CommitOutcome::Committed);
     }
+
+    #[test]
+    fn asking_again_for_a_lost_commit_takes_no_more_memory() {
+        let mut ids = CommitIds::default();
+        assert!((0..100).all(|_| ids.outcome(id(1), 0) == CommitOutcome::Lost));
+        assert_eq!(ids.lost.order.len(), 1);
+    }
 }

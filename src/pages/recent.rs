@@ -237,4 +237,13 @@ mod tests {
         let counts = [1, 0].map(|from| recent.between(from, 5, (5, 9999)).map(|found| found.len()));
         assert_eq!(counts, [Some(CHANGED_MAX), None]);
     }
+
+    #[test]
+    fn a_client_of_the_committed_version_keeps_its_cache_when_later_ones_are_discarded() {
+        let mut recent = Recent::default();
+        recent.between(1, 1, (1, 9));
+        recent.note(2, 9, &pages(&[7]));
+        recent.restart(3, 9);
+        assert_eq!(recent.between(1, 1, (1, 9)), Some(Vec::new()));
+    }
 }

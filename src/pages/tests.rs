@@ -447,3 +447,25 @@ fn new_databases_have_the_same_digest_whichever_sqlite_made_them() {
     let digest = |sqlite_version| Database::new(b"test", SIZE, sqlite_version).pin(View::Committed).digest();
     assert_eq!(digest(3_040_001), digest(3_045_000));
 }
+
+#[test]
+fn a_writer_does_not_mend_its_broken_lock_by_asking_for_it_again() {
+    let db = database();
+    let pinned = db.pin(View::Head);
+    db.reserve(A, &pinned).unwrap();
+    db.discard_speculative();
+    db.reserve(A, &pinned).unwrap();
+    assert_eq!(db.check_commit(A, 1), Err(CommitDenied::LeadershipLost));
+}
+
+#[test]
+fn the_pages_of_a_large_transaction_are_freed_with_the_garbage_and_not_under_the_mutex() {
+    let db = database();
+    write(&db, A, 2000, 1, &(2..=2000).map(|no| (no, 1)).collect::<Vec<_>>());
+    let replaced = Arc::downgrade(&db.pin(View::Head).held(PageNo(2)).unwrap().shared());
+    let seq = write(&db, A, 2000, 1, &[(2, 2)]);
+    let garbage = db.commit_to(seq);
+    assert!(garbage.is_large() && replaced.upgrade().is_some());
+    drop(garbage);
+    assert!(replaced.upgrade().is_none());
+}

@@ -1,16 +1,19 @@
-//! Normal forms, the limits of the table, and the rate limit of the slow log.
+//! Normal forms, the limits of the table, the trace of a connection, and the rate limit of the slow log.
 
 use std::time::Duration;
 
 use super::normal_form::{TEXT_BYTES_MAX, normalize};
 use super::slow_log::LINES_MAX;
 use super::table::STATEMENTS_MAX;
-use super::{SlowLog, StatementTable};
+use super::{ActivityMonitor, ActivitySettings, CallKind, ConnectionTrace, SlowLog, StatementTable};
 use crate::base::log_lines::lines_of;
 use crate::base::{Prng, Time, limits};
-use crate::codec::client::activity::Totals;
+use crate::codec::client::Failure;
+use crate::codec::client::activity::{State, Totals};
 use crate::engine::DatabaseId;
 use crate::engine::class::StatementClass;
+use crate::engine::jobs::Outcome;
+use crate::session::Reply;
 
 fn form(sql: impl AsRef<[u8]>) -> String {
     let mut out = String::new();
@@ -145,4 +148,117 @@ fn many_slow_statements_are_counted_and_do_not_hide_a_holder() {
         lines[LINES_MAX as usize..],
         ["long transaction: connection 2 b", "slow statement: connection 3 c (90 earlier lines omitted)"]
     );
+}
+
+#[test]
+fn a_table_that_is_off_gives_no_texts_and_takes_no_memory() {
+    let mut table = StatementTable::new(false);
+    let sql = b"SELECT 1".as_slice();
+    let fingerprint = StatementClass::of_text(sql).fingerprint;
+    assert!(table.text_of((DatabaseId(1), || b"test".as_slice()), (sql, fingerprint), false).is_none());
+    assert!(table.label(b"test", "(pages)").is_none());
+    assert_eq!(table.bytes(), 0);
+}
+
+/// One connection of a node that keeps statistics.
+struct Traced {
+    trace: ConnectionTrace,
+    monitor: ActivityMonitor,
+}
+
+impl Traced {
+    fn new() -> Self {
+        let monitor = ActivityMonitor::new(ActivitySettings { has_statistics: true, slow: None });
+        Self { trace: ConnectionTrace::new(1), monitor }
+    }
+
+    fn begin(&mut self, call: CallKind, sql: &str, now: u64) {
+        let text = self.monitor.table.label(b"test", sql);
+        self.trace.handle_request(call, text, &mut self.monitor.slow_log, Time(now));
+    }
+
+    fn end(&mut self, outcome: &Outcome, now: u64) {
+        self.trace.handle_outcome(outcome, &mut self.monitor, Time(now));
+        let failure = outcome.reply.as_ref().and_then(Reply::failure_code);
+        self.trace.handle_end(failure, &mut self.monitor, Time(now));
+    }
+
+    /// One counter of each statement, sorted by text.
+    fn assert_counts(&self, counter: fn(&Totals) -> u64, expected: &[(&str, u64)]) {
+        let list = self.monitor.table.list();
+        let mut found: Vec<_> = list.iter().map(|it| (it.sql.as_str(), counter(&it.totals))).collect();
+        found.sort_unstable();
+        assert_eq!(found, expected);
+    }
+
+    /// The statement and the lock's statement, as an administrator sees them.
+    fn shown(&self, state: State, holds_lock: bool) -> [String; 2] {
+        let mut entry = self.trace.times(state, holds_lock, None, Time(100));
+        self.trace.add_texts(&mut entry);
+        [entry.sql, entry.lock_sql]
+    }
+}
+
+fn success() -> Outcome {
+    Outcome { reply: Some(Reply::Result { last_insert_id: 0, rows_affected: 0 }), ..Outcome::default() }
+}
+
+#[test]
+fn a_rejected_statement_is_shown_only_if_it_has_run_before() {
+    let mut traced = Traced::new();
+    traced.begin(CallKind::Statement, "SELECT a FROM t", 0);
+    traced.end(&success(), 1);
+    let rejected = Outcome { reply: Some(Reply::Failure(Failure::new(1, "error"))), ..Outcome::default() };
+    for sql in ["SELECT a FROM t", "SELECT my secret words"] {
+        traced.begin(CallKind::Statement, sql, 2);
+        traced.end(&rejected, 3);
+    }
+    traced.assert_counts(|it| it.errors, &[("(invalid SQL)", 1), ("SELECT a FROM t", 1)]);
+}
+
+#[test]
+fn the_whole_lock_time_of_a_transaction_goes_to_its_first_statement() {
+    let mut traced = Traced::new();
+    for (call, sql, now) in [
+        (CallKind::Boundary, "BEGIN", 10),
+        (CallKind::Statement, "UPDATE", 20),
+        (CallKind::Statement, "DELETE", 30),
+    ] {
+        traced.begin(call, sql, now);
+        traced.end(&Outcome { holds_lock: true, ..success() }, now + 1);
+    }
+    assert_eq!(traced.shown(State::Idle, true), ["DELETE", "UPDATE"]);
+    traced.begin(CallKind::Boundary, "COMMIT", 40);
+    traced.end(&Outcome { released_lock: true, ..success() }, 50);
+    traced.assert_counts(|it| it.lock_held_ns, &[("BEGIN", 0), ("COMMIT", 0), ("DELETE", 0), ("UPDATE", 40)]);
+}
+
+#[test]
+fn the_lock_time_goes_on_while_a_writer_waits_for_its_client_to_read_rows() {
+    let mut traced = Traced::new();
+    traced.begin(CallKind::Statement, "DELETE", 10);
+    traced.trace.handle_paused(true, &mut traced.monitor, Time(20));
+    traced.trace.handle_resumed(&mut traced.monitor.slow_log, Time(45));
+    traced.end(&Outcome { released_lock: true, ..success() }, 50);
+    traced.assert_counts(|it| it.lock_held_ns, &[("DELETE", 40)]);
+    traced.assert_counts(|it| it.total_ns, &[("DELETE", 15)]);
+}
+
+#[test]
+fn a_query_whose_rows_are_abandoned_ends_without_a_reply() {
+    let mut traced = Traced::new();
+    traced.begin(CallKind::Statement, "SELECT", 10);
+    traced.trace.handle_outcome(&Outcome::default(), &mut traced.monitor, Time(30));
+    assert_eq!(traced.trace.request_since(), None);
+    traced.assert_counts(|it| it.total_ns, &[("SELECT", 20)]);
+}
+
+#[test]
+fn a_request_that_is_queued_or_watches_does_not_show_the_statement_before_it() {
+    let mut traced = Traced::new();
+    traced.begin(CallKind::Statement, "SELECT", 10);
+    traced.end(&success(), 20);
+    for (state, sql) in [(State::Idle, "SELECT"), (State::Queued, ""), (State::Watching, "")] {
+        assert_eq!(traced.shown(state, false), [sql, ""], "{state:?}");
+    }
 }

@@ -159,3 +159,29 @@ fn the_total_size_follows_commits_snapshots_and_deletions() {
     databases.restore(vec![with_pages(b"large", 4), with_pages(b"new", 3)]);
     assert_eq!(pages(&databases), (7, 2));
 }
+
+#[test]
+fn a_new_limit_for_transactions_applies_to_open_databases_and_later_ones() {
+    let mut databases = databases();
+    let before = databases.open(b"before");
+    databases.limit_transactions(9000);
+    let after = databases.open(b"after");
+    assert_eq!([before, after].map(|db| databases.get(db).unwrap().database.transaction_max()), [9000; 2]);
+}
+
+#[test]
+fn only_a_large_discarded_transaction_is_left_for_another_thread_to_free() {
+    for (n_pages, expected) in [(10, 0), (2000, 1)] {
+        let mut databases = databases();
+        databases.set_writable(Ok(()));
+        let db = databases.open(b"test");
+        let database = &databases.get(db).unwrap().database;
+        let pinned = database.pin(View::Head);
+        database.reserve(WriterId(1), &pinned).unwrap();
+        let page = Page::from_slice(&[7; 4096]);
+        let pages = (2..=n_pages).map(|no| (PageNo(no), page.clone())).collect();
+        database.publish(WriterId(1), pinned, Changes { pages, n_pages });
+        databases.discard_speculative();
+        assert_eq!(databases.take_garbage().len(), expected, "{n_pages} pages");
+    }
+}

@@ -160,3 +160,19 @@ fn clients_cannot_fill_the_memory() {
     let Forecasts { contended, open, refused } = load.forecasts;
     assert_eq!((contended.len(), open.len(), refused.len()), (CONTENDED_STATEMENTS_MAX, 0, 0));
 }
+
+#[test]
+fn a_new_refusal_does_not_revive_the_retries_of_expired_ones() {
+    let reserved_after = |expired: u64| {
+        let mut load = Load::default();
+        let same = statement(QUERY, 0);
+        for conn in 0..expired {
+            load.begin(conn, same);
+        }
+        (0..expired).for_each(|conn| load.forecasts.handle_end(ConnectionId(conn), Ending::Refused, Time(0)));
+        load.ms = 2000;
+        load.run(9, same, Ending::Refused);
+        (10..30).filter(|conn| load.write(*conn, same, 0)).count()
+    };
+    assert_eq!([0, 8].map(reserved_after), [2, 2]);
+}

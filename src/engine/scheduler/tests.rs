@@ -475,3 +475,28 @@ fn without_a_busy_timeout_a_granted_writer_that_meets_a_transaction_is_turned_aw
     queue.handle_refused(A, Some((C, true)), Time(0));
     assert_eq!(drain(&mut queue), [QueueEffect::Busy(A)]);
 }
+
+#[test]
+fn who_gave_up_keeps_its_place_though_it_reads_before_it_tries_again() {
+    let mut queue = queue(u64::MAX / 4);
+    let short = Some(Duration::from_nanos(50));
+    queue.handle_request(A, Time(0));
+    queue.handle_request_within(B, short, Time(1));
+    queue.handle_request(C, Time(2));
+    queue.handle_timeout(Time(51));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A), QueueEffect::Busy(B)]);
+    queue.handle_done(B, false, Time(55));
+    queue.handle_request_within(B, short, Time(60));
+    queue.handle_done(A, false, Time(70));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(B)]);
+}
+
+#[test]
+fn a_queue_that_all_have_left_frees_its_memory() {
+    let mut queue = queue(100);
+    queue.handle_request(A, Time(0));
+    assert_eq!(drain(&mut queue), [QueueEffect::Grant(A)]);
+    queue.handle_gone(A);
+    queue.shrink();
+    assert_eq!(queue.effects.capacity(), 0);
+}

@@ -118,3 +118,21 @@ impl Writers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{ConnectionId, Time, Writer, Writers};
+
+    #[test]
+    fn the_line_frees_its_memory_once_nobody_can_come_back() {
+        let conn = ConnectionId(1);
+        let mut writers = Writers::default();
+        writers.push(Writer { conn, deadline: Time(100), gives_up_at: None }, Time(0));
+        writers.shrink();
+        assert_eq!(writers.grant_first(), Some(conn));
+        writers.shrink();
+        assert!(writers.take_granted(conn).is_some());
+        writers.shrink();
+        assert_eq!(writers.line.capacity(), 0);
+    }
+}

@@ -56,3 +56,24 @@ impl Chain {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{FirstPage, Page, PageAddress};
+
+    #[test]
+    fn the_image_that_was_read_back_is_freed_with_its_last_user() {
+        let page = Page::from_slice(&[1; 512]);
+        let image = Arc::downgrade(&page.shared());
+        let mut first = FirstPage::default();
+        first.begin_use();
+        first.begin_use();
+        first.note_read(PageAddress::new(1, page.as_slice()).unwrap(), page);
+        first.end_use();
+        assert!(image.upgrade().is_some());
+        first.end_use();
+        assert!(image.upgrade().is_none());
+    }
+}

@@ -629,3 +629,25 @@ fn a_spill_leaves_the_last_bytes_of_the_disk_free() {
     disk.set_capacity(None);
     assert!(file.store().spill().unwrap() > 0);
 }
+
+#[test]
+fn an_import_keeps_its_first_pages_and_those_of_another_size_in_memory() {
+    let file = MemoryFile::default();
+    let store = Arc::new(file.store(64));
+    let import = store.import();
+    let is_held = |page| matches!(import.add(page).unwrap(), StoredPage::Held(_));
+    assert!((2..10).all(|no| is_held(image(no, 1))), "an eighth of the budget");
+    assert!(lock(&file.bytes).is_empty());
+    assert!(!is_held(image(10, 1)));
+    assert!(is_held(Page::zeroed(512)));
+}
+
+#[test]
+fn databases_that_come_and_go_do_not_fill_the_list_of_the_store() {
+    let store = Arc::new(MemoryFile::default().store(64));
+    let kept = database();
+    store.attach(&kept);
+    (0..100).for_each(|_| store.attach(&database()));
+    assert!(lock(&store.databases).len() < 10);
+    assert_eq!(store.databases().len(), 1);
+}

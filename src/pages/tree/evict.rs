@@ -124,7 +124,7 @@ mod tests {
     use super::super::{Found, Tree};
     use super::Written;
     use crate::base::{PageAddress, PageNo, Prng};
-    use crate::pages::Page;
+    use crate::pages::{Page, StoredPage};
 
     fn page(value: u32) -> Page {
         Page::from_slice(&value.to_le_bytes())
@@ -216,5 +216,17 @@ mod tests {
             (whole.count_unshared(&old, usize::MAX), old.count_unshared(&whole, usize::MAX)),
             (300, 0)
         );
+    }
+
+    #[test]
+    fn addresses_in_leaves_that_a_known_tree_shares_are_not_listed_again() {
+        let mut old = Tree::new();
+        (1..=500)
+            .for_each(|no| old.set_stored(PageNo(no), StoredPage::Evicted(address(PageNo(no), &page(no)))));
+        let mut new = old.clone();
+        new.set(PageNo(65), page(0));
+        let mut slots = Vec::new();
+        new.addresses(Some(&old), &mut |address| slots.push(address.slot()));
+        assert_eq!(slots, (66..=128).collect::<Vec<_>>());
     }
 }

@@ -138,3 +138,24 @@ fn an_unshared_tree_is_changed_in_place() {
     assert_eq!(kept.held(PageNo(5001)), Some(&page(2)));
     assert!(!kept.is_same(&tree));
 }
+
+fn filled(size: u32) -> Tree {
+    let mut tree = Tree::new();
+    (1..=size).for_each(|no| tree.set(PageNo(no), page(no.into())));
+    tree
+}
+
+#[test]
+fn counting_ends_with_the_leaf_that_reaches_the_limit() {
+    let tree = filled(5000);
+    assert_eq!([0, 3, 100].map(|limit| tree.count_unshared(&Tree::new(), limit)), [0, 64, 128]);
+}
+
+#[test]
+fn a_truncated_tree_still_shares_the_leaves_before_the_cut() {
+    let old = filled(5000);
+    let mut new = old.clone();
+    new.truncate(4500);
+    let is_shared = |no| std::ptr::eq(old.find(PageNo(no)).unwrap().0, new.find(PageNo(no)).unwrap().0);
+    assert_eq!([1, 4480, 4481].map(is_shared), [true, true, false]);
+}
