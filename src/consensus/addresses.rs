@@ -88,3 +88,17 @@ impl Addresses {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_known_caller_displaces_nobody_from_a_full_table() {
+        let mut addresses = Addresses::default();
+        let ids = || (1..).map(NodeId).take(limits::CALLERS_MAX);
+        ids().for_each(|id| addresses.note_caller(id, "address"));
+        addresses.note_caller(NodeId(1), "address");
+        assert!(ids().all(|id| addresses.of_caller(id).is_some()));
+    }
+}

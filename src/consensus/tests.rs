@@ -1,12 +1,15 @@
 //! Consensus driven by a disk that answers late, crashes and runs full, and by peers made of the same code.
 
 mod ahead;
+mod answers;
 mod application;
 mod arbitrary_peers;
 mod c_node;
+mod caller;
 mod cluster;
 mod commits;
 mod divergence;
+mod election_wait;
 mod failover;
 mod harness;
 mod leases;
@@ -22,6 +25,7 @@ mod records;
 mod room;
 mod simulation;
 mod single;
+mod slow_disks;
 mod snapshots;
 mod stuck;
 mod wire;

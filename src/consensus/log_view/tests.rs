@@ -127,3 +127,19 @@ fn a_snapshot_replaces_only_far_larger_entries_and_only_while_snapshots_arrive()
     log.withhold(Some(Index(110)));
     assert_eq!((first_sent(&log), log.snapshot(0, 2).is_ok()), (111, false));
 }
+
+#[test]
+fn only_large_payloads_are_left_for_another_thread_to_free() {
+    let large = (4 << 20) + 8;
+    let mut log = log(&[(1, 1, 8), (2, 1, large)]);
+    log.truncate(Index(1));
+    assert_eq!(log.take_garbage().iter().map(Payload::len).collect::<Vec<_>>(), [large]);
+    assert_eq!((log.cached_bytes(), log.has_garbage()), (0, false));
+}
+
+/// The backlog of a lagging peer may have millions of entries, and is measured for each append.
+#[test]
+fn bytes_are_counted_no_further_than_the_entry_that_exceeds_the_limit() {
+    let log = log(&[(1, 1, 40), (2, 1, 40), (3, 1, 40), (4, 1, 40)]);
+    assert_eq!([39, 40, 160].map(|limit| log.bytes_between(1, 5, limit)), [40, 80, 160]);
+}

@@ -1,5 +1,7 @@
 //! Application of a log of which only the end is in memory after a start.
 
+mod late_results;
+
 use super::harness::*;
 use super::snapshots::head;
 use crate::base::{Entry, EntryKind, Index, LogReadError, Payload, Role, limits};
@@ -162,4 +164,15 @@ fn a_leader_does_not_step_down_when_it_replays_the_time_before_its_vote() {
     assert!(node.consensus.is_leader() && node.consensus.applied_index() < Index(2));
     return_entries(&mut node, first, last);
     assert!(node.consensus.is_leader() && node.consensus.applied_index() >= Index(2));
+}
+
+#[test]
+fn a_start_drops_a_log_that_ends_before_the_snapshot() {
+    let members = voters(&[1, 2, 3]);
+    let mut stored = Stored::fresh(&members);
+    stored.entries.push(entry(2, 1, EntryKind::Command, bytes(2)));
+    stored.snapshot = Some(head(1, 20, 1, &members).meta);
+    let Node { consensus, applied, .. } = Node::start(config(1), stored);
+    assert_eq!((consensus.first_index(), consensus.last_index()), (Index(21), Index(20)));
+    assert_eq!((consensus.applied_index(), applied), (Index(20), vec![]));
 }

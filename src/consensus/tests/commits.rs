@@ -1,5 +1,7 @@
 //! Commit index for followers: when it is sent.
 
+mod heartbeats;
+
 use std::time::Duration;
 
 use super::harness::*;

@@ -2,6 +2,7 @@
 
 mod equal_writes;
 mod recoveries;
+mod same_history;
 
 use std::time::Duration;
 

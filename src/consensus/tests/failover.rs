@@ -1,5 +1,7 @@
 //! Quick failover: what a follower does when a connection of its leader closes.
 
+mod repeated_closes;
+
 use std::time::Duration;
 
 use super::harness::*;
@@ -148,4 +150,28 @@ fn connections_of_other_nodes_and_to_nodes_without_a_vote_do_not_matter() {
     node.consensus.handle_peer_closed(NodeId(3), node.now);
     assert_eq!(node.next_probe(), None);
     assert_eq!(without_connection(4).next_probe(), None);
+}
+
+#[test]
+fn a_voter_holds_back_from_its_grant_on_however_long_the_probe_took() {
+    let mut node = without_connection(1);
+    node.end_next_probe(Probed::Gone);
+    node.receive(3, Message::RequestVote(asks(3, 3, (2, 2), true)));
+    let Some(Effect::ProbeLeader { probe, .. }) = node.take_news().pop() else { panic!("no probe") };
+    node.wait(100 * MS);
+    node.consensus.handle_probed(probe, Probed::Gone, node.now);
+    node.poll();
+    assert_eq!(node.pre_votes(300), [250]);
+}
+
+#[test]
+fn a_grant_postpones_a_candidates_next_attempt_unless_it_is_of_an_earlier_term() {
+    let mut node = without_connection(1);
+    node.end_next_probe(Probed::Gone);
+    assert_eq!(node.pre_votes(100), [13]);
+    node.receive(3, vote(3, true, Some(true)));
+    node.persist_all();
+    node.wait(100 * MS);
+    node.receive(3, vote(2, true, Some(false)));
+    assert_eq!(node.pre_votes(600), [400]);
 }

@@ -1,11 +1,16 @@
 //! Leases: what a follower promises, and when a leader may rely on it.
 
+mod withdrawals;
+
 use std::time::Duration;
 
+use super::cluster::Cluster;
 use super::harness::*;
 use crate::base::limits::PROMISE_MAX;
 use crate::base::{EntryKind, NodeId, Role, Term};
-use crate::codec::peer::{AppendResult, LeaseRequest, LeaseTag, Message, RequestVote, TimeoutNow};
+use crate::codec::peer::{
+    AppendEntries, AppendResult, LeaseRequest, LeaseTag, Message, ReadLeaseRequest, RequestVote, TimeoutNow,
+};
 use crate::consensus::read_leases::Grants;
 use crate::consensus::{Change, Config, Consensus, Reads};
 
@@ -439,4 +444,159 @@ fn the_holder_of_a_read_lease_is_told_of_each_commit_once() {
     grants.advance(node.consensus.replica_mut(), node.now);
     node.poll();
     assert_eq!(node.sent_to(2), []);
+}
+
+#[test]
+fn reads_renew_the_lease_once_in_an_eighth_of_its_length() {
+    let mut node = leader_with_lease();
+    for pause in [LENGTH / 2, LENGTH / 8] {
+        node.wait(pause);
+        node.sent.clear();
+        for _ in 0..5 {
+            assert_eq!(node.consensus.request_read(node.now), Ok(None));
+            node.poll();
+        }
+        assert_eq!(node.sent_to(2).len(), 1);
+    }
+}
+
+#[test]
+fn a_follower_that_stops_asks_to_be_freed_only_while_its_promise_lasts() {
+    for (waited, requests) in [(LENGTH - MS, 1), (LENGTH, 0)] {
+        let mut node = promised();
+        node.wait(waited);
+        node.consensus.handle_stop(node.now);
+        node.poll();
+        assert_eq!(node.sent_to(2).len(), requests);
+    }
+}
+
+const ASK: ReadLeaseRequest = ReadLeaseRequest::Ask { id: 1, stamp: 0 };
+const RETURN: ReadLeaseRequest = ReadLeaseRequest::Return { id: 1 };
+
+impl Node {
+    /// Forgets what was sent, and receives this request.
+    fn receive_request(&mut self, from: u64, request: ReadLeaseRequest) {
+        self.sent.clear();
+        self.receive(from, Message::AppendResult(request.in_term(Term(2))));
+    }
+
+    /// Whether this peer was sent the commit index in an append that it can accept.
+    fn has_told_commit(&mut self, to: u64, commit: u64) -> bool {
+        let tells = |it: &AppendEntries| (it.prev_index.0, it.commit.0) == (commit, commit);
+        self.sent_to(to).iter().any(|it| matches!(it, Message::AppendEntries(it) if tells(it)))
+    }
+
+    fn has_returned_lease(&self) -> bool {
+        let returns = |it| matches!(ReadLeaseRequest::of(it), Some(ReadLeaseRequest::Return { .. }));
+        self.sent.iter().any(|(_, it)| matches!(it, Message::AppendResult(it) if returns(it)))
+    }
+}
+
+/// Node 3 holds a read lease of this leader.
+fn leader_with_holder() -> Node {
+    let mut node = leader_with_lease();
+    node.receive_request(3, ASK);
+    assert_eq!(node.consensus.lease_holders(), 1);
+    node
+}
+
+#[test]
+fn a_change_that_waited_for_a_holder_is_committed_and_told_when_the_lease_is_returned() {
+    let mut node = leader_with_holder();
+    node.consensus.request_change(&Change::Add { id: NodeId(4), address: "node-4".to_owned() }).unwrap();
+    node.poll();
+    node.persist_all();
+    node.echo_all(&[2]);
+    assert_eq!(node.consensus.commit_index().0, 2);
+    node.receive_request(3, RETURN);
+    assert_eq!(node.consensus.commit_index().0, 3);
+    assert!(node.has_told_commit(2, 3));
+}
+
+#[test]
+fn a_new_holder_is_told_of_the_commit_that_the_others_know() {
+    let mut node = leader_with_holder();
+    node.propose(3);
+    node.persist_all();
+    node.echo_all(&[2, 3]);
+    node.receive_request(2, ASK);
+    assert!(node.has_told_commit(2, 3));
+}
+
+#[test]
+fn a_holder_that_delays_a_commit_is_told_at_once_that_the_offer_has_ended() {
+    let mut node = leader_with_holder();
+    node.propose(3);
+    node.persist_all();
+    node.echo_all(&[2]);
+    node.wait(199 * MS);
+    node.sent.clear();
+    node.wait(MS);
+    let [(NodeId(3), Message::AppendEntries(notice))] = &node.sent[..] else { panic!("{:?}", node.sent) };
+    assert!(!notice.summary.unwrap().offers_lease);
+}
+
+#[test]
+fn a_transfer_releases_the_voters_and_orders_the_takeover_only_after_the_last_read_lease() {
+    let mut node = leader_with_holder();
+    node.consensus.transfer(NodeId(2)).unwrap();
+    node.wait(HEARTBEAT + HEARTBEAT / 5);
+    assert_eq!((node.last_tag(2).request(), node.orders()), (LeaseRequest::Keep, 0));
+    node.receive_request(3, RETURN);
+    assert_eq!((node.last_tag(2).request(), node.orders()), (LeaseRequest::Release, 0));
+    node.echo_all(&[2]);
+    assert_eq!(node.orders(), 1);
+}
+
+/// A follower with a read lease, its leader, and that leader's next append, which has one entry.
+fn holder_before_append() -> (Node, u64, AppendEntries) {
+    let members = voters(&[1, 2, 3]);
+    let mut cluster = Cluster::new(&members, 0);
+    cluster.nodes.extend((1..=3).map(|id| Node::start(with_leases(id), Stored::fresh(&members))));
+    let leader = cluster.elect();
+    let holder = leader % 3 + 1;
+    let node = cluster.node(holder);
+    node.consensus.set_readers_until(node.now.after(ELECTION), node.now);
+    cluster.wait(2 * HEARTBEAT);
+    cluster.node(leader).propose(7);
+    let sent = cluster.node(leader).take_sent().into_iter().find(|(to, _)| to.0 == holder);
+    let Some((_, Message::AppendEntries(append))) = sent else { panic!("{sent:?}") };
+    let node = cluster.nodes.swap_remove(usize::try_from(holder - 1).unwrap());
+    assert!(node.consensus.read_lease().is_some());
+    (node, leader, append)
+}
+
+/// The leader may have committed that entry, and answered its writer.
+#[test]
+fn a_holders_reads_include_an_entry_once_it_is_acknowledged() {
+    let (mut node, leader, append) = holder_before_append();
+    let before = append.prev_index;
+    node.receive(leader, Message::AppendEntries(append));
+    assert_eq!(node.consensus.read_lease().unwrap().index, before);
+    node.persist_all();
+    assert_eq!(node.consensus.read_lease().unwrap().index, before.next());
+}
+
+#[test]
+fn an_append_without_an_offer_ends_a_read_lease_though_an_offer_follows_at_once() {
+    let (mut node, leader, offer) = holder_before_append();
+    let mut revocation = offer.clone();
+    revocation.summary.as_mut().unwrap().offers_lease = false;
+    for append in [revocation, offer] {
+        let address = format!("node-{leader}");
+        node.consensus.handle_peer(NodeId(leader), &address, Message::AppendEntries(append), node.now);
+    }
+    node.poll();
+    assert_eq!((node.consensus.read_lease(), node.has_returned_lease()), (None, true));
+}
+
+#[test]
+fn a_read_lease_ends_with_its_term_and_is_not_returned() {
+    let (mut node, leader, next) = holder_before_append();
+    let term = Term(next.term.0 + 1);
+    node.receive(leader, append(term.0, (next.prev_index.0, next.prev_term.0), 0, &[]));
+    node.persist_all();
+    assert_eq!(node.consensus.term(), term);
+    assert_eq!((node.consensus.read_lease(), node.has_returned_lease()), (None, false));
 }

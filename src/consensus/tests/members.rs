@@ -1,9 +1,11 @@
 //! Membership changes on a leader whose peers never answer, and the texts of errors.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::cluster::Cluster;
 use super::harness::*;
+use super::snapshots::head;
 use crate::base::{EntryKind, Index, NodeId, Role, Term};
 use crate::codec::peer::{Message, RequestVote};
 use crate::consensus::membership::ChangeError;
@@ -297,4 +299,83 @@ fn a_candidate_withdraws_when_it_applies_the_loss_of_its_vote() {
             assert!(!node.consensus.replica().leads_or_campaigns());
         }
     }
+}
+
+#[test]
+fn a_promotion_rests_during_a_transfer_and_succeeds_if_that_fails() {
+    let members = servers(&[(1, Role::Voter), (2, Role::Voter), (3, Role::Voter), (4, Role::Spare)]);
+    let mut node = elected(Stored::fresh(&members));
+    node.receive(2, exact(2, 0, 2));
+    assert_eq!(node.change(&assign(4, Role::Voter)), Ok(Started::Promotion));
+    node.wait(HEARTBEAT);
+    node.take_news();
+    node.consensus.transfer(NodeId(2)).unwrap();
+    node.receive(4, exact(2, 0, 2));
+    assert_eq!(node.news, []);
+    for _ in 0..7 {
+        node.wait(HEARTBEAT);
+        node.receive(2, exact(2, 0, 2));
+    }
+    let failed = Effect::TransferEnded { target: NodeId(2), given_up: false };
+    let promoted = Effect::PromotionEnded { id: NodeId(4), outcome: Ok((Index(3), Term(2))) };
+    assert_eq!(node.take_news(), [failed, promoted]);
+}
+
+#[test]
+fn a_promotion_waits_while_its_node_slowly_stores_the_entries_after_a_snapshot() {
+    let mut node = leader();
+    node.change(&add(2)).unwrap();
+    for number in 3..=10 {
+        node.propose(number);
+    }
+    node.persist_all();
+    node.consensus.compact(head(1, 5, 1, node.consensus.configuration()).meta, Index(6));
+    assert_eq!(node.change(&assign(2, Role::Voter)), Ok(Started::Promotion));
+    node.wait(HEARTBEAT);
+    for message in node.sent_to(2) {
+        let Message::AppendEntries(append) = message else { panic!("{message:?}") };
+        node.consensus.handle_peer(NodeId(2), "node-2", exact(1, append.prev_index.0, 0), node.now);
+    }
+    node.poll();
+    assert!(matches!(node.take_news()[..], [Effect::SendSnapshot { .. }]));
+    for stored in 5..10 {
+        node.receive(2, exact(1, 0, stored));
+        node.wait(Duration::from_secs(20));
+    }
+    node.receive(2, exact(1, 0, 10));
+    let promoted = Effect::PromotionEnded { id: NodeId(2), outcome: Ok((Index(11), Term(1))) };
+    assert_eq!(node.take_news(), [promoted]);
+}
+
+/// The ticks until this node next asks for votes.
+fn ticks_to_campaign(node: &mut Node) -> usize {
+    node.sent.clear();
+    let asks = |_: &usize| {
+        node.wait(HEARTBEAT / 5);
+        node.take_sent().iter().any(|(_, message)| matches!(message, Message::RequestVote(_)))
+    };
+    (1..100).find(asks).unwrap()
+}
+
+/// Two nodes that kept equal timeouts would split every vote.
+#[test]
+fn each_unanswered_campaign_is_followed_by_a_new_random_timeout() {
+    let mut node = pre_candidate(1);
+    ticks_to_campaign(&mut node);
+    let timeouts: BTreeSet<_> = (0..6).map(|_| ticks_to_campaign(&mut node)).collect();
+    assert!(timeouts.len() > 2, "{timeouts:?}");
+}
+
+#[test]
+fn each_new_leader_is_followed_with_a_new_random_timeout() {
+    let timeout_in = |last_term| {
+        let mut node = Node::start(config(1), Stored::fresh(&voters(&[1, 2, 3])));
+        for term in 2..=last_term {
+            node.receive(2, append(term, (1, 1), 1, &[]));
+            node.persist_all();
+        }
+        ticks_to_campaign(&mut node)
+    };
+    let timeouts: BTreeSet<_> = (2..8).map(timeout_in).collect();
+    assert!(timeouts.len() > 2, "{timeouts:?}");
 }

@@ -5,7 +5,8 @@ use super::harness::{
     ELECTION, HEARTBEAT, Node, Stored, append, bytes, config, elected, entry, exact, result, servers, voters,
 };
 use super::legacy_peers::short;
-use crate::base::{Entry, EntryKind, Index, NodeId, Role, Term};
+use super::snapshots::head;
+use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term};
 use crate::codec::peer::Message;
 use crate::consensus::Effect;
 use crate::consensus::inbound::READ_PROBES_FROM;
@@ -188,4 +189,47 @@ fn a_large_piece_that_is_committed_is_applied_from_memory() {
     node.receive(1, append(2, (1, 1), 9, &(2..=9).map(old).collect::<Vec<_>>()));
     node.persist_all();
     assert_eq!(node.applied_numbers(), (2..=9).collect::<Vec<_>>());
+}
+
+#[test]
+fn no_more_pieces_are_read_for_a_peer_until_it_acknowledges_those_in_flight() {
+    let mut node = leader_of_one_that_lags();
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().forget_payloads();
+    node.sent.clear();
+    node.take_news();
+    let mut ends_after = |stored| {
+        node.receive(3, exact(2, 0, stored));
+        while let Some(Effect::ReadEntries { first, last }) = node.news.pop() {
+            return_entries(&mut node, first, last);
+        }
+        appends(&mut node).into_iter().map(|(_, end, _)| end).max()
+    };
+    assert_eq!([ends_after(5), ends_after(9)], [Some(17), Some(FIRST)]);
+}
+
+#[test]
+fn a_peer_whose_snapshot_has_failed_three_times_gets_the_far_larger_entries() {
+    let last = FIRST + 1;
+    let mut node = leader();
+    node.consensus.replica_mut().raw_for_test().unwrap().mut_store().bound(32 << 20, 32);
+    node.consensus.propose(EntryKind::Command, Payload::from_bytes(&vec![0; 17 << 20])).unwrap();
+    node.poll();
+    node.persist_all();
+    node.receive(2, exact(2, 0, FIRST));
+    node.receive(2, exact(2, 0, last));
+    node.consensus.compact(head(2, last, 2, &voters(&[1, 2, 3])).meta, Index(1));
+    node.consensus.set_snapshot_size(8);
+    node.sent.clear();
+    let mut failures = 0;
+    let gets_entries = (0..30).any(|_| {
+        node.receive(3, exact(2, FIRST - 1, 1));
+        if node.take_news().iter().any(|it| matches!(it, Effect::SendSnapshot { .. })) {
+            node.consensus.handle_snapshot_sent(NodeId(3), Err("no room".to_owned()));
+            failures += 1;
+        }
+        node.wait(HEARTBEAT);
+        node.receive(2, exact(2, 0, last));
+        appends(&mut node).iter().any(|(prev, end, _)| end > prev)
+    });
+    assert_eq!((gets_entries, failures), (true, 3));
 }

@@ -313,3 +313,20 @@ fn an_only_voter_answers_reads_at_once_while_it_adds_a_spare() {
     assert!(node.consensus.has_pending_change());
     assert_eq!(node.consensus.request_read(node.now), Ok(None));
 }
+
+#[test]
+fn an_early_timer_does_not_widen_a_round() {
+    let mut node = ready_leader();
+    node.read();
+    node.poll();
+    let label = node.labels()[0].1;
+    node.receive(3, result(2, label, 2));
+    node.read();
+    node.poll();
+    assert_eq!(node.labels(), [(3, label + 1)]);
+    for (millis, asked) in [(4, 0), (5, 2), (6, 0)] {
+        node.consensus.handle_time(node.now.after(Duration::from_millis(millis)));
+        node.poll();
+        assert_eq!(node.labels().len(), asked, "after {millis} ms");
+    }
+}

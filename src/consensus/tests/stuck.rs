@@ -620,3 +620,22 @@ fn a_node_reports_its_full_disk() {
     node.run_full();
     assert_eq!(node.consensus.stalls(), [ProblemKind::DiskFull]);
 }
+
+#[test]
+fn with_slow_commits_an_order_to_take_over_is_repeated_after_an_election_timeout() {
+    let (mut cluster, leader) = led(3);
+    for number in 0..2 {
+        cluster.node(leader).propose(number);
+        wait_all_frozen(&mut cluster, &[1, 2, 3], 2 * ELECTION);
+        cluster.wait(HEARTBEAT);
+    }
+    let target = leader % 3 + 1;
+    let node = cluster.node(leader);
+    node.consensus.transfer(NodeId(target)).unwrap();
+    // The target answers heartbeats, but its orders are lost.
+    for _ in 0..10 {
+        node.wait(HEARTBEAT);
+        node.receive(target, exact(node.consensus.term().0, 0, node.consensus.last_index().0));
+    }
+    assert_eq!(node.sent_to(target).iter().filter(|it| matches!(it, Message::TimeoutNow(_))).count(), 2);
+}

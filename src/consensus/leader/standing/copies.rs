@@ -53,3 +53,36 @@ impl Copies {
             || snapshot_pause(snapshot_failures) >= time_max
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a disk counts as full after these appends, which are ten seconds apart. Each is given by the peer's last
+    /// entry and the entry before the append.
+    fn is_full_after(appends: &[(u64, u64)]) -> bool {
+        let mut copies = Copies::default();
+        let mut now = Time::default();
+        for &(matched, prev_index) in appends {
+            now = now.after(Duration::from_secs(10));
+            copies.handle_sent(matched, Index(prev_index), now);
+        }
+        copies.are_dropped(appends.last().unwrap().0, 0, true)
+    }
+
+    #[test]
+    fn five_copies_of_one_append_show_a_full_disk_and_later_appends_do_not_count() {
+        assert!(is_full_after(&[(7, 7); 5]));
+        assert!(!is_full_after(&[(7, 7); 4]));
+        assert!(!is_full_after(&[(7, 7), (7, 8), (7, 9), (7, 10), (7, 11)]));
+        assert!(is_full_after(&[(7, 7), (7, 8)].repeat(5)));
+    }
+
+    #[test]
+    fn copies_are_counted_anew_when_the_peer_stores_or_the_leader_backs_up() {
+        for next in [(8, 9), (7, 8)] {
+            assert!(!is_full_after(&[[(7, 9); 4], [next; 4]].concat()), "{next:?}");
+            assert!(is_full_after(&[[(7, 9); 5], [next; 5]].concat()), "{next:?}");
+        }
+    }
+}
