@@ -338,3 +338,6 @@ pub(super) fn checked_table<D: Disk>(disk: &mut D, name: &str) -> Result<PageTab
     page_file::check(header.as_ref(), len, &table).map_err(named)?;
     Ok(table)
 }
+
+#[cfg(test)]
+mod tests;

@@ -298,3 +298,61 @@ fn an_open_segment_never_replaces_a_closed_one_of_the_same_entries() {
     let text = refusal(&log, Some(10), RECOVER);
     assert!(text.ends_with("0000000000000005-0000000000000006, which is there already"), "{text}");
 }
+
+#[test]
+fn zeros_after_a_complete_closed_segment_are_cut_off_without_a_copy() {
+    let mut bytes = segment_bytes(1, 2, 0);
+    bytes.resize(4096, 0);
+    let log = Log { closed: vec![closed_of(1, 2, &bytes)], open: Vec::new() };
+    let found = plan(&log, None, STRICT).unwrap();
+    let name = closed_name(Index(1), Index(2));
+    assert_eq!(found.notes, [format!("{name} truncated to 88 bytes: 4008 trailing zeros")]);
+    assert_eq!(found.steps, [RecoveryStep::Cut { name: name.clone(), len: 88, to: name }]);
+}
+
+#[test]
+fn a_closed_segment_that_lacks_its_last_batch_is_renamed_with_a_note() {
+    let log = Log { closed: vec![closed_of(1, 3, &segment_bytes(1, 2, 0))], open: Vec::new() };
+    let found = plan(&log, None, RECOVER).unwrap();
+    let [from, to] = [3, 2].map(|last| closed_name(Index(1), Index(last)));
+    let [note] = &found.notes[..] else { panic!("{:?}", found.notes) };
+    assert!(note.starts_with(&format!("{from} was renamed to {to}: ")), "{note}");
+    assert!(note.contains("found 2 entries (expected 3)"), "{note}");
+    assert_eq!(found.steps, [RecoveryStep::Rename { from, to }]);
+}
+
+#[test]
+fn a_segment_whose_name_does_not_lie_within_the_log_is_never_dropped_as_redundant() {
+    for (first, last, bytes) in
+        [(7, 8, Vec::new()), (3, 6, segment_bytes(3, 4, 0)), (4, 2, segment_bytes(4, 4, 0))]
+    {
+        let log = Log { closed: vec![closed(1, 4), closed_of(first, last, &bytes)], open: Vec::new() };
+        let text = refusal(&log, None, RECOVER);
+        assert!(
+            text.ends_with(&format!("first index should have been 5; found {first} to {last}")),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn an_open_segment_of_another_format_is_put_aside_only_by_auto_recovery() {
+    let mut bytes = segment_bytes(5, 6, 0);
+    bytes[0] = 2;
+    let log = Log { closed: vec![closed(1, 4)], open: vec![file("open-1", &bytes)] };
+    assert_eq!(refusal(&log, None, STRICT), "load open segment open-1: unexpected format version 2");
+    let found = plan(&log, None, RECOVER).unwrap();
+    assert_eq!(range(&found), (1, 4));
+    assert_eq!(
+        found.steps,
+        [RecoveryStep::Rename { from: "open-1".to_owned(), to: "corrupt-9-open-1".to_owned() }]
+    );
+}
+
+#[test]
+fn an_open_segment_that_ends_within_its_format_word_is_refused_in_either_setting() {
+    let log = Log { closed: vec![closed(1, 4)], open: vec![file("open-1", &SEGMENT_HEADER[..3])] };
+    for settings in [RECOVER, STRICT] {
+        assert_eq!(refusal(&log, None, settings), "load open segment open-1: file has only 3 bytes");
+    }
+}

@@ -3,10 +3,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::super::writer::tests::prepare;
 use super::super::{DirectoryWriter, WriterConfig, WriterState};
 use super::{PartReader, read_entries, scrub_log};
-use crate::base::{Entry, EntryKind, Index, LogReadError, Payload, Prng, Term};
+use crate::base::crc::{checksum, page_checksum};
+use crate::base::{Entry, EntryKind, Index, LogReadError, PageNo, Payload, Prng, Term};
+use crate::codec::command::encode_frames;
 use crate::disk::{Disk, SimulatedDisk};
 use crate::format::names::closed_name;
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
+use crate::pages::DamagedPage;
+use crate::storage::page_search::PageSearch;
 
 fn writer(disk: &SimulatedDisk) -> DirectoryWriter<SimulatedDisk> {
     let state = WriterState { next_index: Index(1), ..WriterState::default() };
@@ -281,4 +285,65 @@ fn a_scrub_finds_damage_in_closed_and_open_segments_up_to_the_durable_entry() {
         assert_eq!(scrub(&disk, 1, 0, 6), [format!("log segment {name} is damaged at entry {last}")]);
         assert_eq!(scrub(&disk, 1, 0, last - 1), [""; 0]);
     }
+}
+
+/// The number of bytes that `work` reads.
+fn cost_of(disk: &SimulatedDisk, work: impl FnOnce()) -> u64 {
+    let before = disk.read_bytes();
+    work();
+    disk.read_bytes() - before
+}
+
+#[test]
+fn open_segments_after_the_wanted_entries_are_not_read() {
+    let disk = with_closed(&[(1, 3)]);
+    let costs = || {
+        let reading = cost_of(&disk, || assert_eq!(read(&disk, 1, 3).unwrap(), entries(1, 3, 1)));
+        (reading, cost_of(&disk, || assert_eq!(scrub(&disk, 1, 0, 3), [""; 0])))
+    };
+    let alone = costs();
+    disk.put("open-1", &segment_bytes(4, 6));
+    assert_eq!(costs(), alone);
+}
+
+#[test]
+fn a_segment_of_another_format_gives_no_entries_and_counts_as_damage() {
+    let disk = SimulatedDisk::new(1);
+    let name = closed_name(Index(1), Index(3));
+    let mut bytes = segment_bytes(1, 3);
+    bytes[0] += 1;
+    disk.put(&name, &bytes);
+    read(&disk, 1, 3).unwrap_err();
+    assert_eq!(scrub(&disk, 1, 0, 3), [format!("log segment {name} is damaged at entry 1")]);
+}
+
+#[test]
+fn a_batch_that_is_cut_short_is_damaged_even_if_its_checksum_matches_the_rest() {
+    let disk = SimulatedDisk::new(1);
+    let name = closed_name(Index(1), Index(1));
+    let mut bytes = segment_bytes(1, 1);
+    bytes.truncate(bytes.len() - 8);
+    let sum = checksum(0, &bytes[40..]);
+    bytes[12..16].copy_from_slice(&sum.to_le_bytes());
+    disk.put(&name, &bytes);
+    read(&disk, 1, 1).unwrap_err();
+    assert_eq!(scrub(&disk, 1, 0, 1), [format!("log segment {name} is damaged at entry 1")]);
+}
+
+#[test]
+fn a_search_for_pages_reads_no_segment_after_the_one_that_has_them() {
+    let image = [7; 512];
+    let payload = encode_frames(b"a", 512, vec![(PageNo(2), image.into())]);
+    let mut bytes = SEGMENT_HEADER.to_vec();
+    encode_batch(&[Entry { payload, ..entry(1, 1) }], Before::Durable, &mut bytes);
+    let disk = with_closed(&[(2, 4)]);
+    disk.put(&closed_name(Index(1), Index(1)), &bytes);
+    let cost_up_to = |last| {
+        let page = DamagedPage { no: PageNo(2), checksum: page_checksum(&image) };
+        let mut search = PageSearch::new(b"a", [page]);
+        let cost = cost_of(&disk, || search.read_log(&mut disk.clone(), Index(last)));
+        assert_eq!(search.missing(), []);
+        cost
+    };
+    assert_eq!(cost_up_to(4), cost_up_to(1));
 }

@@ -73,3 +73,43 @@ fn a_power_failure_leaves_the_old_identity_or_the_new_one() {
         assert!(found == Some(identity(2)) || (!done && found == Some(identity(1))), "{number}: {found:?}");
     }
 }
+
+#[test]
+fn a_command_with_the_bytes_of_a_configuration_is_not_the_entry_of_a_recovery() {
+    let payload = Payload::from_bytes(&only(1).encode());
+    let entries = [Entry { index: Index(5), term: Term(1), kind: EntryKind::Command, payload }];
+    let log = LoadedLog { entries: &entries, configuration: (&only(1), Index(3)) };
+    assert_eq!(settle(&mut recovered(), log).unwrap(), Some(identity(1)));
+}
+
+#[test]
+fn after_a_foreign_recovery_only_a_sole_member_without_an_identity_gets_no_provisional_one() {
+    let pair = Configuration { servers: [only(1).servers, only(2).servers].concat() };
+    for (members, had_identity, is_provisional) in
+        [(only(1), false, false), (only(1), true, true), (pair, false, true)]
+    {
+        let mut disk = SimulatedDisk::new(1);
+        if had_identity {
+            write(&mut disk, &identity(1)).unwrap();
+        }
+        let entry = RecoveryEntry::new(Index(5), &members);
+        void_unless_of(&mut disk, entry, LoadedLog { entries: &[], configuration: (&members, Index(5)) })
+            .unwrap();
+        let found = read(&mut disk).unwrap().map(|found| (found.id, found.is_binding()));
+        assert_eq!(found, is_provisional.then_some((entry.provisional_id(), false)));
+    }
+}
+
+#[test]
+fn an_identity_that_cannot_be_stored_leaves_the_old_one_and_no_other_file() {
+    // The write, the sync and the rename.
+    for number in 1..=3 {
+        let mut disk = SimulatedDisk::new(1);
+        write(&mut disk, &identity(1)).unwrap();
+        let before = disk.list().unwrap();
+        disk.fail_at(number, Fault::NoSpace);
+        write(&mut disk, &identity(2)).unwrap_err();
+        assert_eq!(disk.list().unwrap(), before, "operation {number}");
+        assert_eq!(read(&mut disk).unwrap(), Some(identity(1)));
+    }
+}

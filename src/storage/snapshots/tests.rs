@@ -1,9 +1,12 @@
 use super::*;
-use crate::base::{Index, Term};
+use crate::base::crc::page_checksum;
+use crate::base::{Index, PageNo, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::Fault;
 use crate::format::snapshot::decode_data;
+use crate::pages::DamagedPage;
+use crate::storage::page_search::PageSearch;
 
 /// A database of so many pages, all different; the first one has their number.
 struct Pages(u32);
@@ -218,4 +221,23 @@ fn a_snapshot_is_compressed_if_it_would_leave_no_space_for_the_next() {
             assert_eq!(decode_data(found.as_slice(), found.len() as u64).unwrap().len(), 3);
         }
     }
+}
+
+#[test]
+fn a_search_for_pages_reads_no_snapshot_after_the_one_that_has_them() {
+    let mut image = Vec::new();
+    Pages(3).page(2, &mut image).unwrap();
+    let mut disk = SimulatedDisk::new(1);
+    let costs = [1, 2].map(|_| {
+        let files = write_snapshot(&mut disk, &header(), &[Pages(3)], false).unwrap();
+        files.place(&mut Io::new(disk.clone())).unwrap();
+        let page = DamagedPage { no: PageNo(2), checksum: page_checksum(&image) };
+        let mut search = PageSearch::new(Pages(3).name(), [page]);
+        let before = disk.read_bytes();
+        search.read_snapshots(&mut disk);
+        assert_eq!(search.missing(), []);
+        disk.read_bytes() - before
+    });
+    assert_eq!(complete_snapshots(&disk.list().unwrap()).len(), 2);
+    assert_eq!(costs[1], costs[0]);
 }

@@ -188,3 +188,57 @@ fn erasing_a_failed_write_does_not_grow_a_segment_beyond_its_durable_length() {
     segment.clean_tail(&mut io).unwrap();
     assert!(disk.content("open-1") == clean);
 }
+
+#[test]
+fn a_truncation_after_the_last_entry_touches_no_file() {
+    let disk = SimulatedDisk::new(1);
+    let mut writer = fresh(&disk);
+    writer.append(&[entries(1, 3, 1, 64)]).unwrap();
+    disk.take_trace();
+    for from in [4, 9] {
+        writer.truncate(Index(from)).unwrap();
+        assert_eq!(disk.take_trace(), [""; 0], "from {from}");
+    }
+    assert_eq!(writer.next_index(), Index(4));
+}
+
+#[test]
+fn zeros_are_written_ahead_only_with_prewrite_and_only_when_they_run_out() {
+    for prewrite in [false, true] {
+        let disk = SimulatedDisk::new(1);
+        let config = WriterConfig { segment_bytes: 1 << 20, ..small(prewrite) };
+        let mut writer = DirectoryWriter::new(disk.clone(), WriterState::default(), config);
+        writer.append(&[entries(1, 1, 1, 64)]).unwrap();
+        let writes = [4096, 4096, 2 * crate::storage::ZERO_STEP_BYTES].map(|bytes| {
+            let before = disk.operations();
+            writer.zero_ahead(bytes).unwrap();
+            disk.operations() > before
+        });
+        assert_eq!(writes, [prewrite, false, prewrite]);
+    }
+}
+
+/// C orders snapshots by their term first, and a recovery lowers the term.
+#[test]
+fn a_replaced_snapshot_of_a_higher_term_never_outlives_its_log() {
+    let segment = crate::format::names::closed_name(Index(1), Index(6));
+    for number in 0.. {
+        let disk = SimulatedDisk::new(1);
+        let mut writer = fresh(&disk);
+        writer.append(&[entries(1, 6, 5, 64)]).unwrap();
+        writer.install_snapshot_files(snapshot(&disk, 3, 5), 100).unwrap();
+        let received = snapshot(&disk, 10, 2);
+        disk.fail_at(number, crate::disk::simulated::Fault::PowerOff);
+        let is_done = writer.restore_snapshot(received).is_ok();
+        for (seed, survival) in script::survivals(64) {
+            let left = disk.fork(seed);
+            left.crash(survival);
+            let found = names(&left);
+            let is_whole = found.iter().filter(|name| name.starts_with("snapshot-5-3-")).count() == 2;
+            assert!(!is_whole || found.contains(&segment), "operation {number}, seed {seed}: {found:?}");
+        }
+        if is_done {
+            break;
+        }
+    }
+}

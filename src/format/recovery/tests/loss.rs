@@ -188,3 +188,23 @@ fn what_c_has_left_in_these_bytes_moves_no_segment() {
         assert_eq!((range(&found), &found.loss), ((1, 9 + round % 3), &None), "round {round}");
     }
 }
+
+#[test]
+fn a_configuration_in_front_of_the_damage_does_not_count_as_lost() {
+    // Entry 1 is a configuration that cannot be decoded.
+    let mut bytes = marked(1, 6);
+    bytes[8 + 4 * 40 + 33] ^= 1;
+    let log = Log { closed: vec![closed_of(1, 6, &bytes)], open: Vec::new() };
+    let found = plan(&log, None, RECOVER).unwrap();
+    assert_eq!((range(&found), loss(&found)), ((1, 4), (5, 6, false)));
+    assert!(!found.loss.unwrap().may_hide_change());
+}
+
+#[test]
+fn a_loss_begins_after_the_snapshot_if_the_damage_lies_before_it() {
+    let mut bytes = marked(5, 12);
+    bytes[8 + 2 * 40 + 33] ^= 1;
+    let log = Log { closed: vec![marked_closed(1, 4)], open: vec![file("open-1", &bytes)] };
+    let found = plan(&log, Some(8), RECOVER).unwrap();
+    assert_eq!((range(&found), loss(&found)), ((9, 8), (9, 12, false)));
+}

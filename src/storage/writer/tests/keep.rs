@@ -2,6 +2,7 @@
 
 use super::script::{load, survivals};
 use super::*;
+use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{History, Lineage};
 use crate::disk::Folders;
 use crate::disk::simulated::Fault;
@@ -126,4 +127,16 @@ fn a_copy_that_lacks_the_snapshot_does_not_count_as_one_of_this_log() {
     copy.unlink(&snapshot).unwrap();
     assert_eq!(writer.keep_copy().unwrap(), "dropped-2");
     assert!(is_whole(&mut disk.open_folder("dropped-2").unwrap()));
+}
+
+#[test]
+fn a_copy_is_refused_unless_it_leaves_space_for_a_segment() {
+    let (disk, mut writer) = writer_with_log(false);
+    writer.close().unwrap();
+    let used = disk.used_bytes();
+    disk.set_capacity(Some(used + SEGMENT_BYTES));
+    let text = writer.keep_copy().unwrap_err().to_string();
+    assert!(text.starts_with("not enough disk space for a copy of "), "{text}");
+    disk.set_capacity(Some(2 * used + SEGMENT_BYTES));
+    assert_eq!(writer.keep_copy().unwrap(), "dropped-1");
 }

@@ -416,3 +416,59 @@ fn a_start_that_has_no_room_for_a_copy_leaves_none() {
     load(&mut disk.clone(), true).unwrap();
     assert_eq!(disk.content("corrupt-7-open-1").unwrap(), bytes);
 }
+
+#[test]
+fn a_vote_that_finds_no_room_leaves_no_file() {
+    let disk = SimulatedDisk::new(1);
+    disk.set_capacity(Some(10));
+    let refused = fresh(&disk).set_metadata(Term(1), NodeId(1));
+    assert!(matches!(refused, Err(StorageError::NoSpace { .. })), "{refused:?}");
+    assert_eq!(names(&disk), [""; 0]);
+}
+
+/// Entries 1 to 3 in a closed segment, and a segment in use whose only append was refused.
+fn with_empty_segment() -> Run {
+    let disk = SimulatedDisk::new(1);
+    let mut run = Run::new(&disk, false);
+    for step in [Step::Append { term: 1, sizes: &[(3, 64)] }, Step::Close, Step::Ahead] {
+        run.step(&step).unwrap();
+    }
+    disk.fail_at(0, Fault::NoSpace);
+    run.step(&Step::Append { term: 1, sizes: &[(1, 64)] }).unwrap_err();
+    run
+}
+
+#[test]
+fn a_segment_whose_only_append_was_refused_is_deleted_and_not_closed() {
+    let mut run = with_empty_segment();
+    run.step(&Step::Close).unwrap();
+    assert_eq!(names(&run.disk), [crate::format::names::closed_name(Index(1), Index(3))]);
+}
+
+#[test]
+fn an_empty_segment_keeps_its_room_for_the_entries_after_a_truncation() {
+    let mut run = with_empty_segment();
+    run.step(&Step::Truncate(3)).unwrap();
+    run.disk.set_capacity(Some(run.disk.used_bytes()));
+    run.step(&Step::Append { term: 2, sizes: &[(1, 64)] }).unwrap();
+    run.disk.set_capacity(None);
+    check_all(&run, 3);
+}
+
+#[test]
+fn a_segment_that_cannot_be_deleted_does_not_count_as_free_space() {
+    let disk = SimulatedDisk::new(1);
+    let mut writer = fresh(&disk);
+    writer.append(&[entries(1, 2, 1, 64)]).unwrap();
+    writer.close().unwrap();
+    // The log ends before the snapshot, so its last segment is the anchor of the next open one.
+    snapshot(&disk, 5, 1).place(&mut Io::new(disk.clone())).unwrap();
+    let closed = vec![(Index(1), Index(2))];
+    let state =
+        WriterState { next_index: Index(3), closed, snapshot_index: Index(5), ..WriterState::default() };
+    let mut writer = DirectoryWriter::new(disk.clone(), state, small(false));
+    let before = names(&disk);
+    disk.set_capacity(Some(disk.used_bytes()));
+    assert_eq!(writer.free_space(request(10_000, false)).unwrap().free, 0);
+    assert_eq!(names(&disk), before);
+}
