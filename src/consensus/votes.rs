@@ -211,10 +211,11 @@ impl Elections {
         // The log of another history can be shorter, and still end in a higher term.
         let seems_current = raft.raft_log.is_up_to_date(request.last_index.0, request.last_term.0);
         // Without a leader, a candidate that merely lags is left to raft-rs, which refuses it but takes its term. A C
-        // candidate names that term in no answer, and refuses all that ask in a lower one.
+        // candidate names that term in no answer, and refuses all that ask in a lower one. But a new term would discard
+        // the votes that this node still waits for.
         let lacking = self.recovered.denies(replica, &request)
             || may_lack_forgotten_entries(replica, &request)
-            || (lags && (seems_current || has_leader));
+            || (lags && (seems_current || has_leader || self.wait.holds()));
         // Not even a handover overrides a promise: C candidates set that flag too, while the leader may still
         // serve reads on its lease.
         let disrupts = request.disrupt_leader && replica.has_bug(SeededBug::DisruptWhilePromised);

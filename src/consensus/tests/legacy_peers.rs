@@ -212,3 +212,15 @@ fn a_candidate_that_lacks_committed_entries_and_asks_often_delays_no_election() 
     }
     assert!(node.sent_to(3).iter().any(|it| matches!(it, Message::RequestVote(_))));
 }
+
+#[test]
+fn a_candidate_that_lacks_committed_entries_ends_no_election_on_slow_disks() {
+    let mut node = follower_with_a_commit();
+    node.wait(2 * ELECTION);
+    node.receive(3, vote(3, true, Some(true)));
+    node.wait(2 * ELECTION);
+    node.persist_all();
+    node.receive(2, Message::RequestVote(asks(2, 86, (1, 1), false)));
+    node.receive(3, vote(3, true, Some(false)));
+    assert_eq!((node.consensus.term(), node.consensus.is_leader()), (Term(3), true));
+}
