@@ -180,8 +180,11 @@ pub fn empty() {
 /// Frees the pooled buffers beyond [`FREE_PAGES_KEPT`], and resets [`freed`].
 pub fn shrink() {
     let mut pool = free();
-    pool.buffers.truncate(FREE_PAGES_KEPT);
+    let kept = pool.buffers.len().min(FREE_PAGES_KEPT);
+    let excess = pool.buffers.split_off(kept);
     pool.freed = 0;
+    drop(pool);
+    drop(excess);
 }
 
 #[cfg(test)]

@@ -38,8 +38,11 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // The system's allocator would free the old block without returning its memory.
-        if is_to_discard(layout)
+        // The system's allocator would move a growing block without returning the old one's memory. But it remaps the
+        // largest ones, which needs no copy.
+        const COPIED_MAX: usize = 8 << 20;
+        if layout.size() < size.min(COPIED_MAX)
+            && is_to_discard(layout)
             && let Ok(wanted) = Layout::from_size_align(size, layout.align())
             // SAFETY: the caller promises that the size is not zero.
             && let moved = unsafe { Heap.alloc(wanted) }
@@ -47,7 +50,7 @@ unsafe impl GlobalAlloc for Allocator {
         {
             // SAFETY: the blocks are distinct and have this many bytes, and the caller gives up the old one.
             unsafe {
-                ptr::copy_nonoverlapping(place, moved, size.min(layout.size()));
+                ptr::copy_nonoverlapping(place, moved, layout.size());
                 discard_and_free(place, layout);
             }
             return moved;
