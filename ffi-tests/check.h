@@ -14,8 +14,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-static int check_failures;
-static int check_count;
+static _Atomic int check_failures;
+static _Atomic int check_count;
 static char check_root[128];
 
 /* The programs run against the C library as well; what that crashes on is left out then. */

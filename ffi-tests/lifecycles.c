@@ -203,7 +203,7 @@ static void act(struct place *place, unsigned *seed)
     uint64_t index, term;
     double began = now();
     unsigned what = (unsigned)rand_r(seed) % 16;
-    if (what == 0 || place->node == NULL) {
+    if (what == 0) {
         pthread_rwlock_wrlock(&place->lock);
         dqlite_node_destroy(place->node);
         place->node = create(place, LATENCY_OF_ROUNDS);

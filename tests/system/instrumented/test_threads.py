@@ -23,6 +23,7 @@ VARIABLES = {
     "RUSTFLAGS": "-Zsanitizer=thread",
     "CFLAGS": "-fsanitize=thread",
     "CARGO_PROFILE_DEV_OPT_LEVEL": "1",
+    "CARGO_PROFILE_DEV_DEBUG": "line-tables-only",
     "CARGO_INCREMENTAL": "0",
 }
 
@@ -68,8 +69,8 @@ def sanitized(online):
 
 @pytest.fixture
 def options(folder):
-    """A process that is killed has no exit status, so all reports go to files."""
-    return {"TSAN_OPTIONS": f"log_path={folder}/report exitcode=0"}
+    """A process that is killed has no exit status, so all reports go to files. The sanitizer looks for addr2line in PATH."""
+    return {"PATH": os.environ["PATH"], "TSAN_OPTIONS": f"log_path={folder}/report exitcode=0"}
 
 
 def reports(folder):
