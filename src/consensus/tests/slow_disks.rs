@@ -49,13 +49,17 @@ fn idle_time_between_slow_writes_does_not_excuse_a_leaders_disk() {
 #[test]
 fn the_delay_of_a_handover_doubles_and_quick_writes_bring_it_back() {
     let mut node = leader();
+    let write_quickly = |node: &mut Node| {
+        for number in 0..200 {
+            node.propose(number);
+            node.persist_all();
+            tick(node);
+        }
+    };
+    write_quickly(&mut node);
     let first = ticks_until_handover(&mut node);
     let second = ticks_until_handover(&mut node);
-    for number in 0..200 {
-        node.propose(number);
-        node.persist_all();
-        tick(&mut node);
-    }
+    write_quickly(&mut node);
     assert!(second > first * 3 / 2, "{first} and {second} ticks");
     assert_eq!(ticks_until_handover(&mut node), first);
 }
