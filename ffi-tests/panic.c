@@ -37,6 +37,8 @@ int main(void)
     int nowhere = open("/dev/null", O_WRONLY), errors = dup(STDERR_FILENO);
     dqlite_node_id id;
 
+    /* Printing a backtrace frees large blocks, for which the library's allocator reads the clock too. */
+    setenv("RUST_BACKTRACE", "1", 1);
     INT("an id with a clock", 1, dqlite_generate_node_id("a") != 0);
     /* The text of the panic. */
     dup2(nowhere, STDERR_FILENO);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::{ClockId, DynamicClockId, Timespec, clock_gettime, clock_gettime_dynamic};
 
 /// Silence after which a connection is probed. It costs a packet a minute. Without it, machines that vanished
 /// would keep their descriptors, and transactions, forever.
@@ -56,9 +56,10 @@ pub fn keep_alive(tcp: BorrowedFd<'_>) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepcnt(tcp, KEEPALIVE_PROBES)
 }
 
-/// Time since an arbitrary moment. It neither allocates nor waits, so an allocator may call it.
+/// Time since an arbitrary moment, or zero if the clock fails. An allocator may call it, since it does not allocate, wait
+/// or panic.
 pub fn monotonic_time() -> Duration {
-    read_clock(ClockId::Monotonic)
+    clock_gettime_dynamic(DynamicClockId::Known(ClockId::Monotonic)).map_or(Duration::ZERO, duration)
 }
 
 /// Processor time of the calling thread.
@@ -67,7 +68,10 @@ pub fn thread_cpu_time() -> Duration {
 }
 
 pub(super) fn read_clock(clock: ClockId) -> Duration {
-    let now = clock_gettime(clock);
+    duration(clock_gettime(clock))
+}
+
+fn duration(now: Timespec) -> Duration {
     Duration::new(u64::try_from(now.tv_sec).unwrap_or(0), u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
