@@ -8,8 +8,8 @@ within 2 % both ways.
 With --endurance, three nodes serve a mixed load on 7 MB instead, while the lead moves and two of them restart. The remaining node has its
 anonymous memory, descriptors, threads and disk space sampled. Each tenth of the requests gives a row with the medians of its second half,
 and its highest sample of memory, since a node needs more while it leads. A server has a budget of 16 MiB, an archiver and a change feed;
-`go` is Debian's dqlite-demo, which also runs on C. The target is at most a tenth more memory in the last row than in the first.
-The nodes inherit variables such as MALLOC_ARENA_MAX.
+`go` is Debian's dqlite-demo, which also runs on C. There it exits if it starts amid writes, so no node restarts in a comparison with C.
+The target is at most a tenth more memory in the last row than in the first. The nodes inherit variables such as MALLOC_ARENA_MAX.
 """
 
 from __future__ import annotations
@@ -105,6 +105,7 @@ def resources(node: Node) -> dict[str, float]:
 def endure(bench: Bench, build: Build) -> Results:
     is_server = bench.options.endurance == "server"
     host = build.server() if is_server else GoApp(build.name if build.is_c else str(build.folder))
+    steps = ["transfer"] if any(it.is_c for it in bench.builds) else SERVER_STEPS if is_server else HOST_STEPS
     with tempfile.TemporaryDirectory(prefix="bench-") as folder, Cluster(host, folder=Path(folder)) as cluster:
         steady = cluster.grow(3, *(["--memory", "16M", "--pages", "write", "--archive", f"{folder}/archive"] if is_server else []))[0]
         # The C library also fails some queries with code 1 under this load.
@@ -117,7 +118,7 @@ def endure(bench: Bench, build: Build) -> Results:
                 requests, samples = bench.options.requests * tenth // 10, [resources(steady)]
                 while busy.requests() < requests:
                     time.sleep(2)
-                    busy.disturb(SERVER_STEPS if is_server else HOST_STEPS)
+                    busy.disturb(steps)
                     samples.append(resources(steady))
                 if feed:
                     feed.require_running()
