@@ -70,7 +70,9 @@ def sanitized(online):
 @pytest.fixture
 def options(folder):
     """A process that is killed has no exit status, so all reports go to files. The sanitizer looks for addr2line in PATH."""
-    return {"PATH": os.environ["PATH"], "TSAN_OPTIONS": f"log_path={folder}/report exitcode=0"}
+    # Tokio passes these to its driver's thread through epoll, where the sanitizer misses the order.
+    (folder / "known").write_text("race:tokio::runtime::io::scheduled_io::ScheduledIo\n")
+    return {"PATH": os.environ["PATH"], "TSAN_OPTIONS": f"log_path={folder}/report exitcode=0 suppressions={folder}/known"}
 
 
 def reports(folder):
