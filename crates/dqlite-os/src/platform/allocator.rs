@@ -1,5 +1,8 @@
 //! The allocator and heap trimming. They depend on the C library, so both implementations share them.
 
+#[cfg(target_env = "gnu")]
+mod first_alone;
+
 #[cfg(not(target_env = "musl"))]
 pub use std::alloc::System as Heap;
 
@@ -36,8 +39,14 @@ pub unsafe fn discard(block: *mut u8, size: usize) {
 )]
 pub fn trim_heap() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: takes no pointer, may be called by any thread at any time, and locks what it looks at.
-    let _something_was = unsafe { libc::malloc_trim(0) };
+    {
+        // In a program with another `malloc`, the first call sets up glibc's heap, and a concurrent one crashes.
+        static TRIMS: first_alone::FirstAlone = first_alone::FirstAlone::new();
+        TRIMS.run(|| {
+            // SAFETY: takes no pointer, and locks what it looks at once the heap is set up.
+            unsafe { libc::malloc_trim(0) };
+        });
+    }
 
     #[cfg(target_env = "musl")]
     {
