@@ -579,14 +579,19 @@ fn a_follower_with_a_hung_operation_keeps_its_role_while_it_catches_up() {
     }
 }
 
-#[test]
-fn with_slow_commits_a_target_is_ordered_to_take_over_only_after_it_has_answered() {
+fn led_with_slow_commits() -> (Cluster, u64) {
     let (mut cluster, leader) = led(3);
     for number in 0..2 {
         cluster.node(leader).propose(number);
         wait_all_frozen(&mut cluster, &[1, 2, 3], 2 * ELECTION);
         cluster.wait(HEARTBEAT);
     }
+    (cluster, leader)
+}
+
+#[test]
+fn with_slow_commits_a_target_is_ordered_to_take_over_only_after_it_has_answered() {
+    let (mut cluster, leader) = led_with_slow_commits();
     let target = leader % 3 + 1;
     cluster.cut.push(target);
     cluster.wait(HEARTBEAT / 5);
@@ -623,12 +628,7 @@ fn a_node_reports_its_full_disk() {
 
 #[test]
 fn with_slow_commits_an_order_to_take_over_is_repeated_after_an_election_timeout() {
-    let (mut cluster, leader) = led(3);
-    for number in 0..2 {
-        cluster.node(leader).propose(number);
-        wait_all_frozen(&mut cluster, &[1, 2, 3], 2 * ELECTION);
-        cluster.wait(HEARTBEAT);
-    }
+    let (mut cluster, leader) = led_with_slow_commits();
     let target = leader % 3 + 1;
     let node = cluster.node(leader);
     node.consensus.transfer(NodeId(target)).unwrap();
