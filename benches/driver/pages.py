@@ -10,6 +10,7 @@ import sys
 from harness import ROOT
 
 DOCS = ROOT / "docs"
+PAGE = "reference/benchmarks.md"
 BLUE, LIGHT_BLUE, YELLOW, GREY = "#2a6f97", "#89c2d9", "#c9a227", "#7a7a7a"
 CHARACTER_WIDTH = 7
 LONGEST_BAR = 400
@@ -88,13 +89,13 @@ def picture(parts: list[str], left: int, height: int) -> str:
     return "\n".join([head, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
 
 
-def write_section(name: str, text: str, path: str = "reference/benchmarks.md") -> None:
-    """Replaces what stands between the comments `name` and `end of name` in a page of docs/."""
-    page = DOCS / path
+def write_section(name: str, text: str) -> None:
+    """Replaces what stands between the comments `name` and `end of name` in the page of benchmarks."""
+    page = DOCS / PAGE
     marks = f"(<!-- {name} -->\n).*(<!-- end of {name} -->)"
     new, count = re.subn(marks, lambda match: f"{match[1]}{text}\n{match[2]}", page.read_text(), flags=re.S)
     if not count:
-        sys.exit(f"docs/{path} has no section <!-- {name} -->")
+        sys.exit(f"docs/{PAGE} has no section <!-- {name} -->")
     page.write_text(new)
 
 

@@ -69,7 +69,7 @@ def arguments(parser: Parser) -> None:
     parser.shared(runs=3, seconds=100, builds="dist sid", runtime="sid", data=Path("/dev/shm"))
     parser.only()
     parser.number("--seed", 1, "of the first run's stalls and pauses")
-    parser.flag("--write", "update docs/reference/adverse.md and docs/data/adverse.csv")
+    parser.flag("--write", "update docs/reference/benchmarks.md and docs/data/adverse.csv")
 
 
 @dataclass(frozen=True)
@@ -256,7 +256,7 @@ def publish(bench: Bench, results: dict[str, list[Figures]]) -> None:
     text = f"{options.runs} runs of {options.seconds:g} s each. Each cell has {' / '.join(labels)}.\n\n{short}\n\n{verdict}"
     print(f"\n{text}")
     if options.write:
-        pages.write_section("adverse", f"{machine.description()}.\n{text}\n", "reference/adverse.md")
+        pages.write_section("adverse", f"{machine.description()}.\n{text}\n")
         pages.write_data("adverse", str(full))
 
 
