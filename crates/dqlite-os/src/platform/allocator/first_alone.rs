@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Unlike a `Once`, it never waits, so it cannot block a forked child.
+/// Unlike a `Once`, it never waits, so it cannot block a forked child. A child that is forked during the
+/// first call skips all calls, since it may have inherited half of what that call sets up.
 pub(super) struct FirstAlone {
     has_begun: AtomicBool,
     has_ended: AtomicBool,
