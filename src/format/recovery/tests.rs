@@ -356,3 +356,14 @@ fn an_open_segment_that_ends_within_its_format_word_is_refused_in_either_setting
         assert_eq!(refusal(&log, None, settings), "load open segment open-1: file has only 3 bytes");
     }
 }
+
+#[test]
+fn an_open_segment_after_obsolete_closed_ones_follows_the_snapshot_only_if_its_marks_say_so() {
+    let log = |open| Log { closed: vec![closed(1, 4)], open: vec![open] };
+    let marked = log(file("open-1", &batches(11, 12, 0, true)));
+    assert_eq!(range(&plan(&marked, Some(10), STRICT).unwrap()), (11, 12));
+    let unmarked = log(open(1, 5, 6));
+    assert_eq!(range(&plan(&unmarked, Some(10), RECOVER).unwrap()), (11, 10));
+    let text = refusal(&unmarked, Some(10), STRICT);
+    assert!(text.ends_with("open-1 follows and has no known position in the log"), "{text}");
+}

@@ -113,3 +113,16 @@ fn an_identity_that_cannot_be_stored_leaves_the_old_one_and_no_other_file() {
         assert_eq!(read(&mut disk).unwrap(), Some(identity(1)));
     }
 }
+
+#[test]
+fn a_recovery_does_not_void_the_identity_that_it_has_made() {
+    for has_started in [false, true] {
+        let mut disk = recovered();
+        let log = LoadedLog { entries: &[], configuration: (&only(1), Index(5)) };
+        if has_started {
+            settle(&mut disk, log).unwrap();
+        }
+        void_unless_of(&mut disk, RecoveryEntry::new(Index(5), &only(1)), log).unwrap();
+        assert_eq!(settle(&mut disk, log).unwrap(), Some(identity(2)));
+    }
+}

@@ -1,6 +1,6 @@
 mod loss;
 
-use super::{LoadOptions, Loaded, bootstrap, check, load, prepare};
+use super::{LoadOptions, Loaded, bootstrap, check, load, make_new, prepare};
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term};
 use crate::codec::membership::{Configuration, Server};
 use crate::disk::simulated::{Fault, Survival};
@@ -9,6 +9,7 @@ use crate::format::metadata::Metadata;
 use crate::format::names::{SnapshotName, closed_name, snapshot_meta_name, snapshot_name};
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use crate::format::snapshot::{encode_meta, encode_payload_header};
+use crate::storage::records::RecoveryEntry;
 
 fn servers(ids: &[u64]) -> Configuration {
     let server =
@@ -320,4 +321,39 @@ fn a_segment_of_another_format_is_not_skimmed() {
     bytes[0] += 1;
     disk.put(&name, &bytes);
     assert!(crate::storage::entries::skim(&mut disk, &name, bytes.len() as u64, true).is_none());
+}
+
+#[test]
+fn a_directory_with_a_vote_or_a_log_is_not_new_and_keeps_its_files() {
+    for name in ["metadata1", "open-1", "snapshot-2-9-3", "0000000000000001-0000000000000001"] {
+        let mut disk = SimulatedDisk::new(1);
+        disk.put("tmp-left", &[1]);
+        disk.put(name, &[1]);
+        assert_eq!(make_new(&mut disk), Ok(false), "beside {name}");
+        assert_eq!(disk.list().unwrap().len(), 2, "beside {name}");
+    }
+}
+
+#[test]
+fn no_power_failure_carries_a_void_record_into_the_history_of_a_recovery() {
+    let recovered = SimulatedDisk::new(1);
+    put_segment(&recovered, 1, &[1, 3], &[1, 2, 3]);
+    put_metadata(&recovered, 3);
+    let entry = RecoveryEntry::segment(Index(3), &servers(&[2]), Term(3));
+    recovered.put(&closed_name(Index(3), Index(3)), &entry);
+    recovered.put("diverged", b"before the recovery\n");
+    for number in 0.. {
+        let mut has_started = false;
+        for seed in 0..16 {
+            let mut disk = recovered.fork(seed);
+            disk.fail_at(number, Fault::PowerOff);
+            has_started = start(&mut disk, 2).is_ok();
+            disk.crash(Survival::Torn);
+            start(&mut disk, 2).unwrap();
+            assert_eq!(disk.content("diverged"), None, "operation {number}, seed {seed}");
+        }
+        if has_started {
+            break;
+        }
+    }
 }

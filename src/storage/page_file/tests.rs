@@ -139,3 +139,13 @@ fn only_a_page_that_the_system_lacks_counts_as_a_read_from_the_disk() {
         assert_eq!((access.counters.from_system.get(), access.counters.from_disk.get()), counts);
     }
 }
+
+#[test]
+fn a_node_that_has_ended_writes_no_page() {
+    let mut disk = SimulatedDisk::new(1);
+    let (file, _) = with_table(&mut disk);
+    let before = disk.content(PAGES);
+    file.end();
+    file.access.write(slot_offset(1), &[9; SLOT_BYTES]).unwrap_err();
+    assert_eq!(disk.content(PAGES), before);
+}

@@ -157,31 +157,35 @@ fn no_more_than_so_many_bytes_wait_for_a_sync_however_large_the_snapshot_is() {
     assert!(most <= UNSYNCED_BYTES + 2 * CHUNK_BYTES as u64, "{most} bytes waited");
 }
 
+/// A database of one page that counts the checks for cancellation, and is cancelled after so many.
+struct Counted<'a>(&'a std::cell::Cell<usize>, usize);
+
+impl PageSource for Counted<'_> {
+    fn name(&self) -> &[u8] {
+        b"small"
+    }
+    fn page_size(&self) -> u32 {
+        4096
+    }
+    fn n_pages(&self) -> u32 {
+        1
+    }
+    fn page(&self, number: u32, out: &mut Vec<u8>) -> io::Result<()> {
+        Pages(1).page(number, out)
+    }
+    fn is_cancelled(&self) -> bool {
+        self.0.replace(self.0.get() + 1) >= self.1
+    }
+}
+
 #[test]
 fn a_snapshot_of_many_small_databases_checks_for_cancellation_once_per_database() {
-    struct Counted<'a>(&'a std::cell::Cell<usize>);
-    impl PageSource for Counted<'_> {
-        fn name(&self) -> &[u8] {
-            b"small"
-        }
-        fn page_size(&self) -> u32 {
-            4096
-        }
-        fn n_pages(&self) -> u32 {
-            1
-        }
-        fn page(&self, number: u32, out: &mut Vec<u8>) -> io::Result<()> {
-            Pages(1).page(number, out)
-        }
-        fn is_cancelled(&self) -> bool {
-            self.0.set(self.0.get() + 1);
-            false
-        }
+    for (cancelled_after, expected) in [(100, (true, 100)), (40, (false, 41))] {
+        let checks = 0.into();
+        let databases: Vec<_> = (0..100).map(|_| Counted(&checks, cancelled_after)).collect();
+        let written = write_snapshot(&mut SimulatedDisk::new(1), &header(), &databases, false);
+        assert_eq!((written.is_ok(), checks.get()), expected);
     }
-    let checks = 0.into();
-    let databases: Vec<_> = (0..100).map(|_| Counted(&checks)).collect();
-    write_snapshot(&mut SimulatedDisk::new(1), &header(), &databases, false).unwrap();
-    assert_eq!(checks.get(), 100);
 }
 
 #[test]
