@@ -20,10 +20,12 @@ static int load_vfs(void)
     return failed;
 }
 
-static int print_value(void *unused, int columns, char **values, char **names)
+static int print_row(void *unused, int columns, char **values, char **names)
 {
-    (void)unused, (void)columns;
-    printf("%s: %s\n", names[0], values[0]);
+    (void)unused;
+    for (int i = 0; i < columns; i++) {
+        printf("%s: %s\n", names[i], values[i] ? values[i] : "NULL");
+    }
     return 0;
 }
 
@@ -33,7 +35,7 @@ static int count_visit(void)
                       "INSERT INTO visits VALUES(datetime());"
                       "SELECT count(*) AS visits FROM visits";
     sqlite3 *db = NULL;
-    int failed = sqlite3_open("dqlite://127.0.0.1:9002/app", &db) || sqlite3_exec(db, sql, print_value, NULL, NULL);
+    int failed = sqlite3_open("dqlite://127.0.0.1:9002/app", &db) || sqlite3_exec(db, sql, print_row, NULL, NULL);
     if (failed) {
         fprintf(stderr, "sql: %s\n", sqlite3_errmsg(db));
     }
@@ -45,7 +47,9 @@ int main(void)
 {
     dqlite_server *server = NULL;
 
+    /* The first start stores the address in this directory, and later starts use that one. */
     mkdir("visits-data", 0700);
+    /* Lets dqlite:// connections read and write through this node. */
     setenv("LIBDQLITE_PAGES", "write", 1);
     /* Further servers call dqlite_server_set_auto_join() instead of dqlite_server_set_auto_bootstrap(). */
     int failed = dqlite_server_create("visits-data", &server) || dqlite_server_set_address(server, "127.0.0.1:9002") ||

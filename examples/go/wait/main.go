@@ -38,7 +38,7 @@ func check(err error) {
 }
 
 func main() {
-	ctx, directory := context.Background(), "/tmp/dqlite-go"
+	ctx, directory := context.Background(), "go-data"
 	check(os.MkdirAll(directory, 0o700))
 	node, err := app.New(directory, app.WithAddress("127.0.0.1:9002"))
 	check(err)

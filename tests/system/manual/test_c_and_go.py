@@ -18,7 +18,7 @@ UNSET = ("LD_LIBRARY_PATH", "PKG_CONFIG_PATH", "CGO_CFLAGS", "CGO_LDFLAGS", "MAK
 
 
 def with_data_in(folder, text):
-    """The programs keep their data in /tmp, which all scenarios share."""
+    """node.c keeps its data in /tmp, which all scenarios share."""
     return text.replace('"/tmp/dqlite-', f'"{folder}/dqlite-')
 
 
@@ -43,11 +43,9 @@ def shell(dist, folder, private_network, online):
     checkout = folder / "checkout"
     for language in "c", "go":
         shutil.copytree(ROOT / "examples" / language, checkout / "examples" / language, ignore=shutil.ignore_patterns("*-data"))
-    source = checkout / "examples/go/main.go"
-    source.write_text(with_data_in(folder, source.read_text()))
     install_make(folder / "bin", dist)
     with online():
-        variables = download_modules(shutil.copytree(source.parent, folder / "module"))
+        variables = download_modules(shutil.copytree(checkout / "examples/go", folder / "module"))
     inherited = {name: value for name, value in os.environ.items() if name not in UNSET}
     with closing(Shell(checkout, {**inherited, **variables, "HOME": str(folder), "PATH": f"{folder}/bin:{os.environ['PATH']}"})) as shell:
         yield shell

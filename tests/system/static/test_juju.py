@@ -18,7 +18,7 @@ def test_juju_flags(pytestconfig, folder, online):
     dist, source, deps = ROOT / pytestconfig.option.musl, folder / "source", folder / "deps"
     shutil.copytree(ROOT / "examples/go", source)
     text = (source / "main.go").read_text()
-    for shown, here in [("127.0.0.1:9002", free_address()), ("/tmp/dqlite-go", str(folder / "data"))]:
+    for shown, here in [("127.0.0.1:9002", free_address()), ("go-data", str(folder / "data"))]:
         assert shown in text
         text = text.replace(shown, here)
     (source / "main.go").write_text(text)
