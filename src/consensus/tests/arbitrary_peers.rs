@@ -36,6 +36,9 @@ use make::{Near, answer, configuration, sender};
 /// Steps of one seed.
 const STEPS: u64 = 2000;
 
+/// Steps of all seeds in CI.
+const FULL_STEPS: u64 = 1_000_000;
+
 #[derive(Default)]
 struct Done {
     steps: u64,
@@ -46,6 +49,25 @@ struct Done {
     failures: u64,
     starts: u64,
     reads: u64,
+}
+
+impl Done {
+    fn counts(&self) -> [(&'static str, u64); 7] {
+        [
+            ("leaderships", self.leaderships),
+            ("committed", self.committed),
+            ("installations", self.installs),
+            ("contradictions", self.contradictions),
+            ("failures", self.failures),
+            ("starts", self.starts),
+            ("reads", self.reads),
+        ]
+    }
+
+    /// Whether each kind of event has occurred once in 50,000 steps.
+    fn has_enough_events(&self) -> bool {
+        self.counts().iter().all(|(_, count)| *count >= self.steps / 50_000)
+    }
 }
 
 struct ArbitraryPeers {
@@ -488,7 +510,7 @@ fn run(seed: u64, steps: u64, seeded_bugs: Option<SeededBug>) -> Result<Done, St
 #[test]
 fn whatever_peers_say_a_server_keeps_what_is_committed_and_goes_on() {
     let is_traced = std::env::var_os("DQLITE_TEST_PEERS_TRACE").is_some();
-    let steps = if is_traced { 1 } else { variable("PEERS_STEPS").unwrap_or(scaled(1_000_000)) };
+    let steps = if is_traced { 1 } else { variable("PEERS_STEPS").unwrap_or(scaled(FULL_STEPS)) };
     let mut all = Done::default();
     // A run can end after one step.
     Seeds::named("PEERS", 1).with_count(steps).any(|seed| {
@@ -501,23 +523,14 @@ fn whatever_peers_say_a_server_keeps_what_is_committed_and_goes_on() {
             all.failures += done.failures;
             all.starts += done.starts;
             all.reads += done.reads;
-            all.steps >= steps
+            // A short run can miss a rare event by chance, so it goes on, at most to the length of CI's.
+            all.steps >= steps && (all.has_enough_events() || all.steps >= FULL_STEPS)
         })
     });
-    let counts = [
-        ("leaderships", all.leaderships),
-        ("committed", all.committed),
-        ("installations", all.installs),
-        ("contradictions", all.contradictions),
-        ("failures", all.failures),
-        ("starts", all.starts),
-        ("reads", all.reads),
-    ];
-    let listed = counts.map(|(name, count)| format!("{count} {name}")).join(", ");
+    let listed = all.counts().map(|(name, count)| format!("{count} {name}")).join(", ");
     let text = format!("{} steps: {listed}", all.steps);
     writeln!(std::io::stdout(), "{text}").unwrap();
-    // Each kind of event occurs often enough, unless the run is short.
-    assert!(counts.iter().all(|(_, count)| *count >= steps / 50_000), "too little happens: {text}");
+    assert!(all.has_enough_events(), "too little happens: {text}");
 }
 
 #[test]
