@@ -88,7 +88,7 @@ impl PageThread {
         report: impl Fn(PageEvent) + Send + 'static,
     ) -> io::Result<(PageFileHandle, JoinHandle<()>)> {
         let handle = PageFileHandle(Arc::clone(&file));
-        let thread = threads::start("dqlite-pages", move || {
+        let thread = threads::start_for_requests("dqlite-pages", move || {
             let serve = AssertUnwindSafe(|| serve(&file, &mut directory, &self.requested, &report));
             match catch_unwind(serve) {
                 Ok(()) => file.close(&mut directory),

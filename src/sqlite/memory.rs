@@ -16,7 +16,7 @@ use self::discards::Discards;
 use crate::base::limits::MEMORY_RESERVE_BYTES;
 use crate::base::memory;
 pub use crate::platform::trim_heap as reclaim;
-use crate::platform::{HEAP_KEEPS_FREE_BLOCKS, Heap, discard, monotonic_time};
+use crate::platform::{HEAP_KEEPS_FREE_BLOCKS, Heap, discard, is_background_thread, monotonic_time};
 
 /// The global allocator, except in a program that uses `dqlite-embed`, which has its own, and no reserve.
 pub struct Allocator;
@@ -70,7 +70,7 @@ unsafe impl GlobalAlloc for Allocator {
 #[inline]
 fn is_to_discard(block: Layout) -> bool {
     static DISCARDS: Discards = Discards::new();
-    HEAP_KEEPS_FREE_BLOCKS && DISCARDS.admit(block.size(), monotonic_time)
+    HEAP_KEEPS_FREE_BLOCKS && DISCARDS.admit(block.size(), is_background_thread, monotonic_time)
 }
 
 /// # Safety

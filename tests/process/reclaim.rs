@@ -57,6 +57,7 @@ fn free_large_blocks_on_several_threads(grow: bool) {
     std::thread::scope(|scope| {
         for _ in 0..5 {
             scope.spawn(|| {
+                dqlite::platform::mark_background_thread();
                 let mut block = std::hint::black_box(vec![1_u8; 2 << 20]);
                 if grow {
                     // It has to move, since this one follows it.
@@ -72,7 +73,32 @@ fn free_large_blocks_on_several_threads(grow: bool) {
     assert!(kept <= 3, "{kept} of 10 MiB stay");
 }
 
-/// The same holds for small blocks, which stay after their thread has ended.
+/// The calling thread's page faults for five blocks of 1 MiB, each freed before the next one.
+fn faults_for_large_blocks() -> u64 {
+    let faults = || {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.rsplit(')').next().unwrap().split_whitespace().nth(7).unwrap().parse::<u64>().unwrap()
+    };
+    let request = |_| drop(std::hint::black_box(vec![1_u8; 1 << 20]));
+    // glibc may map the first block by itself, and the second one grows the arena.
+    (0..2).for_each(request);
+    let before = faults();
+    (0..5).for_each(request);
+    faults() - before
+}
+
+/// A request would wait for the page faults of a block that was returned to the system.
+fn return_large_blocks_only_in_the_background() {
+    let reuses = || assert!(faults_for_large_blocks() < 50);
+    let returns = || assert!(faults_for_large_blocks() >= 50);
+    threads::start("test", returns).unwrap().join().unwrap();
+    threads::start_for_sql("test", reuses).unwrap().join().unwrap();
+    threads::start_for_requests("test", reuses).unwrap().join().unwrap();
+    // A thread of the host.
+    reuses();
+}
+
+/// glibc also keeps small blocks in an arena after their thread has ended.
 fn free_small_blocks_on_threads_that_end() {
     let before = resident_mib();
     let all_run = Arc::new(Barrier::new(7));
@@ -128,6 +154,7 @@ fn closed_connections_and_an_emptied_database_leave_little_memory_behind() {
     free_large_blocks_on_several_threads(false);
     free_large_blocks_on_several_threads(true);
     free_small_blocks_on_threads_that_end();
+    return_large_blocks_only_in_the_background();
     let node = TestNode::start();
     let mut client = Client::with_database(node.address(), "test");
     client.exec("CREATE TABLE small(a)", &[]).assert_ok();

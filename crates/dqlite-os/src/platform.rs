@@ -20,6 +20,7 @@ mod abstract_name;
 mod access_socket;
 #[cfg(feature = "heap")]
 mod allocator;
+mod background;
 mod bound_socket;
 mod cgroup;
 mod credentials;
@@ -49,6 +50,7 @@ pub use access_socket::{
 };
 #[cfg(feature = "heap")]
 pub use allocator::{HEAP_KEEPS_FREE_BLOCKS, Heap, discard, trim_heap};
+pub use background::{is_background_thread, mark_background_thread};
 pub use bound_socket::BoundSocket;
 pub use cgroup::memory_limit;
 pub use credentials::peer_user;

@@ -107,7 +107,7 @@ impl Processes {
                 log::debug!("the connection of a local reader has ended: {error}");
             }
         };
-        threads::start("dqlite-reader", serve).map(drop)
+        threads::start_for_requests("dqlite-reader", serve).map(drop)
     }
 }
 

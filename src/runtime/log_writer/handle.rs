@@ -101,14 +101,14 @@ impl LogWriterHandle {
         let prepared = Arc::clone(&log_writer.shared_writer);
         let locked = Arc::clone(lock);
         let aside = directory.metered(&meters.ahead);
-        started.0.push(threads::start("dqlite-ahead", move || {
+        started.0.push(threads::start_for_requests("dqlite-ahead", move || {
             segments::prepare(&prepared, &aside, &prepare_requests, clock);
             drop(locked);
         })?);
         let written = Arc::clone(&log_writer.shared_writer);
         let more = log_writer.requester.clone();
         let locked = Arc::clone(lock);
-        started.0.push(threads::start("dqlite-disk", move || {
+        started.0.push(threads::start_for_requests("dqlite-disk", move || {
             super::run(&written, &work, &more, clock, on_done);
             drop(locked);
         })?);

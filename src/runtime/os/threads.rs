@@ -15,15 +15,27 @@ use crate::sqlite;
 /// How long a stop waits for running connect functions.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Starts a thread. Names longer than 15 bytes are cut by the system.
+/// Starts a thread for a background job, which returns the large blocks that it frees. Names longer than 15 bytes are
+/// cut by the system.
 ///
 /// # Errors
 /// The system cannot start another thread.
 pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    spawn(Builder::new(), name, || {
+        crate::platform::mark_background_thread();
+        body();
+    })
+}
+
+/// Starts a thread that requests wait for. It keeps freed blocks for the next request.
+///
+/// # Errors
+/// The system cannot start another thread.
+pub fn start_for_requests(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     spawn(Builder::new(), name, body)
 }
 
-/// Starts a thread that runs SQL, with the stack that SQLite needs, whatever the program's threads have.
+/// Like [`start_for_requests`], with the stack that SQLite needs, whatever the program's threads have.
 ///
 /// # Errors
 /// The system cannot start another thread.

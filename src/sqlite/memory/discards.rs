@@ -2,8 +2,8 @@
 //!
 //! Archivers, snapshots and catch-ups use buffers of megabytes now and then, each time on another thread. glibc keeps them
 //! resident in that thread's arena, so a node would grow until all arenas had some. Lower thresholds in glibc cure that,
-//! but they belong to the host, and make large values up to four times slower. So blocks are returned up to a rate, and
-//! a load that frees more reuses the rest.
+//! but they belong to the host, and make large values up to four times slower. So only background threads return
+//! their blocks, up to a rate, and a job that frees more reuses the rest.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,10 +28,15 @@ impl Discards {
         Self { covered_at_micros: AtomicU64::new(0) }
     }
 
-    /// Whether to return a block of this size. Reads the clock only for large ones.
+    /// Whether to return a block of this size. Looks at the thread and the clock only for large ones.
     #[inline]
-    pub(super) fn admit(&self, size: usize, clock: impl FnOnce() -> Duration) -> bool {
-        BLOCK_BYTES.contains(&size) && self.charge(size as u64, clock())
+    pub(super) fn admit(
+        &self,
+        size: usize,
+        is_background: impl FnOnce() -> bool,
+        clock: impl FnOnce() -> Duration,
+    ) -> bool {
+        BLOCK_BYTES.contains(&size) && is_background() && self.charge(size as u64, clock())
     }
 
     #[cold]
@@ -59,14 +64,15 @@ mod tests {
         let returned_mib = |every_millis: usize| {
             let discards = Discards::new();
             let times = (0..60_000).step_by(every_millis).map(Duration::from_millis);
-            times.filter(|now| discards.admit(1 << 20, || *now)).count()
+            times.filter(|now| discards.admit(1 << 20, || true, || *now)).count()
         };
         assert_eq!(returned_mib(100), 600);
         assert_eq!(returned_mib(1), 16 * 64);
     }
 
     #[test]
-    fn small_blocks_do_not_read_the_clock() {
-        assert!(!Discards::new().admit(4096, || unreachable!()));
+    fn small_blocks_and_those_of_requests_do_not_read_the_clock() {
+        assert!(!Discards::new().admit(4096, || unreachable!(), || unreachable!()));
+        assert!(!Discards::new().admit(1 << 20, || false, || unreachable!()));
     }
 }

@@ -7,6 +7,7 @@ use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use dqlite_os::platform::mark_background_thread;
 use dqlite_wire::Cluster;
 
 use super::context::Context;
@@ -46,6 +47,7 @@ impl Archiver {
         let nodes = cluster.clone();
         let (sender, outcome) = channel();
         Builder::new().name("archive-follow".to_owned()).spawn(move || {
+            mark_background_thread();
             let outcome = run(&shared);
             if outcome.is_ok() {
                 shared.note_all_stored(true);
@@ -107,6 +109,7 @@ fn run(context: &Arc<Context>) -> Result<(), ArchiverFault> {
 fn start_check(context: &Arc<Context>, mut check: SourceCheck) {
     let shared = Arc::clone(context);
     let run = move || {
+        mark_background_thread();
         while let Some(pause) = check.step() {
             shared.pause(pause);
         }
@@ -121,6 +124,7 @@ fn start_check(context: &Arc<Context>, mut check: SourceCheck) {
 fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, ArchiverFault> {
     let WriterSession { pipeline, mut receiver, mut uploader, mut upkeep } = session;
     let store = || {
+        mark_background_thread();
         let _closing = CloseOnDrop(&pipeline);
         loop {
             match uploader.step()? {
@@ -134,6 +138,7 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
 
     let shared = Arc::clone(&pipeline);
     let keep_up = move || {
+        mark_background_thread();
         loop {
             // Read before the step, or a record that is stored during it would not end the wait.
             let known = (shared.last(), shared.stage());

@@ -25,7 +25,10 @@ impl<T: Send + 'static> Prefetch<T> {
         let start = |first: u64| {
             let fetch = Arc::clone(&fetch);
             let (sender, receiver) = sync_channel(0);
-            let work = move || (first..end).step_by(THREADS).all(|number| sender.send(fetch(number)).is_ok());
+            let work = move || {
+                dqlite_os::platform::mark_background_thread();
+                (first..end).step_by(THREADS).all(|number| sender.send(fetch(number)).is_ok())
+            };
             std::thread::Builder::new().name("archive-read".to_owned()).spawn(work).map(|_| receiver)
         };
         Ok(Self { threads: numbers.clone().take(THREADS).map(start).collect::<Result<_, _>>()?, numbers })
