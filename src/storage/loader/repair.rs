@@ -99,11 +99,17 @@ pub(super) fn delete<D: Disk>(disk: &mut D, files: &[&str]) -> Result<(), LoadEr
 }
 
 fn unlink<D: Disk>(disk: &mut D, files: &[&str]) -> Result<(), LoadError> {
-    files.iter().try_for_each(|name| match disk.unlink(name) {
-        // A temporary file may have been replaced and renamed since the listing.
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(LoadError::disk("unlink", name, &error)),
-        _ => Ok(()),
+    // A temporary file may have been replaced and renamed since the listing.
+    files.iter().try_for_each(|name| {
+        unlink_if_present(disk, name).map_err(|error| LoadError::disk("unlink", name, &error))
     })
+}
+
+fn unlink_if_present<D: Disk>(disk: &mut D, name: &str) -> io::Result<()> {
+    match disk.unlink(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        done => done,
+    }
 }
 
 pub(super) fn sync_dir<D: Disk>(disk: &mut D) -> Result<(), LoadError> {
@@ -176,7 +182,9 @@ fn copy_torn<D: Disk>(disk: &mut D, from: &str, to: &str, used: u64) -> Result<O
     let end = content_end(&bytes);
     let torn = usize::try_from(used).ok().and_then(|used| bytes.get(used..end)).unwrap_or_default();
     let shortened = disk.open(from).and_then(|mut file| disk.set_len(&mut file, used.max(end as u64)));
-    let kept = match shortened.and_then(|()| keep(disk, to, torn)) {
+    // On a copy-on-write file system, there may have been no space to delete the partial copy.
+    let deleted = shortened.and_then(|()| unlink_if_present(disk, to));
+    let kept = match deleted.and_then(|()| keep(disk, to, torn)) {
         Ok(()) => "only",
         Err(error) if is_no_space(&error) => "none of",
         Err(error) => return Err(failed(error)),

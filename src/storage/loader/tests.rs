@@ -48,6 +48,32 @@ fn start(disk: &mut SimulatedDisk, id: u64) -> Result<Loaded, String> {
 }
 
 #[test]
+fn a_torn_write_lets_the_node_start_although_its_partial_copy_could_not_be_deleted() {
+    let torn = b"the remains of a write";
+    let mut kept = 0;
+    for first in 0..8 {
+        let mut disk = SimulatedDisk::new(1);
+        put_segment(&disk, 1, &[1, 2], &[1, 2, 3]);
+        put_metadata(&disk, 2);
+        let mut open = SEGMENT_HEADER.to_vec();
+        let payload = Payload::from_bytes(&[0; 8]);
+        let entry = Entry { index: Index(3), term: Term(2), kind: EntryKind::Barrier, payload };
+        encode_batch(&[entry], Before::Durable, &mut open);
+        open.extend(torn);
+        open.resize(4096, 0);
+        disk.put("open-1", &open);
+        disk.fail_at(first, Fault::NoSpace);
+        disk.fail_at(first + 1, Fault::NoSpace);
+        match start(&mut disk, 2) {
+            Ok(loaded) => assert_eq!(loaded.last_index, Index(3)),
+            Err(text) => assert!(text.contains("no storage space"), "{first}: {text}"),
+        }
+        kept += usize::from(disk.content("corrupt-7-open-1").is_some_and(|copy| copy == torn));
+    }
+    assert!(kept > 0, "no start has kept the torn bytes alone");
+}
+
+#[test]
 fn a_term_below_that_of_the_log_is_raised_and_stored_before_anybody_acts_in_it() {
     let mut disk = SimulatedDisk::new(1);
     put_segment(&disk, 1, &[1, 4, 2], &[1, 2, 3]);
