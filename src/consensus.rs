@@ -61,6 +61,7 @@ mod addresses;
 mod application;
 mod commit_watch;
 mod common_prefix;
+mod common_write;
 mod disk_stall;
 mod divergence;
 mod election_wait;

@@ -96,11 +96,13 @@ pub(super) struct Divergence {
 }
 
 impl Divergence {
+    /// `known` is a difference that `common_write` has found in this append.
     pub(super) fn handle_append(
         &mut self,
         replica: &RaftReplica,
         from: NodeId,
         append: &AppendEntries,
+        known: Option<Difference>,
         now: Time,
     ) -> Decision {
         // A proof outlasts the append that gave it. Later appends of that leader may begin where no digest
@@ -124,6 +126,7 @@ impl Divergence {
 
         let found = match proven {
             Some((_, difference)) => Some(difference),
+            None if known.is_some() => known,
             None if is_alone && replica.leads() => match rewind_point(replica, append, &summary) {
                 Some(index) => return Decision::Rewind(index),
                 None => Some(Difference::SecondLeader),
@@ -316,6 +319,10 @@ impl Divergence {
         let leader = self.ignored.entry(from).or_insert(new);
         leader.difference = difference;
         leader.heard = now;
+        // No append of this leader can show that.
+        if matches!(difference, Difference::Origin(_)) {
+            leader.writes = Writes::Lacking;
+        }
         leader
     }
 }

@@ -21,6 +21,8 @@ use crate::codec::peer::{AppendEntries, LogSummary};
 pub(super) enum Difference {
     /// Both logs have this entry with the same term, but its content, or that of an earlier entry, differs.
     Content(Index),
+    /// Both logs have this entry with the same term, but from different recoveries.
+    Origin(Index),
     /// The sender has a different entry in place of this committed one.
     Committed(Index),
     /// The sender's log is older than this one.
@@ -37,7 +39,7 @@ impl Difference {
     /// Whether a single append proves that the histories differ. The other differences can also come from a delayed
     /// message or a deposed leader, so they count as proof only if the sender keeps its majority.
     pub(super) fn is_proof(self) -> bool {
-        matches!(self, Self::Content(_) | Self::Committed(_))
+        matches!(self, Self::Content(_) | Self::Origin(_) | Self::Committed(_))
     }
 
     /// Describes a leader whose history differs in this way.
@@ -49,7 +51,9 @@ impl Difference {
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Content(index) => write!(f, "the logs differ at or before entry {index}"),
+            Self::Content(index) | Self::Origin(index) => {
+                write!(f, "the logs differ at or before entry {index}")
+            }
             Self::Committed(index) => write!(f, "it lacks entry {index}, which is committed here"),
             Self::OlderLog => write!(f, "its log is older than this node's"),
             Self::OtherMembers => write!(f, "its voters are not those of this node's log"),

@@ -10,6 +10,7 @@ use raft::eraftpb::MessageType;
 
 pub use self::install::Offer;
 use self::install::PendingInstall;
+use super::common_write::CommonWrite;
 use super::divergence::{Decision, Divergence};
 use super::history::{Difference, find_conflict};
 use super::lineage::LineageGuard;
@@ -49,6 +50,7 @@ pub(super) struct Follower {
     announced: Index,
     divergence: Divergence,
     lineage: LineageGuard,
+    common_write: CommonWrite,
     recovered_voters: RecoveredVoters,
     holder: Holder,
 }
@@ -80,6 +82,28 @@ impl Follower {
 
     pub(super) fn divergence_mut(&mut self) -> &mut Divergence {
         &mut self.divergence
+    }
+
+    /// Compares this log's history with that of an append.
+    pub(super) fn compare_history(
+        &mut self,
+        replica: &RaftReplica,
+        from: NodeId,
+        append: &AppendEntries,
+        now: Time,
+    ) -> Decision {
+        let known = self.common_write.find_other_origin(replica, self.lineage.own(), from, append);
+        self.divergence.handle_append(replica, from, append, known, now)
+    }
+
+    /// Ensures that a write of this log is compared with the log of a leader that names another history.
+    pub(super) fn compare_write(
+        &mut self,
+        replica: &RaftReplica,
+        from: NodeId,
+        append: &AppendEntries,
+    ) -> Decision {
+        self.common_write.handle_append(replica, self.lineage.history(), from, append)
     }
 
     /// Compares the voters of a recovery with those in the leader's log.

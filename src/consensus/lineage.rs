@@ -71,6 +71,10 @@ impl LineageGuard {
         Self { own, recovery, ..Self::default() }
     }
 
+    pub(super) fn own(&self) -> Lineage {
+        self.own
+    }
+
     pub(super) fn history(&self) -> History {
         self.own.history
     }

@@ -107,8 +107,12 @@ impl Consensus {
 
     /// Returns whether an append may continue this node's history, and acts on one that does not.
     fn continues_history(&mut self, from: NodeId, append: &AppendEntries, now: Time) -> bool {
-        let on_history = self.follower.divergence_mut().handle_append(&self.replica, from, append, now);
+        let on_history = self.follower.compare_history(&self.replica, from, append, now);
         if !self.act_on(on_history, from, append) {
+            return false;
+        }
+        let on_write = self.follower.compare_write(&self.replica, from, append);
+        if !self.act_on(on_write, from, append) {
             return false;
         }
         let on_voters = self.follower.compare_voters(&self.replica, from, append);

@@ -204,6 +204,7 @@ impl Follower {
         if committed && ours != term {
             self.log_conflict(replica, from, replica.term(), (index, term, ours));
         } else if covered {
+            self.common_write.handle_covered_snapshot(from, replica.term());
             let me = replica.id();
             let mut message = raft_message(MessageType::MsgAppendResponse, me, from, replica.term());
             message.index = index.0;

@@ -1,5 +1,6 @@
 //! One node and a leader of another history.
 
+mod common_write;
 mod equal_writes;
 mod recoveries;
 mod same_history;

@@ -5,8 +5,8 @@ use super::*;
 use crate::base::{Lineage, Role};
 use crate::codec::membership::Configuration;
 
-const ALL: &[u64] = &[1, 2, 3];
-const STEPPED: u64 = 1_000_001;
+pub(super) const ALL: &[u64] = &[1, 2, 3];
+pub(super) const STEPPED: u64 = 1_000_001;
 
 /// Node 1 on a log that has writes of term 2 up to entry 4, and then a recovery to these members.
 fn recovered_node(members: &Configuration) -> Node {
@@ -24,11 +24,11 @@ fn with_role(id: usize, role: Role) -> Configuration {
     members
 }
 
-fn history(id: u64, parent: u64, (term, index): (u64, u64)) -> History {
+pub(super) fn history(id: u64, parent: u64, (term, index): (u64, u64)) -> History {
     History { id, parent, base: (Term(term), Index(index)), base_fingerprint: 0 }
 }
 
-fn snapshot(term: u64, (last_term, index): (u64, u64)) -> InstallSnapshot {
+pub(super) fn snapshot(term: u64, (last_term, index): (u64, u64)) -> InstallSnapshot {
     let meta = SnapshotMeta {
         index: Index(index),
         term: Term(last_term),
@@ -39,7 +39,7 @@ fn snapshot(term: u64, (last_term, index): (u64, u64)) -> InstallSnapshot {
 }
 
 impl Node {
-    fn copies_requested(&mut self) -> usize {
+    pub(super) fn copies_requested(&mut self) -> usize {
         self.take_news().iter().filter(|effect| matches!(effect, Effect::KeepCopy { .. })).count()
     }
 

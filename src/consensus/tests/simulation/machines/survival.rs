@@ -260,6 +260,11 @@ fn no_sequence_of_recoveries_destroys_an_acknowledged_write() {
 }
 
 #[test]
+fn a_log_that_ends_where_that_of_another_recovery_begins_is_not_continued() {
+    run(2_099_873, None).unwrap();
+}
+
+#[test]
 fn sequences_of_recoveries_find_each_seeded_bug() {
     for (bug, recorded) in [(SeededBug::DroppedWithoutCopy, 0), (SeededBug::UnnamedHistories, 0)] {
         let shows = |seed| run(seed, Some(bug)).is_err_and(|text| text.contains("has dropped"));
