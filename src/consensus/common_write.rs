@@ -41,21 +41,21 @@ impl CommonWrite {
         from: NodeId,
         append: &AppendEntries,
     ) -> Option<Difference> {
-        let Check::ByName(history) = self.check(replica, own.history, from, append)? else { return None };
+        let Check::ByName(history) = self.check(replica, own, from, append)? else { return None };
         let write = write_at_or_before(replica, append.prev_index);
         let theirs = origin(Lineage { history, term: append.term }, write)?;
         (origin(own, write)? != theirs).then_some(Difference::Origin(write.1))
     }
 
-    /// Decides on an append that `divergence` has accepted. `history` is that of this log.
+    /// Decides on an append that `divergence` has accepted.
     pub(super) fn handle_append(
         &mut self,
         replica: &RaftReplica,
-        history: History,
+        own: Lineage,
         from: NodeId,
         append: &AppendEntries,
     ) -> Decision {
-        match self.check(replica, history, from, append) {
+        match self.check(replica, own, from, append) {
             Some(Check::Ask(write)) => return Decision::AskAfter(write.prev()),
             Some(Check::Done | Check::ByName(_)) => self.checked = Some((from, append.term)),
             None => {}
@@ -72,13 +72,16 @@ impl CommonWrite {
     fn check(
         &self,
         replica: &RaftReplica,
-        own: History,
+        own: Lineage,
         from: NodeId,
         append: &AppendEntries,
     ) -> Option<Check> {
         let summary = append.summary.as_ref()?;
-        let history = summary.history.filter(|it| *it != own)?;
         let log = replica.log()?;
+        // A node takes a history's name before its snapshot, which may never have arrived. The leader of that term would
+        // send it again, but a later one probes this log.
+        let is_unproven = log.highest_term() < own.term && own.term < append.term;
+        let history = summary.history.filter(|it| *it != own.history || is_unproven)?;
         // Raft refuses an append of an old term, and one that does not fit.
         if self.checked == Some((from, append.term))
             || append.term < replica.term()
@@ -95,8 +98,11 @@ impl CommonWrite {
     }
 }
 
-/// The ID of the history that has made this entry of a log, if the log's lineage shows that. A history begins in a higher
-/// step than all terms of its parent.
+/// The ID of the history that has made this entry of a log, if the log's lineage shows that. A recovery begins its history
+/// in a higher step than all terms of the log.
+///
+/// The parent is wrong if it had only renamed that log, or if its name was outdated after a downgrade. The node then
+/// keeps its data and needlessly refuses the leader.
 fn origin(Lineage { history, term }: Lineage, (entry_term, index): (Term, Index)) -> Option<u64> {
     let id = match steps(term).checked_sub(steps(entry_term))? {
         // Without a base, the history was not begun by a recovery of a known log.

@@ -319,7 +319,7 @@ impl Divergence {
         let leader = self.ignored.entry(from).or_insert(new);
         leader.difference = difference;
         leader.heard = now;
-        // No append of this leader can show that.
+        // Its appends fit this log, and would seem to show that it has the write.
         if matches!(difference, Difference::Origin(_)) {
             leader.writes = Writes::Lacking;
         }

@@ -103,7 +103,7 @@ impl Follower {
         from: NodeId,
         append: &AppendEntries,
     ) -> Decision {
-        self.common_write.handle_append(replica, self.lineage.history(), from, append)
+        self.common_write.handle_append(replica, self.lineage.own(), from, append)
     }
 
     /// Compares the voters of a recovery with those in the leader's log.

@@ -12,7 +12,7 @@ use super::recovery::RECOVERY_TERM;
 use super::replica::RaftReplica;
 use crate::base::{EntryKind, History, NodeId, Term};
 use crate::codec::membership::Configuration;
-use crate::codec::peer::AppendEntries;
+use crate::codec::peer::{AppendEntries, InstallSnapshot};
 
 #[derive(Debug, Default)]
 pub(super) struct RecoveredVoters {
@@ -59,9 +59,11 @@ impl RecoveredVoters {
         Decision::Accept
     }
 
-    /// This leader cannot send the entry. Its snapshot has the members.
-    pub(super) fn handle_snapshot(&mut self, from: NodeId, term: Term) {
-        self.compared = Some((from, term));
+    /// A leader whose snapshot covers the entry cannot send it. The snapshot has the members.
+    pub(super) fn handle_snapshot(&mut self, replica: &RaftReplica, from: NodeId, head: &InstallSnapshot) {
+        if head.meta.index >= replica.configurations().in_force().index {
+            self.compared = Some((from, head.term));
+        }
     }
 }
 

@@ -83,7 +83,7 @@ impl Follower {
         disk_full: bool,
         now: Time,
     ) -> (Offer, Option<Effect>) {
-        self.recovered_voters.handle_snapshot(from, head.term);
+        self.recovered_voters.handle_snapshot(replica, from, &head);
         let place = (head.meta.index, head.meta.term);
         if let Some(intake) = self.intake.as_mut().filter(|intake| intake.counts(head.term)) {
             intake.skipped = Some((from, head.term, place));

@@ -109,6 +109,19 @@ fn a_snapshot_in_place_of_that_write_needs_a_copy() {
     assert_eq!(node.answers_to(&append), [(6, 4)], "a delayed append proves no more than before");
 }
 
+#[test]
+fn the_next_leader_is_asked_too_if_a_snapshot_has_changed_only_the_name_of_the_history() {
+    let stored = with_write(OWN_WRITE, &[]);
+    let append = append_of(Some(other_history()), OWN_WRITE + 1, 6, 0);
+    // The leader from which the name came may have counted this node's entries already.
+    for (joined_in, answer) in [(LEADER_TERM - 1, (6, 4)), (LEADER_TERM, (0, 8))] {
+        let lineage = Lineage { history: other_history(), term: Term(joined_in) };
+        let mut node = Node::start_with(config(1), stored.clone(), Restored { lineage, ..stored.restored() });
+        node.persist_all();
+        assert_eq!(node.answers_to(&append), [answer]);
+    }
+}
+
 /// Leaders' histories and terms, and whether they prove that another history has made entry 5.
 fn names() -> [(History, u64, bool); 8] {
     let base = (STEPPED, 7);

@@ -245,6 +245,20 @@ fn a_follower_takes_the_voters_of_its_leaders_recovery() {
 }
 
 #[test]
+fn a_snapshot_before_the_recovery_does_not_end_the_comparison_of_voters() {
+    let mut theirs = log(ALL, &[(2, 7), (2, 8), (2, 9), (1, 0), (STEPPED, 0)]);
+    theirs.entries[4] = change(5, 1, &voters(ALL));
+    let mut append = from_log(&theirs, 4);
+    let summary = append.summary.as_mut().unwrap();
+    (summary.history, summary.write_digests) = (Some(history(7, 0, (2, 4))), Some([None; 4]));
+    let mut node = recovered_node(&voters(&[1, 2, 4]));
+    node.hear(2, &append);
+    node.consensus.handle_snapshot_offer(NodeId(2), "node-2", snapshot(STEPPED, (2, 4)), node.now);
+    node.hear_for(2 * HEARTBEAT, &[(2, &append)]);
+    assert_eq!((node.consensus.last_index(), node.consensus.configuration()), (Index(6), &voters(ALL)));
+}
+
+#[test]
 fn no_copy_begins_before_the_last_write_is_on_its_way_to_the_disk() {
     let mut node = started(log(ALL, &[(2, 7)]));
     let write = AppendEntries { commit: Index(1), ..from_log(&log(ALL, &[(2, 7), (2, 8)]), 2) };
