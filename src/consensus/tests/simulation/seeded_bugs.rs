@@ -203,6 +203,12 @@ fn directed_tests_find_what_random_runs_hardly_do() {
 }
 
 #[test]
+fn a_voter_that_crashes_before_it_has_stored_a_new_term_may_confirm_reads_in_the_old_one() {
+    let seed = 272_891_345_240;
+    run(seed, None, Scenario { slow_disk: SLOW_DISK, ..Scenario::of(seed) }, 4000).unwrap();
+}
+
+#[test]
 fn whatever_happens_to_mixed_clusters_nothing_acknowledged_is_lost_and_no_read_is_stale() {
     let seeds = Seeds::named("CLUSTERS", 40);
     let steps = variable("CLUSTERS_STEPS").unwrap_or(4000);

@@ -121,7 +121,10 @@ impl Simulation {
             Server::CNode(it) => std::mem::take(&mut it.disk),
             Server::Down(_) => return,
         };
-        place.server = Server::Down(disk.crash(&mut prng));
+        let disk = disk.crash(&mut prng);
+        // A term that was never stored is forgotten. The checker ensures that no message has shown it.
+        place.left.retain(|term, _| *term < disk.stored.term.0);
+        place.server = Server::Down(disk);
         place.life += 1;
         place.reads.clear();
         place.downgrade_from = now + 1000 * MS;
