@@ -304,11 +304,13 @@ impl CNode {
         let jobs = std::mem::take(&mut self.disk.jobs);
         for job in jobs {
             match job {
+                // The snapshot replaces that log, so nothing is left to cut off.
+                Job::Write(..) if self.installing => {}
                 Job::Write(work, _) => {
                     let first = work.truncate_from.into_iter().chain(work.entries.first().map(|it| it.index));
                     let Some(first) = first.min() else { continue };
                     self.cut_due = self.cut_due.into_iter().chain([first]).min();
-                    if !self.installing && first.0 > self.commit && first.0 <= self.last() {
+                    if first.0 > self.commit && first.0 <= self.last() {
                         self.truncate(first.0);
                     }
                 }

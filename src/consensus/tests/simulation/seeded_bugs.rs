@@ -204,7 +204,15 @@ fn directed_tests_find_what_random_runs_hardly_do() {
 
 #[test]
 fn a_voter_that_crashes_before_it_has_stored_a_new_term_may_confirm_reads_in_the_old_one() {
-    let seed = 272_891_345_240;
+    repeat(272_891_345_240);
+}
+
+#[test]
+fn a_c_node_whose_write_fails_before_an_installation_cuts_nothing_off_the_snapshot() {
+    repeat(7_001_141);
+}
+
+fn repeat(seed: u64) {
     run(seed, None, Scenario { slow_disk: SLOW_DISK, ..Scenario::of(seed) }, 4000).unwrap();
 }
 
