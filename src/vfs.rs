@@ -30,4 +30,5 @@ pub use control::{Control, Staged, set_read_hook, set_yield_hook, while_staging,
 pub use read_ahead::allow_read_ahead;
 pub use read_set::ReadSet;
 pub use register::{VFS_NAME, register};
+pub use temp::chunks::{free_chunks, keeping_chunks};
 pub use temp::{TempFallback, unlinked_file};

@@ -3,6 +3,7 @@
  * usage: host ID ADDRESS DIR [OPTION...]
  *   bind=ADDRESS  listen there instead of at ADDRESS, which then is only what the other nodes are told
  *   busy=MS  snapshot=THRESHOLD,TRAILING  block=BYTES  domain=N  latency=MS  compress=0|1  handover=0|1 (before the stop)
+ *   pool=N  how many long statements usually run at once
  *   roles=VOTERS,STANDBYS  the library manages the roles, with these targets
  *
  * Prints "READY ADDRESS VERSION" once the node accepts connections. Stops the node, prints "STOPPED CODE" and ends when its
@@ -28,6 +29,7 @@ extern int dqlite_node_set_snapshot_compression(dqlite_node *n, bool enabled) __
 extern int dqlite_node_enable_role_management(dqlite_node *n) __attribute__((weak));
 extern int dqlite_node_set_target_voters(dqlite_node *n, int voters) __attribute__((weak));
 extern int dqlite_node_set_target_standbys(dqlite_node *n, int standbys) __attribute__((weak));
+extern int dqlite_node_set_pool_thread_count(dqlite_node *n, unsigned thread_count) __attribute__((weak));
 extern int dqlite_node_handover(dqlite_node *n) __attribute__((weak));
 extern int dqlite_version_number(void);
 
@@ -71,6 +73,8 @@ static void set_option(const char *option)
 		check(option, dqlite_node_set_busy_timeout != NULL ? dqlite_node_set_busy_timeout(node, number) : -1);
 	} else if (sscanf(option, "block=%u", &number) == 1) {
 		check(option, dqlite_node_set_block_size != NULL ? dqlite_node_set_block_size(node, number) : -1);
+	} else if (sscanf(option, "pool=%u", &number) == 1) {
+		check(option, dqlite_node_set_pool_thread_count != NULL ? dqlite_node_set_pool_thread_count(node, number) : -1);
 	} else if (sscanf(option, "domain=%u", &number) == 1) {
 		check(option, dqlite_node_set_failure_domain(node, number));
 	} else {

@@ -189,15 +189,9 @@ pub const INLINE_PER_TURN_MAX: usize = 64;
 /// fast enough would block them for as long as a dump takes.
 pub const FLUSH_PER_TURN_BYTES: usize = 256 << 10;
 
-/// Former event loop threads that are still running a statement after another thread took over the loop. Beyond this,
-/// all statements go to SQL threads.
-pub const BLOCKED_THREADS_MAX: usize = if IS_32_BIT { 4 } else { 64 };
-
-/// SQL threads of one kind, each with a stack of [`SQL_STACK_BYTES`]. At the limit, work waits for a statement to end.
-pub const SQL_THREADS_MAX: usize = if IS_32_BIT { 8 } else { 256 };
-
-/// The same limit for each of the six groups of threads that run long reads.
-pub const READ_THREADS_MAX: usize = if IS_32_BIT { 3 } else { SQL_THREADS_MAX };
+/// The SQL threads of a node, each with a stack of [`SQL_STACK_BYTES`]. Only statements that block or never end take this many,
+/// unless the machine has as many processors. At the limit, work waits for a statement to end.
+pub const SQL_THREADS_MAX: usize = if IS_32_BIT { 24 } else { 512 };
 
 /// The target size of an append to a lagging peer, in bytes. It is exceeded if the entries cannot be split.
 pub const APPEND_BYTES: u64 = 4 << 20;
@@ -343,8 +337,11 @@ pub const KEPT_CONNECTIONS_MAX: usize = 64;
 pub const REQUESTS_PER_SERVER_MAX: usize = 2;
 
 /// Address space that is released when an allocation fails, so that the process survives while statements are refused.
-/// It covers what committing the largest transaction needs in addition to its pages.
-pub const MEMORY_RESERVE_BYTES: usize = 32 << 20;
+/// With [`LAST_RESORT_BYTES`], it covers what committing the largest transaction needs in addition to its pages.
+pub const MEMORY_RESERVE_BYTES: usize = 24 << 20;
+
+/// The heap for this library's small allocations after others have taken the reserve. If it is full too, the process ends.
+pub const LAST_RESORT_BYTES: usize = 8 << 20;
 
 /// Page buffers of 4 KiB that the process keeps for later use; more are freed.
 pub const FREE_PAGES_MAX: usize = 8192;

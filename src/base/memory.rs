@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub use dqlite_formats::protocol::memory::{LARGE_BYTES, concat, reserve};
 
-/// The address of the reserve; [`SPENT`], or [`NONE_YET`] in a process without a node.
+/// The address of the reserve; [`SPENT`], or [`NONE_YET`] in a process without a node or without room for one.
 static RESERVE: AtomicUsize = AtomicUsize::new(NONE_YET);
 
 const SPENT: usize = 0;
@@ -36,7 +36,7 @@ pub fn spend_reserve() -> Option<usize> {
     Some(RESERVE.swap(SPENT, Ordering::AcqRel)).filter(|address| *address > NONE_YET)
 }
 
-/// Ends the reserve, as no node is left that needs it; returns its address, so that the caller can release it.
+/// Ends the reserve and any shortage; returns its address, so that the caller can release it.
 pub fn end_reserve() -> Option<usize> {
     Some(RESERVE.swap(NONE_YET, Ordering::AcqRel)).filter(|address| *address > NONE_YET)
 }

@@ -57,6 +57,10 @@ impl Fingerprint {
         self.exact
     }
 
+    pub fn shape(self) -> u64 {
+        self.shape
+    }
+
     /// Whether both statements are equal apart from literals, parameters and comments.
     pub fn has_shape_of(self, other: Self) -> bool {
         self.shape == other.shape

@@ -2,6 +2,7 @@
 #![expect(unsafe_code, reason = "exported symbols, and handles that C hands in")]
 
 use std::ffi::{c_int, c_uint, c_ulonglong};
+use std::num::NonZero;
 use std::time::Duration;
 
 use super::handle::{dqlite_node, with_node};
@@ -135,16 +136,16 @@ pub unsafe extern "C" fn dqlite_node_set_target_standbys(n: *mut dqlite_node, st
     unsafe { adjust(n, |config| config.target_standbys = standbys) }
 }
 
-/// Has no effect: this library chooses its number of threads itself. It is here for programs that set it.
+/// Set how many long statements of a similar cost usually run at once; further ones wait. 0, the default, means one for each
+/// processor. More run if some block or do not end. A call after the start has no effect.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_pool_thread_count(
     n: *mut dqlite_node,
     thread_count: c_uint,
 ) -> c_int {
-    // The count is ignored: this library starts dedicated threads for blocking work.
-    let _ = thread_count;
+    let count = NonZero::new(usize::try_from(thread_count).unwrap_or(usize::MAX));
     // SAFETY: the caller passes null or a live handle.
-    unsafe { adjust(n, |_| {}) }
+    unsafe { adjust(n, |config| config.long_statements = count) }
 }
 
 /// Set whether a damaged end of the log is quarantined when it is loaded, instead of failing. On by default.

@@ -10,8 +10,9 @@
 //! - `peers`: `send_peer`, `handle_dialed`, `serve_peers`, `probe_leader`
 //! - `snapshots`: `handle_arrived`, `handle_restored`, `handle_snapshot_written`, `handle_transferred`, old
 //!   entries
-//! - `evicted_pages`: `handle_page_event`, `read_pages` for dumps
+//! - `evicted_pages`: `read_pages` for dumps
 //! - `roles`: `describe`, `begin_handover`
+//! - `standby`: `start_standby`, the thread for the next takeover
 //! - `stats`: `report` for metrics and the log
 //! - `verify`: the tasks of verifications
 //! - `stop`: `begin_stop`, `step_phase`
@@ -41,8 +42,10 @@ use super::page_file::PageFileHandle;
 use super::peers::Peers;
 use super::peers::dial::Dials;
 use super::snapshot::receive::Arrived;
-use super::sql::cost::StatementCosts;
-use super::sql::pool::{SqlDone, SqlPool, SqlWork};
+use super::sql::cost::{Expected, StatementCosts};
+use super::sql::overruns::Overruns;
+use super::sql::pool::SqlPool;
+use super::sql::work::{SqlDone, SqlWork};
 use crate::base::{Entry, Event, Index, LogReadError, NodeId, PageNo, Time};
 use crate::consensus::Probed;
 use crate::disk::DirectoryLock;
@@ -75,6 +78,7 @@ mod roles;
 mod run;
 pub mod single_writer;
 mod snapshots;
+mod standby;
 pub(in crate::runtime::event_loop) mod stats;
 mod stop;
 mod verify;
@@ -228,9 +232,10 @@ pub struct EventLoop {
     /// When the event loop wakes up by itself.
     sleeps_until: Option<Time>,
     /// Short statements for the loop thread.
-    ready: VecDeque<SqlWork>,
+    ready: VecDeque<(SqlWork, Expected)>,
     /// Estimates which statements are short.
     costs: StatementCosts,
+    overruns: Overruns,
     /// Locks the data directory until its last file is closed.
     lock: Arc<DirectoryLock>,
     /// When the poll last returned.
@@ -349,7 +354,8 @@ impl EventLoop {
                 }
             }
             Message::Sql(SqlDone::Ran { conn, sql, progress, spent }) => {
-                self.costs.handle_ran(conn, spent, progress.rows_bytes());
+                self.costs.handle_ran(conn, spent, &progress);
+                self.overruns.handle_end(conn);
                 self.sockets.sql.insert(conn, SqlOwner::Here(sql));
                 self.core.handle_sql_ran(conn, progress, now);
             }
@@ -410,18 +416,15 @@ impl EventLoop {
 
     fn begin_request(&mut self, conn: ConnectionId, request: SqlRequest, now: Time) {
         self.single_writer.handle_request(conn);
-        let kind = self.costs.kind(conn, self.core.running_statement(conn));
+        self.costs.handle_request(conn, self.core.running_statement(conn));
         if let Some(sql) = self.sockets.lend(conn) {
-            let others_wait = sql.holds_lock();
-            self.run_sql(SqlWork::Run { conn, sql, request }, kind, others_wait, now);
+            self.run_sql(SqlWork::Run { conn, sql, request }, now);
         }
     }
 
     fn resume_request(&mut self, conn: ConnectionId, now: Time) {
-        let kind = self.costs.kind_of_rest(conn);
         if let Some(sql) = self.sockets.lend(conn) {
-            let others_wait = sql.holds_lock();
-            self.run_sql(SqlWork::Resume { conn, sql }, kind, others_wait, now);
+            self.run_sql(SqlWork::Resume { conn, sql }, now);
         }
     }
 
@@ -433,7 +436,8 @@ impl EventLoop {
                 detail.nulls |= self.settings.exact_nulls;
                 self.sockets.sql.insert(conn, SqlOwner::Opening);
                 let defensive = self.settings.defensive;
-                self.pool.submit(SqlWork::Open { conn, database, detail, defensive, access }, now);
+                let work = SqlWork::Open { conn, database, detail, defensive, access };
+                self.pool.submit(work, Expected::TRIVIAL, now);
             }
             Effect::RunSql { conn, request } => self.begin_request(conn, request, now),
             Effect::ResumeSql { conn } => self.resume_request(conn, now),
@@ -441,6 +445,7 @@ impl EventLoop {
             Effect::InterruptSql { conn } => {
                 if let Some(SqlOwner::Away(interrupter)) = self.sockets.sql.get(&conn) {
                     interrupter.interrupt();
+                    self.pool.handle_interrupt(conn, now);
                 }
             }
             Effect::Persist { ticket, truncate_from, entries, metadata } => {

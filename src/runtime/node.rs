@@ -33,7 +33,7 @@ use super::os::memory::NodeMemory;
 use super::os::threads::{self, DIAL_TIMEOUT};
 use super::page_file::{PageFileHandle, PageThread};
 use super::peers::dial::Dials;
-use super::sql::pool::SqlPool;
+use super::sql::pool::{PoolSize, SqlPool};
 use crate::base::histogram::Latencies;
 use crate::base::{NodeId, lock};
 use crate::disk::DirectoryLock;
@@ -184,7 +184,8 @@ impl RunningNode {
         let handle =
             LoopHandle { parked, mailbox, threads: Arc::default(), recorder: core.recorder().clone() };
         let _panics = handle.fail_on_panics();
-        let pool = start_sql_pool(options.settings.sql_workers, clock, &handle)?;
+        let size = PoolSize { kept: options.settings.sql_workers, long: options.long_statements };
+        let pool = start_sql_pool(size, clock, &handle)?;
         // If a later step fails, these threads have ended when this returns: the directory is free again.
         let report = handle.clone();
         let on_done = move |done| report.deliver(Message::Disk(done));
@@ -377,13 +378,13 @@ fn wait_for_start<T>(started: &crossbeam_channel::Receiver<T>) {
     }
 }
 
-/// Starts the threads that run SQL. They step the event loop with their results; those of long reads only post them.
-fn start_sql_pool(threads: usize, clock: Clock, handle: &LoopHandle) -> std::io::Result<SqlPool> {
+/// Starts the threads that run SQL. They step the event loop with their results; results of reads are only posted.
+fn start_sql_pool(size: PoolSize, clock: Clock, handle: &LoopHandle) -> std::io::Result<SqlPool> {
     set_progress_hook(super::event_loop::inline::handle_progress);
     let report = handle.clone();
     let mailbox = handle.mailbox.clone();
     let step = move |done| report.deliver(Message::Sql(done));
-    SqlPool::start(threads, clock, step, move |done| mailbox.post(Message::Sql(done)))
+    SqlPool::start(size, clock, step, move |done| mailbox.post(Message::Sql(done)))
 }
 
 /// Starts the thread of the page file, which posts its events to the event loop.

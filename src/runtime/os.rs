@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod deletions;
+pub mod jobs;
 pub mod memory;
 pub mod panics;
 pub mod spare;

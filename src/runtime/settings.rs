@@ -57,7 +57,7 @@ pub struct Settings {
     pub busy_timeout: Option<Duration>,
     /// How long a transaction may idle with the write lock while others wait.
     pub idle_transaction_timeout: Option<Duration>,
-    /// Threads that run SQL while statements are short.
+    /// SQL threads that stay while they are idle.
     pub sql_workers: usize,
     pub memory: MemorySetting,
     /// How a leader confirms reads.

@@ -24,17 +24,20 @@ pub use crate::engine::jobs::Progress;
 
 mod compile;
 pub mod cost;
-pub mod group;
+pub mod lane;
 pub mod load;
+pub mod overruns;
 mod page_cache;
 mod pages;
 pub mod pool;
 mod query;
 mod reads;
 mod refresh;
+mod scheduler;
 mod schema_changes;
 mod statement;
 mod transaction;
+pub mod work;
 pub mod yielding;
 
 use query::Rows;

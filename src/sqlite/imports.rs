@@ -15,9 +15,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use libsqlite3_sys as ffi;
 
-/// The host's connections belong to one SQLite, and their statements would belong to another.
+/// The host's connections belong to one SQLite, and this function to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TwoSqlites;
+pub(super) struct TwoSqlites(pub &'static str);
+
+macro_rules! with_names {
+    ($($name:ident)*) => { [$((stringify!($name), ffi::$name as *const c_void)),*] };
+}
+
+/// The functions that all our releases import, so that any host which was linked with one of them exports them if it has them.
+/// No release of the C library imports the first.
+fn common_imports() -> impl IntoIterator<Item = (&'static str, *const c_void)> {
+    with_names! {
+        sqlite3_prepare_v3 sqlite3_bind_blob64 sqlite3_bind_double sqlite3_bind_int64 sqlite3_bind_null
+        sqlite3_bind_parameter_count sqlite3_bind_text64 sqlite3_changes sqlite3_clear_bindings sqlite3_close
+        sqlite3_column_blob sqlite3_column_bytes sqlite3_column_count sqlite3_column_decltype sqlite3_column_name
+        sqlite3_column_text sqlite3_column_type sqlite3_config sqlite3_context_db_handle sqlite3_create_function_v2
+        sqlite3_db_config sqlite3_db_mutex sqlite3_db_release_memory sqlite3_errmsg sqlite3_extended_errcode
+        sqlite3_extended_result_codes sqlite3_finalize sqlite3_free sqlite3_get_autocommit sqlite3_interrupt
+        sqlite3_last_insert_rowid sqlite3_libversion_number sqlite3_limit sqlite3_malloc64 sqlite3_mprintf
+        sqlite3_open_v2 sqlite3_progress_handler sqlite3_reset sqlite3_result_blob64 sqlite3_result_error
+        sqlite3_result_error_nomem sqlite3_result_error_toobig sqlite3_result_int64 sqlite3_set_authorizer
+        sqlite3_snprintf sqlite3_sql sqlite3_step sqlite3_stmt_busy sqlite3_stmt_isexplain sqlite3_stmt_readonly
+        sqlite3_threadsafe sqlite3_total_changes sqlite3_value_int64 sqlite3_vfs_register
+    }
+}
 
 static HAS_VALUE_FUNCTIONS: AtomicBool = AtomicBool::new(true);
 
@@ -31,9 +53,10 @@ pub(super) fn has_value_functions() -> bool {
 
 /// Runs before the first connection is opened. It does not initialise SQLite.
 pub(super) fn check() -> Result<(), TwoSqlites> {
-    // All our releases import this, and none of the C library's does.
-    if other_sqlite(&[ffi::sqlite3_prepare_v3 as _]).is_some() {
-        return Err(TwoSqlites);
+    if let Some((name, _)) =
+        common_imports().into_iter().find(|(_, function)| other_sqlite(&[*function]).is_some())
+    {
+        return Err(TwoSqlites(name));
     }
     let of_values = [
         ffi::sqlite3_column_value as _,

@@ -2,21 +2,31 @@
 //!
 //! The standard library ends the process when an allocation fails that was not made by `try_reserve`. So this
 //! library allocates through [`Allocator`], which then releases reserved address space. The reserve costs no
-//! memory, as it is never touched. It buys time in which statements are refused and free their memory.
+//! memory, as it is never touched. It buys time in which statements are refused and free their memory. If running
+//! statements take the reserve too, allocations come from `last_resort`.
 //!
 //! It also returns memory that glibc would keep: see `discards` and [`reclaim_own_arena`].
 #![expect(unsafe_code, reason = "calls the C library's allocator")]
 
 mod discards;
+mod last_resort;
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ptr;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use self::discards::Discards;
-use crate::base::limits::MEMORY_RESERVE_BYTES;
+use self::last_resort::LastResort;
+use crate::base::limits::{LAST_RESORT_BYTES, MEMORY_RESERVE_BYTES};
 use crate::base::memory;
 pub use crate::platform::trim_heap as reclaim;
-use crate::platform::{HEAP_KEEPS_FREE_BLOCKS, Heap, discard, is_background_thread, monotonic_time};
+use crate::platform::{
+    HEAP_KEEPS_FREE_BLOCKS, Heap, address_space_limit, discard, is_background_thread, monotonic_time,
+    resident_below_peak,
+};
+
+/// The reserve is for small requests only: callers check in advance whether a large one is possible.
+const FROM_RESERVE_MAX: usize = 8 << 20;
 
 /// The global allocator, except in a program that uses `dqlite-embed`, which has its own, and no reserve.
 pub struct Allocator;
@@ -25,22 +35,36 @@ pub struct Allocator;
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-// SAFETY: each block comes from the system's allocator, and returns to it with its layout.
+static LAST_RESORT: LastResort = LastResort::new(LAST_RESORT_BYTES);
+
+// SAFETY: each block comes from the system's allocator or from the last resort, and returns there with its layout.
 unsafe impl GlobalAlloc for Allocator {
+    // Inlined, these four would add a tenth to the size of the library.
+    #[inline(never)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promises are those that the system's allocator wants.
-        or_from_reserve(layout.size(), || unsafe { Heap.alloc(layout) })
+        let place = unsafe { Heap.alloc(layout) };
+        // SAFETY: as above.
+        if place.is_null() { unsafe { from_reserve(layout) } } else { place }
     }
 
+    #[inline(never)]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: as above.
-        or_from_reserve(layout.size(), || unsafe { Heap.alloc_zeroed(layout) })
+        let place = unsafe { Heap.alloc_zeroed(layout) };
+        // SAFETY: as above.
+        if place.is_null() { unsafe { zeroed_from_reserve(layout) } } else { place }
     }
 
+    #[inline(never)]
     unsafe fn realloc(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // The system's allocator would move a growing block without returning the old one's memory. But it remaps the
         // largest ones, which needs no copy.
         const COPIED_MAX: usize = 8 << 20;
+        if LAST_RESORT.owns(place) {
+            // SAFETY: the caller's promises are those that this wants.
+            return unsafe { self.move_block(place, layout, size) };
+        }
         if layout.size() < size.min(COPIED_MAX)
             && is_to_discard(layout)
             && let Ok(wanted) = Layout::from_size_align(size, layout.align())
@@ -55,14 +79,45 @@ unsafe impl GlobalAlloc for Allocator {
             }
             return moved;
         }
-        // SAFETY: as above; a call that fails leaves the old allocation as it was, so that it can be repeated.
-        or_from_reserve(size, || unsafe { Heap.realloc(place, layout, size) })
+        // SAFETY: as above.
+        let resized = unsafe { Heap.realloc(place, layout, size) };
+        // SAFETY: a call that fails leaves the old block as it was.
+        if resized.is_null() && size <= FROM_RESERVE_MAX {
+            unsafe { self.move_block(place, layout, size) }
+        } else {
+            resized
+        }
     }
 
+    #[inline(never)]
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
         // SAFETY: the caller gives up the block.
         unsafe {
-            if is_to_discard(layout) { discard_and_free(place, layout) } else { Heap.dealloc(place, layout) }
+            if LAST_RESORT.owns(place) {
+                LAST_RESORT.dealloc(place, layout);
+            } else if is_to_discard(layout) {
+                discard_and_free(place, layout);
+            } else {
+                Heap.dealloc(place, layout);
+            }
+        }
+    }
+}
+
+impl Allocator {
+    /// # Safety
+    /// As for [`GlobalAlloc::realloc`].
+    #[cold]
+    unsafe fn move_block(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let Ok(wanted) = Layout::from_size_align(size, layout.align()) else { return ptr::null_mut() };
+        // SAFETY: the size is not zero. The blocks are distinct and have this many bytes, and the caller gives up the old one.
+        unsafe {
+            let moved = self.alloc(wanted);
+            if !moved.is_null() {
+                ptr::copy_nonoverlapping(place, moved, layout.size().min(size));
+                self.dealloc(place, layout);
+            }
+            moved
         }
     }
 }
@@ -83,21 +138,38 @@ unsafe fn discard_and_free(block: *mut u8, layout: Layout) {
     }
 }
 
-#[inline]
-fn or_from_reserve(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
-    let place = allocate();
-    if place.is_null() { from_reserve(size, allocate) } else { place }
-}
-
-/// Releases the reserve and retries. This is for small requests only: callers check in advance whether a large one is
-/// possible.
+/// Releases the reserve and retries.
+///
+/// # Safety
+/// As for [`GlobalAlloc::alloc`].
 #[cold]
-fn from_reserve(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
-    if size > MEMORY_RESERVE_BYTES / 4 {
+unsafe fn from_reserve(layout: Layout) -> *mut u8 {
+    if layout.size() > FROM_RESERVE_MAX {
         return ptr::null_mut();
     }
     release(memory::spend_reserve());
-    allocate()
+    // SAFETY: the caller's contract.
+    let place = unsafe { Heap.alloc(layout) };
+    // Larger requests are checked, except where a buffer doubles.
+    if place.is_null() && layout.size() <= 2 * memory::LARGE_BYTES {
+        LAST_RESORT.alloc(layout)
+    } else {
+        place
+    }
+}
+
+/// # Safety
+/// As for [`GlobalAlloc::alloc_zeroed`].
+#[cold]
+unsafe fn zeroed_from_reserve(layout: Layout) -> *mut u8 {
+    // SAFETY: the caller's contract; a block has the size of its layout.
+    unsafe {
+        let place = from_reserve(layout);
+        if !place.is_null() {
+            place.write_bytes(0, layout.size());
+        }
+        place
+    }
 }
 
 fn release(reserve: Option<usize>) {
@@ -136,12 +208,55 @@ pub fn keep_reserve() {
     if cfg!(all(feature = "embedded", not(feature = "allocator"))) || memory::has_reserve() {
         return;
     }
+    // Both or neither, so that the last resort takes nothing from a process that can barely start.
+    let own_bytes = if LAST_RESORT.has_memory() { 0 } else { LAST_RESORT_BYTES };
+    let Some(place) = map(MEMORY_RESERVE_BYTES + own_bytes) else { return do_without_reserve() };
+    // SAFETY: both parts were mapped right here. Each is unmapped only if another thread was faster.
+    unsafe {
+        let own = place.add(MEMORY_RESERVE_BYTES);
+        if own_bytes > 0 && !LAST_RESORT.adopt(own) {
+            libc::munmap(own.cast(), own_bytes);
+        }
+        if !memory::keep_reserve(place.addr()) {
+            libc::munmap(place.cast(), MEMORY_RESERVE_BYTES);
+        }
+    }
+}
+
+/// glibc keeps the address space of its arenas, so room for the reserve may never return. A shortage therefore also ends once the
+/// process has freed as much memory as the reserve has. The last resort is then the only protection.
+#[cold]
+fn do_without_reserve() {
+    const CHECK_MILLIS: u128 = 250;
+    static CHECKED_IN: AtomicU64 = AtomicU64::new(0);
+    let interval = u64::try_from(monotonic_time().as_millis() / CHECK_MILLIS).unwrap_or(0);
+    if memory::is_short()
+        && CHECKED_IN.swap(interval, Ordering::Relaxed) != interval
+        && LAST_RESORT.is_almost_empty()
+        && resident_below_peak() >= Some(MEMORY_RESERVE_BYTES as u64)
+    {
+        end_reserve();
+    }
+}
+
+/// Whether a thread with this stack can start safely. The C library and the standard library allocate for a new thread without
+/// [`Allocator`], and end the process if that fails.
+pub fn has_room_for_thread(stack_bytes: usize) -> bool {
+    const MARGIN_BYTES: usize = 256 << 10;
+    if !memory::is_short() && address_space_limit().is_none() {
+        return true;
+    }
+    // Usually the stack of an earlier thread is reused, and no statement is about to take the margin.
+    let bytes = if memory::is_short() { stack_bytes + 4 * MARGIN_BYTES } else { MARGIN_BYTES };
+    // SAFETY: mapped right here, and never used.
+    map(bytes).map(|place| unsafe { libc::munmap(place.cast(), bytes) }).is_some()
+}
+
+/// Writable address space, which takes no memory until it is touched.
+fn map(bytes: usize) -> Option<*mut u8> {
     let access = libc::PROT_READ | libc::PROT_WRITE;
     let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // SAFETY: asks for new pages at an address of the system's choice.
-    let place = unsafe { libc::mmap(ptr::null_mut(), MEMORY_RESERVE_BYTES, access, kind, -1, 0) };
-    if place != libc::MAP_FAILED && !memory::keep_reserve(place.addr()) {
-        // SAFETY: mapped right here; another thread was faster.
-        unsafe { libc::munmap(place, MEMORY_RESERVE_BYTES) };
-    }
+    let place = unsafe { libc::mmap(ptr::null_mut(), bytes, access, kind, -1, 0) };
+    (place != libc::MAP_FAILED).then_some(place.cast())
 }

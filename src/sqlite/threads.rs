@@ -62,8 +62,8 @@ pub enum ThreadsError {
     NotThreadSafe(i32),
     /// The connection that probes the mode could not be opened. Holds SQLite's result code.
     Probe(i32),
-    /// The host has its own, and exports too few of its functions.
-    TwoSqlites,
+    /// The host has its own, which lacks this function or does not export it.
+    TwoSqlites(&'static str),
 }
 
 impl fmt::Display for ThreadsError {
@@ -73,9 +73,10 @@ impl fmt::Display for ThreadsError {
                 write!(f, "libsqlite3: must be built with SQLITE_THREADSAFE 1 or 2, found {found}")
             }
             Self::Probe(code) => write!(f, "libsqlite3: cannot open an empty database, code {code}"),
-            Self::TwoSqlites => f.write_str(
-                "the program has its own SQLite, but does not export all functions that this libdqlite calls: link \
-                 the program again with this library",
+            Self::TwoSqlites(function) => write!(
+                f,
+                "the program has its own SQLite, but does not export {function}, which this libdqlite calls: build that \
+                 SQLite with the function, and link the program again with this library",
             ),
         }
     }
@@ -177,7 +178,7 @@ pub fn while_waiting<R>(wait: impl FnOnce() -> R) -> R {
 }
 
 fn decide(setting: Setting) -> Result<Mode, ThreadsError> {
-    imports::check().map_err(|imports::TwoSqlites| ThreadsError::TwoSqlites)?;
+    imports::check().map_err(|imports::TwoSqlites(function)| ThreadsError::TwoSqlites(function))?;
     // SAFETY: returns a constant of the build.
     let threadsafe = unsafe { ffi::sqlite3_threadsafe() };
     if threadsafe != 1 && threadsafe != 2 {

@@ -14,13 +14,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use libsqlite3_sys as ffi;
 
+use self::chunks::{CHUNK, Chunk};
 use super::control::Control;
 use super::main_file::Code;
 use crate::base::limits::{TEMPORARY_BYTES_MAX, UNDO_BYTES_MAX, is_reserved_descriptor};
 use crate::base::{ProcessMutex, memory};
 use crate::platform;
 
-const CHUNK: usize = 8 << 10;
+pub(super) mod chunks;
 
 /// Disk space is reserved in steps of this many bytes.
 const DISK_STEP: u64 = 1 << 20;
@@ -139,7 +140,7 @@ impl Drop for OnDisk {
 pub(super) struct TempFile {
     budget: &'static Budget,
     /// The content while it is in memory, in chunks of [`CHUNK`] bytes; zeros beyond `len`.
-    chunks: Vec<Box<[u8]>>,
+    chunks: Vec<Chunk>,
     len: u64,
     /// The content once it did not fit in memory.
     disk: Option<OnDisk>,
@@ -245,14 +246,14 @@ impl TempFile {
         let room = missing == 0 || memory::has_room(missing.saturating_mul(CHUNK));
         let fits = room && missing.checked_mul(CHUNK).is_some_and(|bytes| self.budget.take(bytes));
         if fits {
-            self.chunks.extend((0..missing).map(|_| vec![0; CHUNK].into_boxed_slice()));
+            self.chunks.extend((0..missing).map(|_| chunks::take()));
         }
         fits
     }
 
     fn drop_chunks(&mut self, kept: usize) {
         let dropped = self.chunks.len().saturating_sub(kept);
-        self.chunks.truncate(kept);
+        chunks::give_back(self.chunks.drain(self.chunks.len() - dropped..));
         self.budget.give_back(dropped * CHUNK);
     }
 

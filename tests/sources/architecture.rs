@@ -69,9 +69,11 @@ const CRATES: &[(&str, &[&str])] = &[
     // Modules import it as `crate::platform`, for which `MODULES` has the rules.
     ("dqlite_os::platform", &[]),
     ("dqlite_os::resolver", &["runtime"]),
+    ("dqlite_os::threads", &["runtime"]),
     ("getrandom", &["vfs", "sqlite", "runtime", "admin"]),
     ("libc", &["ffi", "sqlite"]),
     ("libsqlite3_sys", &["vfs", "sqlite"]),
+    ("linked_list_allocator", &["sqlite"]),
     ("lz4_flex", &["format"]),
     ("mio", &["runtime"]),
     ("psm", &["sqlite"]),
@@ -193,7 +195,7 @@ const VFS_SOURCES: &str = "crates/dqlite-vfs-core/src";
 /// The modules of other crates, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
     (FORMATS_SOURCES, &["text", "btree", "settings", "cluster", "protocol", "lib"]),
-    (OS_SOURCES, &["mutex", "platform", "resolver", "dial", "access", "lib"]),
+    (OS_SOURCES, &["mutex", "platform", "threads", "resolver", "dial", "access", "lib"]),
     (
         VFS_SOURCES,
         &[

@@ -3,13 +3,14 @@
 //! Invariant: a start that is cancelled before its result is taken leaves no node running.
 
 use std::collections::BTreeMap;
+use std::process;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{process, thread};
 
 use dqlite::admin::{ProcessMutex, with_signals_blocked};
 use dqlite_embed::{Cancellation, ErrorKind};
+use dqlite_os::threads::Builder;
 
 use crate::nodes;
 use crate::value::{Answer, Failure, guarded};
@@ -87,7 +88,7 @@ impl Call {
     }
 
     fn spawn(self: Arc<Self>, work: Work) -> Result<(), Failure> {
-        let thread = thread::Builder::new().name("dqlite-call".to_owned());
+        let thread = Builder::named("dqlite-call");
         with_signals_blocked(|| thread.spawn(move || self.finish(guarded(|| work(&self.cancellation)))))
             .map(drop)
             .map_err(|error| Failure::Node(ErrorKind::Failed, format!("cannot start a thread: {error}")))

@@ -7,3 +7,4 @@ pub mod dial;
 pub mod mutex;
 pub mod platform;
 pub mod resolver;
+pub mod threads;

@@ -25,6 +25,7 @@ mod bound_socket;
 mod cgroup;
 mod credentials;
 mod host_name;
+mod limits;
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 mod open_files;
@@ -36,6 +37,7 @@ mod socket_file;
 mod space;
 #[cfg(test)]
 mod tests;
+mod thread_probe;
 
 use std::time::Duration;
 
@@ -70,6 +72,7 @@ pub use implementation::sockets::{
     SocketId, accept, adopt_socket, bind_local, interface_index, local_address, peer_pid, send,
     send_deferred, send_parts, set_ack_timeout, set_timeouts, socket_family, socket_id, stream_socket,
 };
+pub use limits::{Limit, ProcessLimits, process_limits, resident_below_peak};
 pub use open_files::writer_in;
 pub use posix::{
     KEEPALIVE_IDLE, MAP_UNRESERVED, address_space_limit, is_unavailable, is_unsupported, keep_alive,
@@ -78,6 +81,7 @@ pub use posix::{
 pub use signals::with_signals_blocked;
 pub use socket_file::SocketFile;
 pub use space::{Capacity, capacity, free_space};
+pub use thread_probe::ThreadProbe;
 
 /// Whether the program's threads have too little stack to start a node on: musl gives them 128 KiB.
 pub const HAS_SMALL_STACKS: bool = cfg!(target_env = "musl");

@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
-use std::{fmt, io, process, thread};
+use std::{fmt, io, process};
+
+use crate::threads::Builder;
 
 /// How long to wait for a name that has no address yet: glibc's 5 seconds, for each of several search domains.
 pub const FIRST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -94,7 +96,7 @@ impl Resolver {
             let shared = Arc::clone(&lookup);
             let name = place.to_owned();
             let look_up = self.look_up;
-            let builder = thread::Builder::new().name("dqlite-resolve".to_owned());
+            let builder = Builder::named("dqlite-resolve");
             if builder.spawn(move || shared.finish(look_up(&name))).is_err() {
                 // A sandbox may allow no threads.
                 lookup.finish(look_up(place));

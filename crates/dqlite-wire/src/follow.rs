@@ -19,6 +19,8 @@ use std::fmt;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+use dqlite_os::threads::Builder;
+
 pub use dqlite_formats::protocol::Position;
 pub use dqlite_formats::protocol::follow::CommitTime;
 use dqlite_formats::protocol::follow::{DATABASES_MAX, PACE_MS_MAX, Subscription};
@@ -274,7 +276,7 @@ impl Follower {
             // The follower may have been dropped.
             let _ = sender.send((servers, found));
         };
-        std::thread::Builder::new().name("dqlite-search".to_owned()).spawn(search).ok()?;
+        Builder::named("dqlite-search").spawn(search).ok()?;
         Some(SlowSearch { process: std::process::id(), result })
     }
 

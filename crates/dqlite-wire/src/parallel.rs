@@ -5,6 +5,8 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use dqlite_os::threads::Builder;
+
 /// The most threads that one call uses. Further items wait for a free thread.
 const THREADS_MAX: usize = 64;
 
@@ -24,7 +26,7 @@ pub fn together<T: Send, R: Send>(items: impl IntoIterator<Item = T>, ask: impl 
     let work = || std::iter::from_fn(next).map(|(at, item)| (at, ask(item))).collect::<Vec<_>>();
     let mut results = thread::scope(|scope| {
         let others: Vec<_> =
-            (1..threads).map_while(|_| thread::Builder::new().spawn_scoped(scope, work).ok()).collect();
+            (1..threads).map_while(|_| Builder::default().spawn_scoped(scope, work).ok()).collect();
         let mut results = work();
         results
             .extend(others.into_iter().flat_map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic))));

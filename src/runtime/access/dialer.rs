@@ -23,7 +23,8 @@ use crate::runtime::net::Stream;
 use crate::runtime::net::admission::{Overflow, is_near_reserve};
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::dial_order::DialPurpose;
-use crate::runtime::os::threads::{self, Call, Calls, DIAL_TIMEOUT};
+use crate::runtime::os::jobs::JobQueue;
+use crate::runtime::os::threads::{Call, Calls, DIAL_TIMEOUT};
 
 /// Limits for queued and running dials. `status` asks all members at once, and a silent member must not use
 /// up all dials.
@@ -32,6 +33,20 @@ const DIALS_PER_ADDRESS_MAX: usize = 16;
 
 /// How long the leader may take to list the members.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The dials of all nodes in the process. Each node limits its own.
+static DIALS: JobQueue = JobQueue::new("dqlite-access", 8 * DIALS_MAX);
+
+/// A caller that is told that the node is busy, unless it is taken out.
+struct Unanswered(Option<Stream>);
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        if let Some(caller) = &self.0 {
+            AccessAnswer::Busy.send(caller.fd());
+        }
+    }
+}
 
 /// The addresses in this node's configuration.
 pub struct KnownMembers {
@@ -72,27 +87,27 @@ impl AccessDialer {
         let begun = if Overflow::of(&caller, 0).is_none() { self.begin(address) } else { None };
         let Some((call, address)) = begun else { return AccessAnswer::Busy.send(caller.fd()) };
         let dialer = self.clone();
-        let caller = Arc::new(caller);
-        let waiting = Arc::clone(&caller);
-        let started =
-            threads::start("dqlite-access", move || match dialer.dial(call, &caller, &address, members) {
-                Ok(socket) => {
-                    // Check this descriptor too: callers' sockets keep reusing the same low numbers, while
-                    // the host's TLS relays take ever higher ones.
-                    dialer.note_descriptor(socket.as_fd());
-                    let passed = platform::send_last_descriptor(
-                        caller.fd(),
-                        AccessAnswer::Passed as u8,
-                        socket.as_fd(),
-                    );
-                    if let Err(error) = passed {
-                        log::debug!("a connection to '{address}' was not passed to a command: {error}");
-                    }
+        let caller = Unanswered(Some(caller));
+        if let Err(error) = DIALS.run(move || dialer.answer(call, caller, &address, members)) {
+            log::debug!("no thread to connect for a command: {error}");
+        }
+    }
+
+    fn answer(&self, call: Call, mut caller: Unanswered, address: &str, members: KnownMembers) {
+        // The node may have stopped while this waited for a thread.
+        let Some(caller) = caller.0.take_if(|_| !call.is_stopped()) else { return };
+        match self.dial(call, &caller, address, members) {
+            Ok(socket) => {
+                // Check this descriptor too: callers' sockets keep reusing the same low numbers, while
+                // the host's TLS relays take ever higher ones.
+                self.note_descriptor(socket.as_fd());
+                let passed =
+                    platform::send_last_descriptor(caller.fd(), AccessAnswer::Passed as u8, socket.as_fd());
+                if let Err(error) = passed {
+                    log::debug!("a connection to '{address}' was not passed to a command: {error}");
                 }
-                Err(refusal) => refusal.send(caller.fd()),
-            });
-        if started.is_err() {
-            AccessAnswer::Busy.send(waiting.fd());
+            }
+            Err(refusal) => refusal.send(caller.fd()),
         }
     }
 

@@ -21,8 +21,8 @@ use crate::runtime::net::admission::{Overflow, is_near_reserve};
 use crate::runtime::net::{ACCEPT_RETRY, Connection, ReadOutcome, SharedSocket, Stream, WriteOutcome};
 use crate::runtime::peers::Peers;
 use crate::runtime::sql::SqlConn;
-use crate::runtime::sql::cost::StatementKind;
-use crate::runtime::sql::pool::{self, SqlWork};
+use crate::runtime::sql::cost::Expected;
+use crate::runtime::sql::work::{self, SqlWork};
 use crate::sqlite::Interrupter;
 
 /// Reads from one socket before the others have their turn.
@@ -225,15 +225,25 @@ impl EventLoop {
     }
 
     /// Chooses the thread for a statement. Short ones are queued for the loop thread, and long ones go to the
-    /// SQL threads. Long reads go to the reader threads, unless other clients wait for them to end. The
-    /// reader threads also take short reads while the loop thread has a backlog.
-    pub(super) fn run_sql(&mut self, work: SqlWork, kind: StatementKind, others_wait: bool, now: Time) {
-        let may_overflow = kind == StatementKind::Short && !others_wait && pool::runs_in_parallel();
-        let overflow = if may_overflow { self.costs.overflow(work.conn(), self.ready.len()) } else { None };
-        match overflow.map_or(kind, StatementKind::LongRead) {
-            StatementKind::Short => self.ready.push_back(work),
-            StatementKind::LongRead(read) if !others_wait => self.pool.submit_long_read(work, read, now),
-            StatementKind::Long | StatementKind::LongRead(_) => self.pool.submit(work, now),
+    /// SQL threads. Those also take short reads while the loop thread has a backlog.
+    pub(super) fn run_sql(&mut self, work: SqlWork, now: Time) {
+        let expected = self.costs.expected(work.conn(), work.holds_lock());
+        if expected.is_short && !(expected.overflows(self.ready.len()) && work::runs_in_parallel()) {
+            self.ready.push_back((work, expected));
+        } else {
+            self.pool.submit(work, expected, now);
+        }
+    }
+
+    /// The next statement for the loop thread. Those that may not be tried there go to the SQL threads.
+    pub(super) fn next_ready(&mut self) -> Option<(SqlWork, Expected)> {
+        loop {
+            let (work, expected) = self.ready.pop_front()?;
+            if self.overruns.allows(expected.estimate) {
+                self.overruns.handle_begin(work.conn(), expected.estimate.shape);
+                return Some((work, expected));
+            }
+            self.pool.submit(work, expected, self.clock.now());
         }
     }
 
@@ -242,14 +252,15 @@ impl EventLoop {
     pub(super) fn close_sql(&mut self, conn: ConnectionId, now: Time) {
         let Some(sql) = self.sockets.lend(conn) else { return };
         if matches!(self.phase, Phase::Serving) && self.ready.is_empty() && !sql.holds_lock() {
-            self.ready.push_back(SqlWork::Close { conn, sql });
+            self.ready.push_back((SqlWork::Close { conn, sql }, Expected::TRIVIAL));
         } else {
-            self.pool.submit(SqlWork::Close { conn, sql }, now);
+            self.pool.submit(SqlWork::Close { conn, sql }, Expected::TRIVIAL, now);
         }
     }
 
     pub(super) fn forget_sql(&mut self, conn: ConnectionId, now: Time) {
         self.costs.forget(conn);
+        self.overruns.handle_end(conn);
         self.sockets.sql.remove(&conn);
         self.core.handle_sql_closed(conn, now);
     }

@@ -9,9 +9,9 @@ use super::{EventLoop, LoopHandle, Message, Poller};
 use crate::base::Time;
 use crate::runtime::os::clock::Clock;
 use crate::runtime::os::threads::processors;
-use crate::runtime::sql::cost::SHORT;
-use crate::runtime::sql::pool::{self, SqlDone, SqlWork};
-use crate::runtime::sql::{group, yielding};
+use crate::runtime::sql::cost::{Expected, SHORT};
+use crate::runtime::sql::work::{SqlDone, SqlWork, execute};
+use crate::runtime::sql::{pool, yielding};
 use crate::sqlite::threads;
 
 /// The statement that this thread runs while the event loop is parked.
@@ -53,7 +53,7 @@ pub fn handle_wait<R>(read: &mut dyn FnMut() -> R) -> R {
             *running = None;
         }
     });
-    group::while_blocked(read)
+    pool::while_blocked(read)
 }
 
 /// Runs a statement between two steps of the event loop. `None`: it was long, and another thread has taken
@@ -63,6 +63,7 @@ pub fn run(
     event_loop: Box<EventLoop>,
     poller: Box<Poller>,
     work: SqlWork,
+    expected: Expected,
 ) -> Option<(Box<EventLoop>, Box<Poller>)> {
     let clock = event_loop.clock;
     let sqlite = threads::try_enter();
@@ -70,13 +71,16 @@ pub fn run(
         event_loop,
         poller,
         work,
-        |event_loop, work| event_loop.pool.submit(work, clock.now()),
+        |event_loop, work| {
+            event_loop.overruns.handle_end(work.conn());
+            event_loop.pool.submit(work, expected, clock.now());
+        },
         |work, ticket| {
             // Waits for SQLite's lock on this thread: another one would have to be woken first.
             let _sqlite = sqlite.unwrap_or_else(threads::enter);
             let parked = Arc::clone(&handle.parked);
             RUNNING.set(Some(Running { parked, ticket, clock, until: clock.now().after(SHORT) }));
-            let done = pool::execute(work);
+            let done = execute(work);
             RUNNING.set(None);
             done
         },

@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::base::{limits, lock};
+use crate::base::lock;
 
 /// How often an idle thread looks for a loop to take over, while loops are parked with their pollers.
 const WATCH: Duration = Duration::from_millis(1);
@@ -156,11 +156,10 @@ impl<T, D> ParkedLoop<T, D> {
     /// Parks state and poller before a blocking call. The returned ticket is for `exit_blocking`.
     ///
     /// # Errors
-    /// Returns both when no idle thread can take over, or too many threads are blocked.
+    /// Returns both when no idle thread can take over.
     fn enter_blocking(&self, state: Box<T>, poller: Box<D>) -> Result<u64, (Box<T>, Box<D>)> {
         let mut inner = self.lock();
-        let crowded = inner.blocked >= limits::BLOCKED_THREADS_MAX;
-        if inner.idle_threads == 0 || crowded || !matches!(inner.place, Place::Taken) {
+        if inner.idle_threads == 0 || !matches!(inner.place, Place::Taken) {
             return Err((state, poller));
         }
         inner.place = Place::Here(state);
@@ -206,6 +205,11 @@ impl<T, D> ParkedLoop<T, D> {
     pub fn join(&self) -> LoopThread<'_, T, D> {
         self.lock().threads += 1;
         LoopThread(self)
+    }
+
+    /// The number of loop threads: the running one, the idle ones and the blocked ones.
+    pub fn threads(&self) -> usize {
+        self.lock().threads
     }
 
     /// Whether an idle thread could take over.

@@ -12,7 +12,9 @@ use super::{
     SingleWriterDetector, SnapshotTransfers, Sockets, SqlPool, StatementCosts,
 };
 use crate::node::DamageEvent;
+use crate::runtime::os::threads;
 use crate::runtime::settings::Settings;
+use crate::runtime::sql::overruns::{self, Overruns};
 use crate::storage::records;
 use crate::storage::snapshots::Compression;
 
@@ -85,6 +87,7 @@ impl EventLoop {
             sleeps_until: None,
             ready: VecDeque::new(),
             costs: StatementCosts::default(),
+            overruns: Overruns::new(overruns::trials_max(threads::processors())),
             lock: parts.lock,
             turn_began: now,
             meters: parts.meters,

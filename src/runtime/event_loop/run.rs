@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Token};
 
+use super::standby::Standby;
 use super::{EventLoop, LoopHandle, Message, Phase};
 use super::{inline, single_writer};
-use crate::base::{Time, limits, lock};
+use crate::base::{limits, lock};
 use crate::runtime::os::threads;
 use crate::sqlite::{self, memory};
 
@@ -22,9 +23,6 @@ pub(super) const FIRST_CONNECTION: usize = 3;
 
 /// Bytes read from a socket at once.
 const READ_BYTES: usize = 64 << 10;
-
-/// Delay before retrying after the system refused to start a thread.
-const THREAD_RETRY: Duration = Duration::from_secs(1);
 
 /// Longer iterations are logged: they delay all clients.
 const LONG_TURN: Duration = Duration::from_millis(10);
@@ -63,29 +61,6 @@ enum End {
     TakenOver,
 }
 
-/// The thread that could take over from the running one. The system may refuse to start it at first.
-struct TakeoverThread {
-    /// When to start it; `None` once it was started.
-    due: Option<Time>,
-}
-
-impl TakeoverThread {
-    fn new(is_there: bool) -> Self {
-        Self { due: (!is_there).then(Time::default) }
-    }
-
-    /// Starts the thread, if it is missing and the last attempt was a while ago.
-    fn provide(&mut self, now: Time, start: impl FnOnce() -> io::Result<()>) {
-        let Some(due) = self.due.take_if(|due| *due <= now) else { return };
-        if let Err(error) = start() {
-            self.due = Some(now.after(THREAD_RETRY));
-            if due == Time::default() {
-                log::warn!("no thread for a takeover, so SQL threads run all statements: {error}");
-            }
-        }
-    }
-}
-
 /// Starts the first loop thread. It starts others when it needs them.
 ///
 /// # Errors
@@ -119,9 +94,10 @@ fn serve(handle: &LoopHandle, mut event_loop: Box<EventLoop>, mut poller: Box<Po
     let parked = &*handle.parked;
     let _closed_on_panic = CloseOnPanic(handle);
     let clock = event_loop.clock;
-    let mut takeover_thread = TakeoverThread::new(parked.has_idle_thread());
+    let mut standby = Standby::new(parked.has_idle_thread());
+    event_loop.overruns.handle_takeover();
     loop {
-        takeover_thread.provide(event_loop.turn_began, || start_thread(handle, None));
+        standby.provide(event_loop.turn_began, || event_loop.start_standby(|| start_thread(handle, None)));
         event_loop.turn(&mut poller.buffer);
         match run_inline_work(handle, event_loop, poller) {
             Some(back) => (event_loop, poller) = back,
@@ -166,9 +142,9 @@ fn run_inline_work(
 ) -> Option<(Box<EventLoop>, Box<Poller>)> {
     for _ in 0..limits::INLINE_PER_TURN_MAX {
         event_loop.core.begin_burst();
-        (event_loop, poller) = if let Some(work) = event_loop.ready.pop_front() {
+        (event_loop, poller) = if let Some((work, expected)) = event_loop.next_ready() {
             event_loop.log_writer.hand_over();
-            inline::run(handle, event_loop, poller, work)?
+            inline::run(handle, event_loop, poller, work, expected)?
         } else if event_loop.end_burst() {
             (event_loop, poller)
         } else if let Some(work) = event_loop.log_writer.take_own_work() {
@@ -256,29 +232,5 @@ impl EventLoop {
             self.kept_connections = None;
         }
         self.log_stats(now);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io;
-    use std::time::Duration;
-
-    use super::TakeoverThread;
-    use crate::base::Time;
-
-    #[test]
-    fn a_thread_that_found_no_room_is_started_when_there_is_some() {
-        let mut attempts = Vec::new();
-        let mut takeover_thread = TakeoverThread::new(false);
-        for tenth in 10..50 {
-            let now = Time(0).after(Duration::from_millis(100) * tenth);
-            takeover_thread.provide(now, || {
-                attempts.push(tenth);
-                if tenth < 25 { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
-            });
-        }
-        assert_eq!(attempts, [10, 20, 30]);
-        TakeoverThread::new(true).provide(Time(1), || unreachable!("there is one"));
     }
 }

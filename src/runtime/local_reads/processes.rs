@@ -12,6 +12,7 @@ use std::time::Duration;
 use dqlite_os::access::replica::{
     Newness, PinState, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel, VersionKey,
 };
+use dqlite_os::threads::{Demand, allowance};
 
 use super::addresses::{AddressGeneration, Locator};
 use super::{APPLY_WAIT, LocalReader, LocalReplica};
@@ -83,6 +84,10 @@ impl Processes {
         self.connections.retain(|(socket, _)| socket.strong_count() > 0);
         if self.connections.len() >= CONNECTIONS_MAX {
             return Err(io::Error::other(format!("at most {CONNECTIONS_MAX} connections can read locally")));
+        }
+        let allowed = allowance(Demand::of_workers(self.connections.len(), self.connections.len() + 1));
+        if let Some(limit) = allowed.limited_by {
+            return Err(io::Error::other(format!("its thread would take too much of {limit}")));
         }
         let (pin, pin_file) = PinState::create()?;
         let socket = Arc::new(socket);

@@ -8,6 +8,7 @@ use std::io::stderr;
 use std::sync::{Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use dqlite_os::threads::Builder;
 use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
 
@@ -47,7 +48,7 @@ impl State {
         }
         if self.writer.is_none() {
             // Not `threads::start`: this thread belongs to no node.
-            let thread = std::thread::Builder::new().name("dqlite-log".to_owned());
+            let thread = Builder::named("dqlite-log");
             self.writer = with_signals_blocked(|| thread.spawn(run_writer)).ok().map(|_| process);
         }
         self.writer.is_some()

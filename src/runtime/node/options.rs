@@ -1,5 +1,6 @@
 //! The options with which a node starts.
 
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub struct NodeOptions {
     pub compression: bool,
     /// The value of `dqlite_node_set_busy_timeout`, if it was called.
     pub busy_timeout: Option<Duration>,
+    /// How many long statements of a similar cost usually run at once. `None`: one for each processor.
+    pub long_statements: Option<NonZero<usize>>,
     /// Whether the library manages roles.
     pub role_management: bool,
     /// How many voters role management aims at.
@@ -66,6 +69,7 @@ impl Default for NodeOptions {
             auto_recovery: true,
             compression: true,
             busy_timeout: None,
+            long_statements: None,
             role_management: false,
             target_voters: 3,
             target_standbys: 0,

@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::{Sender, unbounded};
+use dqlite_os::threads::{DEFAULT_STACK_BYTES, Demand, Resource, allowance};
 
 use super::threads;
 use crate::base::lock;
@@ -17,11 +18,14 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct SpareThreads(Arc<Mutex<Option<Sender<Job>>>>);
 
 impl SpareThreads {
-    /// Starts `count` threads. They end after [`Self::end`], or when the last clone is dropped.
+    /// Starts `count` threads, or none if address space is scarce. They end after [`Self::end`], or when the last clone is dropped.
     ///
     /// # Errors
     /// The system cannot start another thread.
     pub fn start(count: usize) -> io::Result<Self> {
+        if is_address_space_scarce(count) {
+            return Ok(Self::default());
+        }
         let (queue, jobs) = unbounded::<Job>();
         for _ in 0..count {
             let jobs = jobs.clone();
@@ -56,4 +60,13 @@ impl SpareThreads {
     pub fn end(&self) {
         lock(&self.0).take();
     }
+}
+
+/// Even an idle thread gets an arena of the allocator. The threads that start after the spare ones must not be left without.
+fn is_address_space_scarce(count: usize) -> bool {
+    const LATER_THREADS: usize = 10;
+    let most = count + LATER_THREADS;
+    let demand =
+        Demand { running: 0, stack_bytes: DEFAULT_STACK_BYTES, essential: 0, basic: most, most, leaves: 0 };
+    allowance(demand).limited_by == Some(Resource::AddressSpace)
 }

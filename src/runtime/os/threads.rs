@@ -3,9 +3,12 @@
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
+use dqlite_os::threads::Builder;
+
+use super::jobs::JobQueue;
 use super::{memory, panics};
 use crate::base::ProcessOnce;
 use crate::base::limits::SQL_STACK_BYTES;
@@ -21,7 +24,7 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// The system cannot start another thread.
 pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    spawn(Builder::new(), name, || {
+    spawn(Builder::named(name), || {
         crate::platform::mark_background_thread();
         body();
     })
@@ -32,7 +35,7 @@ pub fn start(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
 /// # Errors
 /// The system cannot start another thread.
 pub fn start_for_requests(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    spawn(Builder::new(), name, body)
+    spawn(Builder::named(name), body)
 }
 
 /// Like [`start_for_requests`], with the stack that SQLite needs, whatever the program's threads have.
@@ -40,15 +43,18 @@ pub fn start_for_requests(name: &str, body: impl FnOnce() + Send + 'static) -> i
 /// # Errors
 /// The system cannot start another thread.
 pub fn start_for_sql(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    spawn(Builder::new().stack_size(SQL_STACK_BYTES), name, || {
+    spawn(Builder::named(name).stack_size(SQL_STACK_BYTES), || {
         sqlite::set_stack(SQL_STACK_BYTES);
         body();
     })
 }
 
-fn spawn(builder: Builder, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+fn spawn(builder: Builder, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    if !sqlite::memory::has_room_for_thread(builder.stack_bytes()) {
+        return Err(io::ErrorKind::OutOfMemory.into());
+    }
     let body = panics::reported(body);
-    builder.name(name.to_owned()).spawn(|| {
+    builder.spawn(|| {
         body();
         sqlite::memory::reclaim_own_arena();
     })
@@ -63,7 +69,7 @@ pub fn with_full_stack<R: Send>(name: &str, body: impl FnOnce() -> R + Send) -> 
         return Ok(body());
     }
     std::thread::scope(|scope| {
-        let thread = Builder::new().name(name.to_owned()).spawn_scoped(scope, body)?;
+        let thread = Builder::named(name).spawn_scoped(scope, body)?;
         Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
 }
@@ -71,11 +77,13 @@ pub fn with_full_stack<R: Send>(name: &str, body: impl FnOnce() -> R + Send) -> 
 /// Drops a large value on another thread, or on this one if no thread can be started. If much memory was
 /// freed, that thread also returns it to the system.
 pub fn drop_aside(garbage: impl Send + 'static) {
+    // One thread may be pausing between two returns of memory.
+    static DROPS: JobQueue = JobQueue::new("dqlite-drop", 2);
     let body = move || {
         drop(garbage);
         memory::after_a_drop();
     };
-    if let Err(error) = start("dqlite-drop", body) {
+    if let Err(error) = DROPS.run(body) {
         log::debug!("no thread to free memory: {error}");
     }
 }

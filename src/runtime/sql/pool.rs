@@ -1,339 +1,365 @@
-//! SQL threads: a connection moves to one of them with its request, and back with the result.
-//!
-//! Long reads have threads of their own, so that no write is queued behind them, and those with large results
-//! yield to commits. Reads of similar cost share a queue, so that short ones overtake long ones without a
-//! thread for each client.
+//! SQL threads: a connection moves to one of them with its request, and back with the result. The
+//! [scheduler](super::scheduler) decides, and this module carries its effects out.
 //!
 //! All threads keep the priority of the program: with a lower one, reads would starve beside the program's busy threads,
 //! and sandboxes forbid the system call.
 
-use std::cell::Cell;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::num::NonZero;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use super::SqlConn;
-use super::cost::{Elapsed, LongRead, SHORT};
-use super::group::{CHECK_INTERVAL, Report, Rules, ThreadGroup};
-use super::yielding::WriteActivity;
-use crate::base::Time;
-use crate::base::limits::{READ_THREADS_MAX, SQL_THREADS_MAX};
-use crate::codec::client::RowDetail;
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use dqlite_os::threads::{Allowance, Demand, allowance};
+
+use super::cost::Expected;
+use super::lane::Side;
+use super::scheduler::{CHECK_INTERVAL, Config, Effect, Scheduler, ThreadId};
+use super::work::{SqlDone, SqlWork, execute};
+use super::yielding::{self, WriteActivity};
+use crate::base::limits::{SQL_STACK_BYTES, SQL_THREADS_MAX};
+use crate::base::{Time, lock};
 use crate::engine::ConnectionId;
-use crate::engine::jobs::{Progress, SqlRequest};
-use crate::pages::Database;
-use crate::runtime::os::clock::{self, Clock};
-use crate::runtime::os::{memory, threads};
-use crate::session::Access;
-use crate::sqlite::{ConnOptions, SqlError};
+use crate::node::logged::Logged;
+use crate::platform::ThreadProbe;
+use crate::runtime::os::clock::Clock;
+use crate::runtime::os::threads;
+use crate::vfs;
 
-/// The expected maximum duration of a statement in each group of readers, in microseconds. The first is for
-/// reads of unknown cost. Each other one takes those that cost at most its patience, and the last one all
-/// that are left.
-const READERS_MICROS: [u64; 6] = [16_000, 200, 2_000, 16_000, 128_000, 256_000];
+/// How long an additional thread stays without work.
+const IDLE: Duration = Duration::from_secs(5);
 
-/// Work on a connection.
-pub enum SqlWork {
-    Open {
-        /// The client of the new connection.
-        conn: ConnectionId,
-        /// The database to open.
-        database: Arc<Database>,
-        detail: RowDetail,
-        defensive: bool,
-        access: Access,
-    },
-    Run {
-        conn: ConnectionId,
-        sql: Box<SqlConn>,
-        request: SqlRequest,
-    },
-    /// Continue the request whose last rows were sent.
-    Resume {
-        conn: ConnectionId,
-        sql: Box<SqlConn>,
-    },
-    /// Roll back and close.
-    Close {
-        conn: ConnectionId,
-        sql: Box<SqlConn>,
-    },
+/// While work waits because of the process's limits, they are read again at this interval.
+const LIMITS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// One for writes and one for reads.
+const ESSENTIAL_THREADS: usize = 2;
+
+/// With these, long reads use two processors, and short ones still overtake them.
+const BASIC_THREADS: usize = 4;
+
+/// Receives the results.
+type Report = Box<dyn Fn(SqlDone) + Send + Sync>;
+
+/// How many statements run at once.
+#[derive(Clone, Copy, Debug)]
+pub struct PoolSize {
+    /// The threads that stay while they are idle.
+    pub kept: usize,
+    /// Long statements of a similar cost. `None`: one for each processor.
+    pub long: Option<NonZero<usize>>,
 }
 
-impl SqlWork {
-    /// The client whose work this is.
-    pub fn conn(&self) -> ConnectionId {
-        match self {
-            Self::Open { conn, .. }
-            | Self::Run { conn, .. }
-            | Self::Resume { conn, .. }
-            | Self::Close { conn, .. } => *conn,
-        }
-    }
+struct Job {
+    work: SqlWork,
+    side: Side,
+    /// It is a read with a large result, and yields to commits.
+    is_large: bool,
 }
 
-/// Result of the work.
-pub enum SqlDone {
-    /// The connection was opened.
-    Opened {
-        conn: ConnectionId,
-        /// The connection, or the reason why there is none.
-        sql: Result<Box<SqlConn>, SqlError>,
-    },
-    /// The request ended, or waits for something.
-    Ran {
-        conn: ConnectionId,
-        sql: Box<SqlConn>,
-        progress: Progress,
-        /// Duration of the run.
-        spent: Elapsed,
-    },
-    /// The thread panicked or a rollback failed, and the connection is lost: rolled back and closed.
-    Broken { conn: ConnectionId },
-    /// The connection is closed.
-    Closed { conn: ConnectionId },
-}
-
-/// The event loop's end of the SQL threads.
+/// The event loop's end of the SQL threads. They end when it is dropped.
 pub struct SqlPool {
-    normal: ThreadGroup,
-    readers: [ThreadGroup; READERS_MICROS.len()],
+    shared: Arc<Shared>,
+    /// Set while work may be waiting.
+    check_at: Option<Time>,
+}
+
+struct Shared {
+    state: Mutex<State>,
+    clock: Clock,
     writes: Arc<WriteActivity>,
+    report: Report,
+    post: Report,
+}
+
+struct State {
+    scheduler: Scheduler<Job>,
+    threads: BTreeMap<ThreadId, SqlThread>,
+    next_thread: u64,
+    limits_read_at: Time,
+    logged: Logged,
+    is_closed: bool,
+}
+
+struct SqlThread {
+    jobs: Sender<Job>,
+    meter: Arc<Meter>,
+}
+
+/// The processor time of a thread's current statement.
+struct Meter {
+    probe: OnceLock<ThreadProbe>,
+    /// The thread's processor time in nanoseconds when the statement began, or [`Self::IDLE`].
+    began: AtomicU64,
+}
+
+thread_local! {
+    static OWN: RefCell<Option<(Arc<Shared>, ThreadId)>> = const { RefCell::new(None) };
 }
 
 impl SqlPool {
-    /// Starts `threads` threads, which pass results to `report`. Those for long reads start on demand.
-    /// They pass results to `post`, which leaves all further work to other threads: a thread that
-    /// has just used up its time slice should not hold the event loop.
+    /// Starts the threads that are kept. Results of reads go to `post`, which leaves all further work to other threads: a thread
+    /// that has just used up its time slice should not hold the event loop. The other results go to `report`.
     ///
     /// # Errors
-    /// The system cannot start the first threads.
+    /// The system cannot start the first thread.
     pub fn start(
-        threads: usize,
+        size: PoolSize,
         clock: Clock,
         report: impl Fn(SqlDone) + Send + Sync + 'static,
         post: impl Fn(SqlDone) + Send + Sync + 'static,
-    ) -> std::io::Result<Self> {
-        let rules = Rules {
-            name: "dqlite-sql",
-            usual: threads,
-            kept: threads,
-            most: SQL_THREADS_MAX,
-            patience: CHECK_INTERVAL,
+    ) -> io::Result<Self> {
+        let short_places = threads::processors().max(size.kept);
+        let config = Config {
+            kept: size.kept,
+            short_places,
+            long_places: size.long.map_or_else(threads::processors, |it| it.get().min(SQL_THREADS_MAX)),
+            takes_turns: crate::sqlite::threads::mode().is_some_and(|mode| mode.locked),
         };
-        let normal = ThreadGroup::new(rules, Arc::new(report));
-        let post: Report = Arc::new(post);
-        let readers = READERS_MICROS.map(Duration::from_micros).map(|patience| {
-            let rules = Rules {
-                name: "dqlite-read",
-                usual: threads::processors(),
-                kept: 0,
-                most: READ_THREADS_MAX,
-                patience,
-            };
-            ThreadGroup::new(rules, Arc::clone(&post))
+        let state = State {
+            scheduler: Scheduler::new(config, SQL_THREADS_MAX),
+            threads: BTreeMap::new(),
+            next_thread: 0,
+            limits_read_at: clock.now(),
+            logged: Logged::default(),
+            is_closed: false,
+        };
+        let shared = Arc::new(Shared {
+            state: Mutex::new(state),
+            clock,
+            writes: Arc::new(WriteActivity::new(clock)),
+            report: Box::new(report),
+            post: Box::new(post),
         });
+        let pool = Self { shared, check_at: None };
         // Started now: later the system may refuse a thread, and the work would wait forever.
-        for _ in 0..threads {
-            normal.add_thread()?;
+        for _ in 0..size.kept.min(pool.shared.allowance(0).threads) {
+            pool.shared.add_thread()?;
         }
-        Ok(Self { normal, readers, writes: Arc::new(WriteActivity::new(clock)) })
+        Ok(pool)
     }
 
     /// Queues work.
-    pub fn submit(&mut self, work: SqlWork, now: Time) {
-        self.normal.submit((work, None), now);
+    pub fn submit(&mut self, work: SqlWork, expected: Expected, now: Time) {
+        let conn = work.conn();
+        let Expected { estimate, is_large, .. } =
+            if work.is_interrupted() { Expected::TRIVIAL } else { expected };
+        let job = Job { work, side: estimate.side, is_large: is_large && estimate.side == Side::Reads };
+        let mut state = self.shared.lock();
+        state.scheduler.handle_work(conn, estimate, job);
+        if self.shared.dispatch(state, now) {
+            self.check_at.get_or_insert(now.after(CHECK_INTERVAL));
+        }
     }
 
-    /// Queues a long read for which no other client waits.
-    pub fn submit_long_read(&mut self, work: SqlWork, read: LongRead, now: Time) {
-        let [unknown, bounded @ .., longest] = &mut self.readers;
-        let readers = read.cost.map_or(unknown, |cost| {
-            bounded.iter_mut().find(|group| cost <= group.patience()).unwrap_or(longest)
-        });
-        if readers.threads() == 0 {
-            readers.grow();
+    /// The client's work was interrupted. If it still waits, it overtakes all statements.
+    pub fn handle_interrupt(&self, conn: ConnectionId, now: Time) {
+        if self.check_at.is_some() {
+            let mut state = self.shared.lock();
+            state.scheduler.handle_interrupt(conn);
+            self.shared.dispatch(state, now);
         }
-        // At the limit for threads or memory, long reads share the other threads.
-        let group = if readers.threads() == 0 { &mut self.normal } else { readers };
-        group.submit((work, read.is_large.then(|| Arc::clone(&self.writes))), now);
     }
 
     /// A client writes.
     pub fn handle_write(&self, now: Time) {
-        self.writes.handle_write(now);
+        self.shared.writes.handle_write(now);
     }
 
     /// When [`Self::handle_timeout`] wants to be called.
     pub fn poll_timeout(&self) -> Option<Time> {
-        self.readers.iter().chain([&self.normal]).filter_map(ThreadGroup::poll_timeout).min()
+        self.check_at
     }
 
-    /// Starts the threads that waiting work needs.
+    /// Starts the work that has waited for statements which are blocked or overdue.
     pub fn handle_timeout(&mut self, now: Time) {
-        self.normal.handle_timeout(now);
-        self.readers.iter_mut().for_each(|group| group.handle_timeout(now));
-    }
-}
-
-/// Whether two threads can be in SQLite at the same moment.
-pub fn runs_in_parallel() -> bool {
-    threads::processors() > 1 && crate::sqlite::threads::mode().is_some_and(|mode| !mode.locked)
-}
-
-/// Number of statements whose processor time is measured after one that looked long.
-const MEASURED: u32 = 256;
-
-thread_local! {
-    /// Statements on this thread whose processor time is still to be measured.
-    static TO_MEASURE: Cell<u32> = const { Cell::new(MEASURED) };
-}
-
-/// Measures a statement. Reading the processor time is a noticeable part of the cost of a small statement. So
-/// it is done only while some statements take long in elapsed time.
-struct Stopwatch {
-    clock: Clock,
-    cpu: Option<Duration>,
-}
-
-impl Stopwatch {
-    fn begin() -> Self {
-        let left = TO_MEASURE.get();
-        TO_MEASURE.set(left.saturating_sub(1));
-        Self { clock: Clock::start(), cpu: (left > 0).then(clock::thread_cpu) }
-    }
-
-    fn spent(&self) -> Elapsed {
-        let took = self.clock.now().since(Time(0));
-        let long = took > SHORT;
-        if long {
-            TO_MEASURE.set(MEASURED);
+        if self.check_at.take_if(|at| *at <= now).is_none() {
+            return;
         }
-        let cpu =
-            if long { self.cpu.map(|before| clock::thread_cpu().saturating_sub(before)) } else { Some(took) };
-        Elapsed { cpu, taken_over: false }
-    }
-}
-
-/// Does the work on this thread, for as long as it takes.
-pub(in crate::runtime) fn execute(work: SqlWork) -> SqlDone {
-    let conn = work.conn();
-    catch_unwind(AssertUnwindSafe(|| perform(work))).unwrap_or_else(|_| {
-        log::error!("client {}: a thread panicked in a statement; its connection is closed", conn.0);
-        SqlDone::Broken { conn }
-    })
-}
-
-/// The settings of SQLite for a client with this access, on a node that is `defensive` or not.
-fn options(defensive: bool, access: Access) -> ConnOptions {
-    let defensive = defensive || access != Access::Full;
-    let read_only = access == Access::ReadOnly;
-    ConnOptions { defensive, read_only, ..ConnOptions::default() }
-}
-
-fn perform(work: SqlWork) -> SqlDone {
-    let stopwatch = Stopwatch::begin();
-    match work {
-        SqlWork::Open { conn, database, detail, defensive, access } => SqlDone::Opened {
-            conn,
-            sql: SqlConn::open_with(&database, conn.0, options(defensive, access))
-                .map(|sql| Box::new(sql.with_detail(detail))),
-        },
-        SqlWork::Run { conn, mut sql, request } => {
-            let progress = sql.start(request);
-            ran(conn, sql, progress, stopwatch.spent())
+        let mut state = self.shared.lock();
+        if !state.scheduler.has_waiting() {
+            return;
         }
-        SqlWork::Resume { conn, mut sql } => {
-            let progress = sql.resume();
-            ran(conn, sql, progress, stopwatch.spent())
+        let State { scheduler, threads, .. } = &mut *state;
+        let used = |thread| threads.get(&thread)?.meter.used();
+        let is_asleep = |thread| threads.get(&thread)?.meter.probe.get()?.is_asleep();
+        // The process may have been paused since `now`.
+        scheduler.handle_check(used, is_asleep, self.shared.clock.now());
+        if now.since(state.limits_read_at) >= LIMITS_INTERVAL && state.scheduler.is_limited() {
+            state = self.shared.read_limits(state).0;
         }
-        SqlWork::Close { conn, sql } => {
-            drop(sql);
-            memory::count_closed_connection(|body| threads::start("dqlite-drop", body).is_ok());
-            SqlDone::Closed { conn }
+        if self.shared.dispatch(state, now) {
+            self.check_at = Some(now.after(CHECK_INTERVAL));
         }
     }
 }
 
-fn ran(conn: ConnectionId, sql: Box<SqlConn>, progress: Progress, spent: Elapsed) -> SqlDone {
-    let Some(error) = sql.failed_rollback() else { return SqlDone::Ran { conn, sql, progress, spent } };
-    log::error!("a transaction cannot be rolled back: {error}; its connection is closed");
-    SqlDone::Broken { conn }
+impl Drop for SqlPool {
+    /// Each thread ends after its statement. Work that still waits is dropped with the last one.
+    fn drop(&mut self) {
+        let mut state = self.shared.lock();
+        state.is_closed = true;
+        state.threads.clear();
+    }
+}
+
+/// Runs `wait`, in which this thread needs no processor.
+pub fn while_blocked<R>(wait: impl FnOnce() -> R) -> R {
+    let Some((shared, thread)) = OWN.with_borrow(Clone::clone) else { return wait() };
+    let mut state = shared.lock();
+    state.scheduler.handle_disk_wait(thread, true);
+    shared.dispatch(state, shared.clock.now());
+    let result = wait();
+    shared.lock().scheduler.handle_disk_wait(thread, false);
+    result
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    /// Carries out the scheduler's effects, each without the lock: a woken thread may take the processor. Returns whether work waits.
+    fn dispatch<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>, now: Time) -> bool {
+        while !state.is_closed {
+            match state.scheduler.poll_effect(now) {
+                None => return state.scheduler.has_waiting(),
+                Some(Effect::Run(thread, job)) => {
+                    let jobs = state.threads.get(&thread).map(|thread| thread.jobs.clone());
+                    let has_waiting = state.scheduler.has_waiting();
+                    drop(state);
+                    if jobs.is_none_or(|jobs| jobs.try_send(job).is_err()) {
+                        log::error!("the SQL threads have ended");
+                    }
+                    if !has_waiting {
+                        break;
+                    }
+                }
+                Some(Effect::StartThread) => self.grow(state),
+            }
+            state = self.lock();
+        }
+        false
+    }
+
+    fn grow<'a>(self: &'a Arc<Self>, state: MutexGuard<'a, State>) {
+        let (mut state, allowed) = self.read_limits(state);
+        if allowed.threads <= state.scheduler.threads() {
+            return state.scheduler.handle_start(None);
+        }
+        drop(state);
+        if let Err(error) = self.add_thread() {
+            let mut state = self.lock();
+            state.scheduler.handle_start(None);
+            state.logged.warn(&format!("no further SQL thread: {error}"), self.clock.now());
+        }
+    }
+
+    fn read_limits<'a>(&'a self, state: MutexGuard<'a, State>) -> (MutexGuard<'a, State>, Allowance) {
+        let running = state.scheduler.threads();
+        drop(state);
+        let allowed = self.allowance(running);
+        let now = self.clock.now();
+        let mut state = self.lock();
+        state.limits_read_at = now;
+        state.scheduler.handle_limit(allowed.threads);
+        if let Some(limit) = allowed.limited_by.filter(|_| state.scheduler.is_limited()) {
+            state
+                .logged
+                .warn(&format!("no further SQL thread: the host program keeps the rest of {limit}"), now);
+        }
+        (state, allowed)
+    }
+
+    fn allowance(&self, running: usize) -> Allowance {
+        allowance(Demand {
+            running,
+            stack_bytes: SQL_STACK_BYTES,
+            essential: ESSENTIAL_THREADS,
+            basic: BASIC_THREADS,
+            most: SQL_THREADS_MAX,
+            leaves: 0,
+        })
+    }
+
+    fn add_thread(self: &Arc<Self>) -> io::Result<()> {
+        let id = {
+            let mut state = self.lock();
+            state.next_thread += 1;
+            ThreadId(state.next_thread)
+        };
+        let (jobs, received) = bounded(1);
+        let meter = Arc::new(Meter { probe: OnceLock::new(), began: AtomicU64::new(Meter::IDLE) });
+        let shared = Arc::clone(self);
+        let own_meter = Arc::clone(&meter);
+        threads::start_for_sql("dqlite-sql", move || shared.serve(id, &received, &own_meter))?;
+        let mut state = self.lock();
+        if !state.is_closed {
+            state.threads.insert(id, SqlThread { jobs, meter });
+            state.scheduler.handle_start(Some(id));
+        }
+        Ok(())
+    }
+
+    fn serve(self: &Arc<Self>, id: ThreadId, jobs: &Receiver<Job>, meter: &Meter) {
+        OWN.set(Some((Arc::clone(self), id)));
+        meter.probe.get_or_init(ThreadProbe::current);
+        loop {
+            match jobs.recv_timeout(IDLE) {
+                Ok(job) => self.run(id, job, meter),
+                // Waiting work must not be dropped by a destructor of a thread-local value, since closing a connection uses others.
+                Err(RecvTimeoutError::Disconnected) => return OWN.set(None),
+                Err(RecvTimeoutError::Timeout) => {
+                    vfs::free_chunks();
+                    let mut state = self.lock();
+                    if state.scheduler.handle_idle(id) {
+                        state.threads.remove(&id);
+                    }
+                }
+            }
+        }
+    }
+
+    fn run(self: &Arc<Self>, id: ThreadId, job: Job, meter: &Meter) {
+        yielding::yield_to(job.is_large.then(|| Arc::clone(&self.writes)));
+        let done = meter.measure(|| vfs::keeping_chunks(|| execute(job.work)));
+        yielding::yield_to(None);
+        let now = self.clock.now();
+        let mut state = self.lock();
+        state.scheduler.handle_finished(id, now);
+        self.dispatch(state, now);
+        match job.side {
+            Side::Writes => (self.report)(done),
+            Side::Reads => (self.post)(done),
+        }
+    }
+}
+
+impl Meter {
+    const IDLE: u64 = u64::MAX;
+
+    fn measure<R>(&self, statement: impl FnOnce() -> R) -> R {
+        self.began.store(self.read().unwrap_or(Self::IDLE), Ordering::Release);
+        let result = statement();
+        self.began.store(Self::IDLE, Ordering::Release);
+        result
+    }
+
+    fn used(&self) -> Option<Duration> {
+        let began = self.began.load(Ordering::Acquire);
+        if began == Self::IDLE {
+            return None;
+        }
+        Some(Duration::from_nanos(self.read()?.saturating_sub(began)))
+    }
+
+    fn read(&self) -> Option<u64> {
+        u64::try_from(self.probe.get()?.processor_time()?.as_nanos()).ok()
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use crossbeam_channel::unbounded;
-
-    use super::{Clock, LongRead, SqlConn, SqlDone, SqlPool, SqlWork, ThreadGroup};
-    use crate::base::Time;
-    use crate::codec::client::OwnedParams;
-    use crate::engine::ConnectionId;
-    use crate::engine::jobs::SqlRequest;
-    use crate::pages::Database;
-    use crate::session::Sql;
-    use crate::sqlite::Interrupter;
-
-    /// A statement that runs until it is interrupted.
-    fn endless(who: u64) -> (SqlWork, Interrupter) {
-        let database = Database::new(b"test", 4096, 3_040_001);
-        let sql = Box::new(SqlConn::open(&database, who).unwrap());
-        let endless =
-            b"WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
-        let request =
-            SqlRequest::Client(Sql::QuerySql { sql: endless.to_vec(), params: OwnedParams::default() });
-        let interrupter = sql.interrupter();
-        (SqlWork::Run { conn: ConnectionId(who), sql, request }, interrupter)
-    }
-
-    #[test]
-    fn the_event_loop_is_woken_for_work_that_waits_and_not_for_statements_that_run() {
-        let (report, reported) = unbounded();
-        let done = move |done| match done {
-            SqlDone::Ran { conn, .. } => report.send(conn).unwrap(),
-            _ => panic!("only statements were submitted"),
-        };
-        let mut pool = SqlPool::start(1, Clock::start(), done, |_| {}).unwrap();
-        let mut interrupters = Vec::new();
-        let mut now = Time(0);
-        for who in [1, 2] {
-            let (work, interrupter) = endless(who);
-            pool.submit(work, now);
-            interrupters.push(interrupter);
-            now = pool.poll_timeout().expect("it may have to wait");
-            pool.handle_timeout(now);
-            assert_eq!(pool.poll_timeout(), None, "it has a thread");
-        }
-        // The second one does not wait for the first one.
-        for who in [2, 1] {
-            interrupters.pop().unwrap().interrupt();
-            assert_eq!(reported.recv(), Ok(ConnectionId(who)));
-        }
-    }
-
-    #[test]
-    fn long_reads_queue_for_the_processors_and_shorter_ones_pass_them() {
-        let (report, reported) = unbounded();
-        let done = move |done| match done {
-            SqlDone::Ran { conn, .. } => report.send(conn).unwrap(),
-            _ => panic!("only statements were submitted"),
-        };
-        let mut pool = SqlPool::start(1, Clock::start(), |_| {}, done).unwrap();
-        let mut interrupters = Vec::new();
-        for (who, expected_ms) in (1..=100).map(|who| (who, 100)).chain([(0, 1)]) {
-            let (work, interrupter) = endless(who);
-            let read = LongRead { is_large: false, cost: Some(Duration::from_millis(expected_ms)) };
-            pool.submit_long_read(work, read, Time(0));
-            interrupters.push(interrupter);
-        }
-        (0..100).for_each(|ms| pool.handle_timeout(Time(0).after(Duration::from_millis(ms))));
-        let threads: usize = pool.readers.iter().map(ThreadGroup::threads).sum();
-        assert!(threads <= super::threads::processors() + 1, "{threads}");
-        interrupters.pop().unwrap().interrupt();
-        assert_eq!(reported.recv(), Ok(ConnectionId(0)));
-        interrupters.iter().for_each(Interrupter::interrupt);
-        assert_eq!(reported.iter().take(100).count(), 100);
-    }
-}
+mod tests;

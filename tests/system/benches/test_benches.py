@@ -23,6 +23,7 @@ COMMANDS = {
     "cluster-events": ("cluster sid --only failover,catchup,install,memory --tries 1 --lag 1 --size 1 --snapshots 64 --commits 100 --memory-seconds 1",
                        "memory, one follower dead | C"),
     "compare": ("compare LAST sid --only '1 writer$,cores busy' --runs 2 --seconds 1", "1 writer, cores busy |"),
+    "crowd": ("crowd --clients 1,8 --runs 1 --seconds 1", "8 | this library"),
     "debian": ("debian --workers 2 --rtt 1 --runs 1 --seconds 1", "1 | 2 | writes | this library"),
     "idle": ("idle sid --seconds 1", "leader | wake-ups/s"),
     "large": ("large LAST --mib 24 --memory 16 --operations 200 --pairs 1 --seconds 1", "bulk load of 12 MiB, 10 in a transaction | peak MiB"),

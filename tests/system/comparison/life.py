@@ -28,6 +28,8 @@ class Count:
     grows_with: tuple[str, ...] = ()
     # A difference of at most this is noise.
     margin: float = 0
+    # So is one within this factor.
+    tolerance: float = 1.25
     # Whether it is the same on any machine, however busy. The quick form has only those.
     repeats: bool = True
 

@@ -5,9 +5,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from comparison import container, go_host, orders, servers, web
+from comparison import container, files, go_host, orders, servers, web
 
-LIVES = {life.name: life for life in (go_host.LIFE, servers.LIFE, web.LIFE, web.LIFE_WITH_LEASES, orders.LIFE, container.LIFE)}
+LIVES = {life.name: life for life in (go_host.LIFE, servers.LIFE, web.LIFE, web.LIFE_WITH_LEASES, orders.LIFE, container.LIFE, files.LIFE)}
 QUICK_LIVES = [name for name, life in LIVES.items() if life.quick_sizes]
 ACCEPTED, RECORDED = Path(__file__).with_name("accepted.txt"), Path(__file__).with_name("recorded.json")
 

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from comparison.life import COMPLETE, END, FACTOR, USUAL, WARNINGS
 
-TOLERANCE = 1.25
 WORSE, GROWS, BECOMES, LOGS, FAILS = "worse up to", "grows up to", "becomes", "logs", "fails"
 RULE = re.compile(rf"({WORSE}|{GROWS}) (\d+)|({BECOMES}|{LOGS}) (.+)")
 
@@ -86,7 +85,7 @@ def findings_of(life, size, old, new):
 
 
 def exceeds(count, value, expected):
-    return value > max(expected * TOLERANCE, expected + count.margin)
+    return value > max(expected * count.tolerance, expected + count.margin)
 
 
 def parse_accepted(text, lives):

@@ -31,6 +31,10 @@ class Client:
     def close(self) -> None:
         self._connection.close()
 
+    def fileno(self) -> int:
+        """For a selector. A response to the only open request makes it readable."""
+        return int(self._connection.sock.fileno())
+
     def interrupt(self) -> None:
         """Wakes a thread that waits for a response, with `Unavailable`."""
         with suppress(OSError):

@@ -62,11 +62,21 @@ def test_a_host_of_an_earlier_release_runs_on_its_own_sqlite(exporting, trap, fo
 @pytest.mark.parametrize("library", sorted(IMPORTS.keys() - RELEASES))
 def test_a_host_of_the_c_library_is_told_to_link_again(exporting, trap, dist, folder, library):
     exporting(IMPORTS[library])
+    assert "link the program again" in refusal(trap, dist, folder)
+
+
+@pytest.mark.parametrize("function", ["sqlite3_progress_handler", "sqlite3_set_authorizer", "sqlite3_column_decltype"])
+def test_a_host_whose_sqlite_was_built_without_a_function_is_told_its_name(exporting, trap, dist, folder, function):
+    exporting(imports_of(dist) - {function})
+    assert f"does not export {function}," in refusal(trap, dist, folder)
+
+
+def refusal(trap, dist, folder):
     (folder / "data").mkdir()
     command, variables = [folder / "host", "1", free_address(), folder / "data"], {**trap, "LD_LIBRARY_PATH": str(dist)}
     done = subprocess.run(command, env=variables, input="", capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 1 and "link the program again" in done.stdout
-    assert not list((folder / "data").iterdir())
+    assert done.returncode == 1 and not list((folder / "data").iterdir())
+    return done.stdout
 
 
 def test_a_host_that_may_work_with_two_sqlites_gets_only_a_warning(exporting, folder):

@@ -2,12 +2,13 @@
 //! by. Each report includes the deadline for the next, so a dead archiver is noticed too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use dqlite_formats::protocol::archived::{ArchiveHealth, Archived};
 use dqlite_formats::protocol::report::{Report, item};
 use dqlite_formats::protocol::verify::Check;
+use dqlite_os::threads::Builder;
 use dqlite_wire::{Cluster, Connection, Error, Role, Server};
 
 use super::context::{Context, LastVerification};
@@ -160,7 +161,7 @@ fn start(
 ) -> Link {
     let cluster = cluster.clone();
     let address = address.to_owned();
-    let call = thread::Builder::new().spawn(move || {
+    let call = Builder::default().spawn(move || {
         let begun = Instant::now();
         match kept.map(|connection| send_report(connection, history, times, Some(&health))) {
             // Reconnect only after a quick failure, as from a member that has restarted. One that timed out is not

@@ -3,11 +3,12 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::thread::{self, Builder};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use dqlite_os::platform::mark_background_thread;
+use dqlite_os::threads::Builder;
 use dqlite_wire::Cluster;
 
 use super::context::Context;
@@ -46,7 +47,7 @@ impl Archiver {
         let shared = Arc::clone(&context);
         let nodes = cluster.clone();
         let (sender, outcome) = channel();
-        Builder::new().name("archive-follow".to_owned()).spawn(move || {
+        Builder::named("archive-follow").spawn(move || {
             mark_background_thread();
             let outcome = run(&shared);
             if outcome.is_ok() {
@@ -56,7 +57,7 @@ impl Archiver {
             sender.send(outcome)
         })?;
         let shared = Arc::clone(&context);
-        Builder::new().name("archive-report".to_owned()).spawn(move || report::run(&shared, &cluster))?;
+        Builder::named("archive-report").spawn(move || report::run(&shared, &cluster))?;
         Ok(Self { context, outcome })
     }
 
@@ -115,7 +116,7 @@ fn start_check(context: &Arc<Context>, mut check: SourceCheck) {
         }
     };
     // If the spawn fails, the check is dropped. That ends the reader, and the cluster gets a timeline of its own.
-    if let Err(error) = Builder::new().name("archive-upkeep".to_owned()).spawn(run) {
+    if let Err(error) = Builder::named("archive-upkeep").spawn(run) {
         context.warn(format_args!("the restored timeline cannot be checked: {error}"));
     }
 }
@@ -149,7 +150,7 @@ fn run_session(context: &Context, session: WriterSession) -> Result<SessionEnd, 
 
     thread::scope(|scope| {
         let closing = CloseOnDrop(&pipeline);
-        let named = |name: &str| Builder::new().name(name.to_owned());
+        let named = |name: &str| Builder::named(name);
         let storing = named("archive-store").spawn_scoped(scope, store).map_err(anyhow::Error::from)?;
         // This thread is not joined: it may be in the middle of a long deletion, which is safe at any time.
         named("archive-upkeep").spawn(keep_up).map_err(anyhow::Error::from)?;

@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 
+use dqlite_os::threads::Builder;
+
 /// Hides the latency of S3, and spreads decompression over the processors.
 const THREADS: usize = 8;
 
@@ -29,7 +31,7 @@ impl<T: Send + 'static> Prefetch<T> {
                 dqlite_os::platform::mark_background_thread();
                 (first..end).step_by(THREADS).all(|number| sender.send(fetch(number)).is_ok())
             };
-            std::thread::Builder::new().name("archive-read".to_owned()).spawn(work).map(|_| receiver)
+            Builder::named("archive-read").spawn(work).map(|_| receiver)
         };
         Ok(Self { threads: numbers.clone().take(THREADS).map(start).collect::<Result<_, _>>()?, numbers })
     }

@@ -1,39 +1,79 @@
-//! The memory limit of this process's cgroup, as containers and systemd's `MemoryMax=` set it. Other systems than
-//! Linux lack the files.
+//! The limits of this process's cgroup on memory and tasks, as containers and systemd's `MemoryMax=` and `TasksMax=` set them.
+//! Other systems than Linux lack the files.
 
 use std::fs;
-use std::path::{Component, Path};
+use std::io::ErrorKind;
+use std::path::{Component, Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::Limit;
 
 /// The lowest limit of the cgroup and its ancestors, in bytes, if that is less than the machine has.
 pub fn memory_limit() -> Option<u64> {
     limit_below(Path::new("/"))
 }
 
+/// The lowest limit on tasks of the cgroup and its ancestors.
+pub(super) fn task_limit() -> Option<Limit> {
+    // A snap logs each refusal.
+    static IS_FORBIDDEN: AtomicBool = AtomicBool::new(false);
+    task_limit_below(Path::new("/"), &IS_FORBIDDEN)
+}
+
 fn limit_below(root: &Path) -> Option<u64> {
-    let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
-    let limit = groups.lines().filter_map(|line| limit_of(&root.join("sys/fs/cgroup"), line)).min()?;
+    let lines = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
+    let names = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+    let files = groups(root, &lines, "memory").flat_map(|group| names.map(|name| group.join(name)));
+    let limit = files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()?;
     // Version 1 has a huge number for "no limit".
     (limit < machine_bytes(root)?).then_some(limit)
 }
 
-/// `line` is `0::PATH` in version 2, and `ID:CONTROLLERS:PATH` in version 1.
-fn limit_of(mounts: &Path, line: &str) -> Option<u64> {
-    let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-    let (mount, names) = if controllers.is_empty() {
-        (mounts.to_owned(), ["memory.max", "memory.high"].as_slice())
-    } else if controllers.split(',').any(|controller| controller == "memory") {
-        (mounts.join("memory"), ["memory.limit_in_bytes"].as_slice())
-    } else {
-        return None;
+fn task_limit_below(root: &Path, is_forbidden: &AtomicBool) -> Option<Limit> {
+    let read = |file: PathBuf| {
+        if is_forbidden.load(Relaxed) {
+            return None;
+        }
+        let text = fs::read_to_string(file);
+        is_forbidden
+            .fetch_or(text.as_ref().is_err_and(|it| it.kind() == ErrorKind::PermissionDenied), Relaxed);
+        text.ok()
     };
-    // A group outside the cgroup namespace has no files here.
-    if Path::new(path).components().any(|part| part == Component::ParentDir) {
-        return None;
-    }
-    // A container may have its own group at the mount point, and none of the directories in the path.
-    let groups = Path::new(path).ancestors().map(|group| mount.join(group));
-    let files = groups.flat_map(|group| names.iter().map(move |name| group.join(name)));
-    files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
+    let number = |file| read(file)?.trim().parse().ok();
+    let lines = read(root.join("proc/self/cgroup"))?;
+    let limits = groups(root, &lines, "pids").filter_map(|group| {
+        let most = number(group.join("pids.max"))?;
+        Some(Limit { most, used: number(group.join("pids.current")).unwrap_or(0) })
+    });
+    limits.reduce(|one, other| {
+        // An ancestor with a higher limit may have less left, since it counts other groups too.
+        let unused = |limit: Limit| limit.most.saturating_sub(limit.used);
+        let most = one.most.min(other.most);
+        Limit { most, used: most - unused(one).min(unused(other)) }
+    })
+}
+
+/// The directories of the process's groups and their ancestors. A line is `0::PATH` in version 2, and `ID:CONTROLLERS:PATH` in
+/// version 1.
+fn groups(root: &Path, lines: &str, controller: &str) -> impl Iterator<Item = PathBuf> {
+    let mounts = root.join("sys/fs/cgroup");
+    let of_line = move |line| {
+        let (controllers, path) = str::split_once(line, ':')?.1.split_once(":/")?;
+        let mount = if controllers.is_empty() {
+            mounts.clone()
+        } else if controllers.split(',').any(|name| name == controller) {
+            mounts.join(controller)
+        } else {
+            return None;
+        };
+        // A group outside the cgroup namespace has no files here.
+        if Path::new(path).components().any(|part| part == Component::ParentDir) {
+            return None;
+        }
+        // A container may have its own group at the mount point, and none of the directories in the path.
+        Some(Path::new(path).ancestors().map(move |group| mount.join(group)))
+    };
+    lines.lines().filter_map(of_line).flatten()
 }
 
 /// Where the size is hidden, as by systemd's `ProcSubset=pid`, any limit below an exbibyte counts.
@@ -47,8 +87,8 @@ fn machine_bytes(root: &Path) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The limit on a machine of 4,096,000 bytes.
-    fn limit(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+    /// A machine of 4,096,000 bytes.
+    fn machine(groups: &str, files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
             let path = root.path().join(name);
@@ -58,7 +98,26 @@ mod tests {
         write("proc/self/cgroup", groups);
         write("proc/meminfo", "MemTotal:       4000 kB");
         files.iter().for_each(|(name, text)| write(&format!("sys/fs/cgroup/{name}"), text));
-        limit_below(root.path())
+        root
+    }
+
+    fn limit(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+        limit_below(machine(groups, files).path())
+    }
+
+    #[test]
+    fn tasks_have_the_lowest_limit_and_the_least_room_of_the_group_and_its_ancestors() {
+        let tasks = |groups, files| task_limit_below(machine(groups, files).path(), &AtomicBool::new(false));
+        assert_eq!(tasks("0::/a", &[("a/pids.max", "max"), ("a/pids.current", "9")]), None);
+        let version_1 = [("pids/a/pids.max", "100"), ("pids/a/pids.current", "9")];
+        assert_eq!(tasks("8:pids:/a\n0::/", &version_1), Some(Limit { most: 100, used: 9 }));
+        let nested = [
+            ("a/b/pids.max", "100"),
+            ("a/b/pids.current", "9"),
+            ("a/pids.max", "500"),
+            ("a/pids.current", "480"),
+        ];
+        assert_eq!(tasks("0::/a/b", &nested), Some(Limit { most: 100, used: 80 }));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use dqlite::admin::{ProcessMutex, with_signals_blocked};
+use dqlite_os::threads::Builder;
 use dqlite_wire::{Cluster, Server};
 
 use super::{BRIEF_WAIT, Member};
@@ -44,7 +45,7 @@ pub fn ask(cluster: &Cluster, servers: &[Server], wanted: &Server) -> Member {
             let _ = reply.send(ask_and_record(&cluster, &servers, &wanted));
             drop(retry);
         };
-        with_signals_blocked(|| std::thread::Builder::new().spawn(ask_again)).ok()?;
+        with_signals_blocked(|| Builder::default().spawn(ask_again)).ok()?;
         answer.recv_timeout(BRIEF_WAIT).ok()
     });
     answer.unwrap_or_else(|| Member::new(wanted.clone(), Err(error)))

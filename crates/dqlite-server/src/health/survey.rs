@@ -5,6 +5,7 @@ use std::thread;
 
 use dqlite_formats::protocol::health::ProblemKind;
 use dqlite_formats::protocol::report::{check, item};
+use dqlite_os::threads::Builder;
 use dqlite_wire::{Cluster, FoundLeader, Role, Server, together};
 
 use super::member::Member;
@@ -53,7 +54,9 @@ impl Survey {
         let is_silent =
             |it: &Server| it.role != Role::Spare && heard.as_ref().is_some_and(|ids| !ids.contains(&it.id));
         let unlisted = thread::scope(|scope| {
-            let asked: Vec<_> = given.iter().map(|it| scope.spawn(|| Unlisted::ask(cluster, it))).collect();
+            let ask = || together(&given, |it| Unlisted::ask(cluster, it));
+            let asking =
+                if given.is_empty() { None } else { Builder::default().spawn_scoped(scope, ask).ok() };
             members.extend(together(&others, |it| {
                 if options.is_brief && is_silent(it) {
                     return Member::new(it.clone(), Err("the leader has no contact with it".to_owned()));
@@ -63,7 +66,11 @@ impl Survey {
                 }
                 Member::of(it.clone(), connect::member(cluster, servers, it), false)
             }));
-            asked.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
+            asking
+                .map_or_else(ask, |thread| thread.join().unwrap_or_default())
+                .into_iter()
+                .flatten()
+                .collect()
         });
         agreement::mark_foreign(&mut members);
         members.iter_mut().for_each(|member| member.compare(&report));

@@ -12,6 +12,7 @@ use dqlite_archive::{Archiver, ArchiverOptions, RestoreOrigin, RunsIn, Store, fo
 use dqlite_formats::settings::{
     ARCHIVE, ARCHIVE_INTERVAL, ARCHIVE_KEEP_FOR, ARCHIVE_READ_BACK, ARCHIVE_RECIPIENT, RESTORE_IDENTITY,
 };
+use dqlite_os::threads::Builder;
 use dqlite_wire::Cluster;
 
 use super::Start;
@@ -242,7 +243,7 @@ pub fn forget(own: Cluster, location: String) -> std::io::Result<()> {
             log::info(format_args!("a member may still expect an archive: {error}"));
         }
     };
-    std::thread::Builder::new().name("archive-forget".to_owned()).spawn(tell).map(drop)
+    Builder::named("archive-forget").spawn(tell).map(drop)
 }
 
 pub struct HostedArchiver {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use dqlite_formats::cluster::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER};
 use dqlite_formats::cluster::{BOOTSTRAP_IDS, ClusterIdentity, ClusterView, NodeId, Relation};
+use dqlite_os::threads::Builder;
 use dqlite_wire::{Cluster, NodeView};
 
 use crate::directory::{Content, Member};
@@ -43,7 +44,7 @@ pub fn ask_all(cluster: &Cluster, addresses: &[String], timeout: Duration) -> Ve
         let report = report.clone();
         let ask = move || cluster.connect(&address).and_then(|mut connection| NodeView::ask(&mut connection));
         // Without a thread, or after the timeout, the server counts as silent.
-        let _ = std::thread::Builder::new().spawn(move || report.send((at, ask())).is_ok());
+        let _ = Builder::default().spawn(move || report.send((at, ask())).is_ok());
     }
     drop(report);
     let end = Instant::now() + timeout;

@@ -53,6 +53,9 @@ fn reaches(address: SocketAddr, bound: SocketAddr) -> bool {
 
 /// The addresses of `HOST:PORT`; the last good ones if the look-up is slow or fails.
 pub async fn resolve(place: String) -> io::Result<std::vec::IntoIter<SocketAddr>> {
+    if let Ok(address) = place.parse() {
+        return Ok(vec![address].into_iter());
+    }
     let found = tokio::task::spawn_blocking(move || dqlite_os::resolver::resolve(&place, FIRST_TIMEOUT));
     Ok(found.await??.into_iter())
 }

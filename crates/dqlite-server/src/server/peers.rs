@@ -19,6 +19,7 @@ use anyhow::bail;
 use dqlite::admin::SettingValues;
 use dqlite::admin::config::answer_timeout;
 use dqlite_formats::settings::{METRICS, NETWORK_LATENCY_MS};
+use dqlite_os::threads::Builder;
 use dqlite_wire::{Cluster, Connection, Connector, Error, code};
 
 use super::founding::{Founding, NOT_RESTORED};
@@ -106,7 +107,7 @@ pub fn wait(
 /// The answers of all peers, in their order. They are asked concurrently: a silent one must not delay the others.
 fn ask_all(connector: &Arc<dyn Connector>, peers: &[String], timeout: Duration) -> Vec<Answer> {
     thread::scope(|scope| {
-        let begin = |peer| thread::Builder::new().spawn_scoped(scope, move || ask(connector, peer, timeout));
+        let begin = |peer| Builder::default().spawn_scoped(scope, move || ask(connector, peer, timeout));
         let asked: Vec<_> = peers.iter().map(String::as_str).map(begin).collect();
         let answers = asked.into_iter().map(|thread| thread.ok()?.join().ok());
         answers

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use dqlite::admin::server::{RoleTargets, ServerError, ServerErrorKind};
 use dqlite::admin::{Connector, ManagedServer, NO_CONNECTION, NodeId, SettingValues};
+use dqlite_os::threads::{Builder, count_current};
 use dqlite_wire::Role;
 use dqlite_wire::tls::now;
 use tokio::runtime::Runtime;
@@ -75,6 +76,7 @@ pub fn run(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .thread_name("dqlite-network")
+        .on_thread_start(count_current)
         .enable_all()
         .build()
         .context("cannot start the network thread")?;
@@ -294,7 +296,7 @@ fn end(
     let (done, ended) = channel();
     let closing = Arc::clone(network);
     let others = hand_over && runtime.block_on(cluster::others_answer(network, &plan.address));
-    let stopping = std::thread::Builder::new().name("dqlite-end".to_owned()).spawn(move || {
+    let stopping = Builder::named("dqlite-end").spawn(move || {
         // The host may have stopped waiting.
         let _ = done.send(stopping::stop(server, archiver, &closing, others));
     });

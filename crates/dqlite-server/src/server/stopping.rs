@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dqlite::admin::{ManagedServer, WriteGate};
+use dqlite_os::threads::Builder;
 
 use super::Network;
 use super::archiver::HostedArchiver;
@@ -53,7 +54,7 @@ pub fn stop(
                 let _ = handed_over.recv_timeout(HANDOVER_TIMEOUT);
                 finish_archive(archiver, &gate, begun).unwrap_or_else(fail);
             };
-            let thread = thread::Builder::new().name("archive-finish".to_owned());
+            let thread = Builder::named("archive-finish");
             if let Err(error) = thread.spawn_scoped(scope, finish) {
                 fail(error.into());
             }

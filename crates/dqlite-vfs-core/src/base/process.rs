@@ -2,13 +2,15 @@
 #![expect(unsafe_code, reason = "the standard library has no fork handlers")]
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{Builder, Thread};
+use std::thread::Thread;
+
+use dqlite_os::threads::Builder;
 
 const STACK_BYTES: usize = 256 << 10;
 
 /// Starts a thread that gets no signals: programs expect them on their own threads. `None` if the system refuses.
 pub fn spawn(body: impl FnOnce() + Send + 'static) -> Option<Thread> {
-    let builder = Builder::new().name("dqlite".to_owned()).stack_size(STACK_BYTES);
+    let builder = Builder::named("dqlite").stack_size(STACK_BYTES);
     let spawned = dqlite_os::platform::with_signals_blocked(|| builder.spawn(body));
     spawned.ok().map(|handle| handle.thread().clone())
 }

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, Weak};
 use std::time::Duration;
 
+use dqlite_os::threads::{Builder, Demand, allowance};
+
 use super::proxy::Proxy;
 use crate::base::lock;
 
@@ -53,7 +55,10 @@ impl TurnService {
     pub fn accept(self: &Arc<Self>, socket: UnixStream) {
         let mut state = lock(&self.state);
         state.sockets.retain(|socket| socket.strong_count() > 0);
-        if state.phase != Phase::Serving || state.sockets.len() >= CONNECTIONS_MAX {
+        let running = state.sockets.len();
+        if state.phase != Phase::Serving
+            || allowance(Demand::of_workers(running, CONNECTIONS_MAX)).threads <= running
+        {
             return;
         }
         let socket = Arc::new(socket);
@@ -63,8 +68,7 @@ impl TurnService {
         let serve = move || {
             let _the_worker_sees_the_end = Proxy::new(service, socket).run();
         };
-        let _closed_without_a_thread =
-            std::thread::Builder::new().name("dqlite-turns".to_owned()).spawn(serve);
+        let _closed_without_a_thread = Builder::named("dqlite-turns").spawn(serve);
     }
 
     /// The node is about to stop. No further turn begins, and this waits briefly for the open ones.

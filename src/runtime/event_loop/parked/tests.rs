@@ -2,7 +2,6 @@ use std::sync::Mutex;
 use std::thread;
 
 use super::{ParkedLoop, Tried};
-use crate::base::limits;
 
 type Numbers = ParkedLoop<i32, &'static str>;
 
@@ -81,18 +80,6 @@ fn blocking_work_is_refused_or_done_and_then_its_thread_has_the_loop_or_another_
         };
         assert_eq!(block(&parked, released), (None, true, false));
         assert_eq!(idle.join().unwrap(), Some((Box::new(1), Box::new("poller"))));
-    });
-}
-
-#[test]
-fn nobody_leaves_a_duty_when_too_many_threads_are_away() {
-    let parked = Numbers::default();
-    thread::scope(|scope| {
-        scope.spawn(|| parked.wait_for_takeover());
-        until_standing_by(&parked, 1);
-        parked.lock().blocked = limits::BLOCKED_THREADS_MAX;
-        assert!(parked.enter_blocking(Box::new(1), Box::new("duty")).is_err());
-        parked.close(false);
     });
 }
 

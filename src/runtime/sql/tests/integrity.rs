@@ -179,7 +179,7 @@ fn a_cached_query_of_a_view_that_now_shows_the_header_conflicts_with_growth() {
 
 #[test]
 fn a_connection_whose_rollback_fails_is_closed_and_frees_the_write_lock() {
-    use crate::runtime::sql::pool::{SqlDone, SqlWork, execute};
+    use crate::runtime::sql::work::{SqlDone, SqlWork, execute};
 
     let lost = LostTransaction { failure: failure::LOCKED, reported: false };
     for request in [

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dqlite::admin::{LocalNode, ManagedServer, NodeId, with_signals_blocked};
+use dqlite_os::threads::Builder;
 use dqlite_vfs_core::TurnService;
 
 use super::POLL;
@@ -45,9 +46,7 @@ impl Worker {
         let spawned = Registration::new(shared.directory()).and_then(|registration| {
             let worker = Self { shared: Arc::clone(shared), registration, has_declined: false };
             // All threads of the node inherit the mask, so the program gets its signals on its own.
-            with_signals_blocked(|| {
-                std::thread::Builder::new().name("dqlite-embed".to_owned()).spawn(|| worker.run())
-            })
+            with_signals_blocked(|| Builder::named("dqlite-embed").spawn(|| worker.run()))
         });
         if let Err(error) = spawned {
             let error = anyhow::Error::new(error).context("cannot start the node's thread");
