@@ -2,22 +2,42 @@
 //!
 //! Buffers that grow with client input or with a database are allocated fallibly through this module. The many small
 //! allocations around them cannot fail gracefully, so the allocator keeps a reserve for them (`sqlite/memory.rs`).
-//! Memory counts as *short* from when the reserve is spent until it is restored. During that time, every request that
+//! Memory counts as *short* from when the reserve is spent until there is evidence of free memory. During that time, every request that
 //! can be refused is refused.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub use dqlite_formats::protocol::memory::{LARGE_BYTES, concat, reserve};
 
-/// The address of the reserve; [`SPENT`], or [`NONE_YET`] in a process without a node or without room for one.
+use super::page_pool;
+
+/// The address of the reserve, or one of the following states.
 static RESERVE: AtomicUsize = AtomicUsize::new(NONE_YET);
 
 const SPENT: usize = 0;
-const NONE_YET: usize = 1;
+/// It is spent, but nothing has failed lately. Requests are served while free pages last.
+const ON_FREE_PAGES: usize = 1;
+/// The process has no node, or no room for a reserve.
+const NONE_YET: usize = 2;
 
-/// Whether the reserve was spent.
+/// Whether requests that need memory must be refused.
 pub fn is_short() -> bool {
-    RESERVE.load(Ordering::Relaxed) == SPENT
+    match RESERVE.load(Ordering::Relaxed) {
+        SPENT => true,
+        ON_FREE_PAGES => !page_pool::has_plenty(),
+        _ => false,
+    }
+}
+
+/// Whether the reserve was released because an allocation failed.
+pub fn is_spent() -> bool {
+    RESERVE.load(Ordering::Relaxed) < NONE_YET
+}
+
+/// Lets requests use the pages that failed transactions have freed, until an allocation fails again.
+pub fn use_free_pages() {
+    let _unless_restored =
+        RESERVE.compare_exchange(SPENT, ON_FREE_PAGES, Ordering::AcqRel, Ordering::Acquire);
 }
 
 /// Whether there is a reserve.

@@ -96,6 +96,12 @@ pub fn has_users() -> bool {
     free().users > 0
 }
 
+/// Whether the free buffers suffice for some ordinary transactions.
+pub fn has_plenty() -> bool {
+    const PLENTY_BYTES: usize = 2 << 20;
+    free().buffers.len() >= PLENTY_BYTES / BUFFER_BYTES
+}
+
 /// A buffer that holds a copy of `bytes`.
 pub fn copy_of(bytes: &[u8]) -> Arc<[u8]> {
     if bytes.len() == BUFFER_BYTES {

@@ -224,18 +224,20 @@ pub fn keep_reserve() {
 }
 
 /// glibc keeps the address space of its arenas, so room for the reserve may never return. A shortage therefore also ends once the
-/// process has freed as much memory as the reserve has. The last resort is then the only protection.
+/// process has returned as much memory as the reserve has, and pauses while pages are free. The last resort is then the only protection.
 #[cold]
 fn do_without_reserve() {
     const CHECK_MILLIS: u128 = 250;
     static CHECKED_IN: AtomicU64 = AtomicU64::new(0);
     let interval = u64::try_from(monotonic_time().as_millis() / CHECK_MILLIS).unwrap_or(0);
-    if memory::is_short()
-        && CHECKED_IN.swap(interval, Ordering::Relaxed) != interval
-        && LAST_RESORT.is_almost_empty()
-        && resident_below_peak() >= Some(MEMORY_RESERVE_BYTES as u64)
-    {
+    let is_due = memory::is_spent() && CHECKED_IN.swap(interval, Ordering::Relaxed) != interval;
+    if !is_due || !LAST_RESORT.is_almost_empty() {
+        return;
+    }
+    if resident_below_peak() >= Some(MEMORY_RESERVE_BYTES as u64) {
         end_reserve();
+    } else {
+        memory::use_free_pages();
     }
 }
 
