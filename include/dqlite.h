@@ -365,7 +365,8 @@ DQLITE_API int dqlite_node_set_target_voters(struct dqlite_node *n, int voters);
 DQLITE_API int dqlite_node_set_target_standbys(struct dqlite_node *n, int standbys);
 
 /**
- * Has no effect: this library chooses its number of threads itself. It is here for programs that set it.
+ * Set how many long statements of a similar cost usually run at once; further ones wait. 0, the default, means one for each
+ * processor. More run if some block or do not end. A call after the start has no effect.
  */
 DQLITE_API int dqlite_node_set_pool_thread_count(struct dqlite_node *n, unsigned int thread_count);
 

@@ -24,6 +24,7 @@ THREADS_MAX, WRITE_MS_MAX = 32, 50
 def arguments(parser: Parser) -> None:
     parser.shared(runs=3, seconds=15, runtime="sid")
     parser.add_argument("--clients", type=numbers, default="1,8,32,128,512", metavar="N,N", help="the sizes of the crowd (default: %(default)s)")
+    parser.add_argument("--rtt", type=float, metavar="MS", help="three nodes with this round trip between them, in place of one")
     parser.flag("--write", "update docs/data/crowd.csv, docs/crowd.svg and the table in the manual")
 
 
@@ -36,7 +37,7 @@ def longest_ms(group: Group) -> float:
 
 
 def measure(bench: Bench, clients: int, build: Build) -> Figures:
-    with bench.hosts(build) as cluster:
+    with bench.hosts(build, count=1 if bench.options.rtt is None else 3, rtt=bench.options.rtt) as cluster:
         node = cluster.leader()
         node.open("app").execute(f"CREATE TABLE w(a); {TABLE}")
         crowd = Group([node.open("app") for _ in range(clients)], lambda _: SORT)
@@ -69,6 +70,8 @@ def check_aims(bench: Bench, ours: Figures, c: Figures) -> None:
 def run(bench: Bench) -> None:
     options, (builds, c) = bench.options, bench.beside_c()
     sides, ours, rates = {build.label: build for build in (*builds, c)}, builds[0].label, []
+    if options.write and options.rtt is not None:
+        bench.refuse("--write is for one node: expected no --rtt")
     machine.allow_open_files()
     table = summary = None
     for clients in options.clients:
