@@ -37,7 +37,7 @@ fn common_imports() -> impl IntoIterator<Item = (&'static str, *const c_void)> {
         sqlite3_open_v2 sqlite3_progress_handler sqlite3_reset sqlite3_result_blob64 sqlite3_result_error
         sqlite3_result_error_nomem sqlite3_result_error_toobig sqlite3_result_int64 sqlite3_set_authorizer
         sqlite3_snprintf sqlite3_sql sqlite3_step sqlite3_stmt_busy sqlite3_stmt_isexplain sqlite3_stmt_readonly
-        sqlite3_threadsafe sqlite3_total_changes sqlite3_value_int64 sqlite3_vfs_register
+        sqlite3_threadsafe sqlite3_value_int64 sqlite3_vfs_register
     }
 }
 

@@ -21,8 +21,8 @@ use crate::base::limits::{LAST_RESORT_BYTES, MEMORY_RESERVE_BYTES};
 use crate::base::memory;
 pub use crate::platform::trim_heap as reclaim;
 use crate::platform::{
-    HEAP_KEEPS_FREE_BLOCKS, Heap, address_space_limit, discard, is_background_thread, monotonic_time,
-    resident_below_peak,
+    HEAP_KEEPS_FREE_BLOCKS, Heap, Resident, address_space_limit, discard, is_background_thread,
+    monotonic_time, resident_memory,
 };
 
 /// The reserve is for small requests only: callers check in advance whether a large one is possible.
@@ -224,7 +224,8 @@ pub fn keep_reserve() {
 }
 
 /// glibc keeps the address space of its arenas, so room for the reserve may never return. A shortage therefore also ends once the
-/// process has returned as much memory as the reserve has, and pauses while pages are free. The last resort is then the only protection.
+/// process has returned as much memory as the reserve has, or uses little of its limit. It pauses while pages are free. The last resort
+/// is then the only protection.
 #[cold]
 fn do_without_reserve() {
     const CHECK_MILLIS: u128 = 250;
@@ -234,7 +235,11 @@ fn do_without_reserve() {
     if !is_due || !LAST_RESORT.is_almost_empty() {
         return;
     }
-    if resident_below_peak() >= Some(MEMORY_RESERVE_BYTES as u64) {
+    let is_unused = |resident: Resident| {
+        resident.peak.saturating_sub(resident.now) >= MEMORY_RESERVE_BYTES as u64
+            || address_space_limit().is_some_and(|limit| resident.now <= limit / 8)
+    };
+    if resident_memory().is_some_and(is_unused) {
         end_reserve();
     } else {
         memory::use_free_pages();

@@ -72,7 +72,7 @@ pub use implementation::sockets::{
     SocketId, accept, adopt_socket, bind_local, interface_index, local_address, peer_pid, send,
     send_deferred, send_parts, set_ack_timeout, set_timeouts, socket_family, socket_id, stream_socket,
 };
-pub use limits::{Limit, ProcessLimits, process_limits, resident_below_peak};
+pub use limits::{Limit, ProcessLimits, Resident, process_limits, resident_memory};
 pub use open_files::writer_in;
 pub use posix::{
     KEEPALIVE_IDLE, MAP_UNRESERVED, address_space_limit, is_unavailable, is_unsupported, keep_alive,

@@ -5,8 +5,8 @@
 //! gives its place up when it blocks, or has used more processor time than its lane expects. A lane in which nothing ends also
 //! starts a few more. So the threads follow the processors while statements end, and those that never end starve nobody.
 //!
-//! Invariants: no thread starts beyond the limit. Reads never have all threads, unless there is only one. Under the limit, a lane
-//! with a running statement leaves some threads to the others.
+//! Invariants: no thread starts beyond the limit. Reads never have all threads, unless there is only one. Under the limit, a crowd
+//! leaves some threads to statements of other shapes and costs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ mod running;
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A lane in which nothing has begun or ended for this long starts one more statement. The statement may be short with its
-/// parameters. Each such start adds half of this time to the wait for the next.
+/// parameters.
 const QUIET: Duration = Duration::from_millis(256);
 
 /// A lane whose statements have used this much processor time between two checks is busy.
@@ -34,10 +34,18 @@ const BUSY: Duration = Duration::from_micros(500);
 /// The statements that can work in a lane beyond its places for that reason.
 const QUIET_STARTS_MAX: usize = 14;
 
+/// That bound is lifted if nothing has ended in a lane for this long, and a statement like the waiting ones is overdue. A finite one
+/// may then be anywhere in a queue of endless ones. Lanes for statements that take longer than this keep the bound.
+const STUCK: Duration = Duration::from_secs(2);
+
+/// The bound returns at this many statements, or a crowd of merely long ones would never see its first end.
+const STUCK_THREADS_MAX: usize = 56;
+
 /// The blocked statements of a lane beyond which further ones keep their places. More would only queue at the disk.
 const BLOCKED_MAX: usize = 64;
 
-/// The most threads that a busy lane leaves to the others. It leaves half of a lower limit.
+/// Under the limit, a shape that runs already leaves this many threads to others, or half of a lower limit. A new shape leaves half as
+/// many, or none if its lane is empty.
 const RESERVED_THREADS: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +75,7 @@ pub enum Effect<W> {
 struct LaneState {
     /// When a statement last began or ended here.
     moved_at: Time,
+    ended_at: Time,
     is_quiet: bool,
     /// When it was last [`BUSY`], or a statement ended that was not blocked.
     busy_at: Time,
@@ -164,6 +173,7 @@ impl<W> Scheduler<W> {
     pub fn handle_finished(&mut self, thread: ThreadId, now: Time) {
         let Some(finished) = self.running.remove(&thread) else { return };
         let state = &mut self.lanes[finished.lane()];
+        state.ended_at = now;
         state.moved_at = now;
         state.is_quiet = false;
         if finished.activity() == Activity::Working {
@@ -223,13 +233,34 @@ impl<W> Scheduler<W> {
     fn find_quiet_lanes(&mut self, now: Time) {
         let loads = self.loads();
         for lane in Lane::all().filter(|lane| self.queues.has_work(*lane)) {
-            let extra = loads[lane].working.saturating_sub(self.places(lane));
-            let patience = QUIET + (QUIET / 2).saturating_mul(u32::try_from(extra).unwrap_or(u32::MAX));
-            let state = &mut self.lanes[lane];
-            if !state.is_quiet && now.since(state.moved_at) >= patience {
-                state.is_quiet = true;
-                state.note_forced_start();
+            let state = self.lanes[lane];
+            let quiet_for = now.since(state.moved_at);
+            if !state.is_quiet
+                && quiet_for >= QUIET / 2
+                && self.patience(lane, &loads, now).is_some_and(|it| quiet_for >= it)
+            {
+                self.lanes[lane].is_quiet = true;
+                self.lanes[lane].note_forced_start();
             }
+        }
+    }
+
+    /// How long nothing may begin or end in a lane before it starts one more statement. Each such start makes the next wait longer.
+    fn patience(&self, lane: Lane, loads: &PerLane<Load>, now: Time) -> Option<Duration> {
+        let times =
+            |time: Duration, count: usize| time.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
+        let is_overdue =
+            |shape| self.running.values().any(|it| it.shape() == shape && it.activity() == Activity::Overdue);
+        let busy = self.busy(lane.side(), loads);
+        let may_be_endless = busy < STUCK_THREADS_MAX
+            && lane.class().time() < STUCK
+            && now.since(self.lanes[lane].ended_at) >= STUCK
+            && self.queues.has_shape(lane, is_overdue);
+        let extra = loads[lane].working.saturating_sub(self.places(lane));
+        if may_be_endless {
+            Some(QUIET / 2 + times(QUIET / 32, busy))
+        } else {
+            (extra < QUIET_STARTS_MAX).then(|| QUIET + times(QUIET / 2, extra))
         }
     }
 
@@ -251,8 +282,10 @@ impl<W> Scheduler<W> {
             return (!std::mem::replace(&mut self.is_starting, true)).then_some(Effect::StartThread);
         }
         let has_place = self.has_place(lane, loads[lane]);
+        let admits_any = self.admits_any(lane, &loads);
         let state = &mut self.lanes[lane];
-        let waiting = self.queues.pop(lane, std::mem::take(&mut state.takes_newest))?;
+        let is_wanted = |shape| admits_any || !runs(&self.running, shape);
+        let waiting = self.queues.pop(lane, std::mem::take(&mut state.takes_newest), is_wanted)?;
         let is_successor = !has_place && state.successors > 0;
         state.successors =
             if self.queues.has_work(lane) { state.successors - usize::from(is_successor) } else { 0 };
@@ -294,19 +327,40 @@ impl<W> Scheduler<W> {
         self.queues.has_work(lane)
             && (self.has_place(lane, load)
                 || state.successors > 0 && load.blocked < BLOCKED_MAX
-                || state.is_quiet && load.working < self.places(lane) + QUIET_STARTS_MAX)
+                || state.is_quiet)
     }
 
     fn is_within_limit(&self, lane: Lane, loads: &PerLane<Load>) -> bool {
+        let reserved = if loads[lane].all == 0 { 0 } else { self.reserved() / 2 };
+        self.admits_any(lane, loads)
+            || self.leaves(lane.side(), reserved, loads)
+                && self.queues.has_shape(lane, |it| !runs(&self.running, it))
+    }
+
+    /// Otherwise the lane may start only statements of a shape that does not run yet.
+    fn admits_any(&self, lane: Lane, loads: &PerLane<Load>) -> bool {
+        let is_first_short = lane.is_short() && loads[lane].all == 0;
+        self.leaves(lane.side(), if is_first_short { 0 } else { self.reserved() }, loads)
+    }
+
+    fn reserved(&self) -> usize {
+        RESERVED_THREADS.min(self.limit.max(self.threads()) / 2)
+    }
+
+    /// Whether one more statement would leave this many threads within the limit.
+    fn leaves(&self, side: Side, reserved: usize, loads: &PerLane<Load>) -> bool {
         let limit = self.limit.max(self.threads());
-        let reserved = if loads[lane].all == 0 { 0 } else { RESERVED_THREADS.min(limit / 2) };
-        let same_side = self.busy(lane.side(), loads);
-        match lane.side() {
+        let same_side = self.busy(side, loads);
+        match side {
             // Reads do not count against the reserve here, or they could keep a write waiting behind an endless one.
             Side::Writes => self.running.len() < limit && same_side + reserved < limit,
             Side::Reads => self.running.len() + reserved < limit && (same_side + 1 < limit || limit == 1),
         }
     }
+}
+
+fn runs(running: &BTreeMap<ThreadId, Running>, shape: u64) -> bool {
+    running.values().any(|running| running.shape() == shape)
 }
 
 /// A statement has outgrown its class, so the waiting ones of its shape move up by one class. A crowd whose cost was underestimated

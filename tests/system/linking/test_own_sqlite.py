@@ -71,6 +71,10 @@ def test_a_host_whose_sqlite_was_built_without_a_function_is_told_its_name(expor
     assert f"does not export {function}," in refusal(trap, dist, folder)
 
 
+def test_a_host_of_the_first_releases_need_not_export_what_they_did_not_import(exporting, folder):
+    keeps_a_row(exporting(IMPORTS["release-8"] - {"sqlite3_total_changes"}), folder)
+
+
 def refusal(trap, dist, folder):
     (folder / "data").mkdir()
     command, variables = [folder / "host", "1", free_address(), folder / "data"], {**trap, "LD_LIBRARY_PATH": str(dist)}

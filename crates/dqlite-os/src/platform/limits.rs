@@ -45,11 +45,18 @@ pub fn process_limits() -> ProcessLimits {
     }
 }
 
-/// By how many bytes the process's resident memory is below its peak.
-pub fn resident_below_peak() -> Option<u64> {
+/// The bytes of memory that the process has.
+#[derive(Clone, Copy, Debug)]
+pub struct Resident {
+    /// With the swapped part.
+    pub now: u64,
+    pub peak: u64,
+}
+
+pub fn resident_memory() -> Option<Resident> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
-    let resident = number_after(&status, "VmRSS:")? + number_after(&status, "VmSwap:").unwrap_or(0);
-    Some(number_after(&status, "VmHWM:")?.saturating_sub(resident) * 1024)
+    let now = number_after(&status, "VmRSS:")? + number_after(&status, "VmSwap:").unwrap_or(0);
+    Some(Resident { now: now * 1024, peak: number_after(&status, "VmHWM:")? * 1024 })
 }
 
 fn number_after(status: &str, field: &str) -> Option<u64> {

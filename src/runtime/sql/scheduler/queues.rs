@@ -65,13 +65,23 @@ impl<W> Queues<W> {
         queue.waiting.insert(position, waiting);
     }
 
-    /// Takes the work whose turn it is, or else the work that arrived last.
-    pub(super) fn pop(&mut self, lane: Lane, takes_newest: bool) -> Option<Waiting<W>> {
+    pub(super) fn has_shape(&self, lane: Lane, is_wanted: impl Fn(u64) -> bool) -> bool {
+        self.lanes[lane].shapes.keys().any(|shape| is_wanted(*shape))
+    }
+
+    /// Among the wanted shapes, takes the work whose turn it is, or else the work that arrived last.
+    pub(super) fn pop(
+        &mut self,
+        lane: Lane,
+        takes_newest: bool,
+        is_wanted: impl Fn(u64) -> bool,
+    ) -> Option<Waiting<W>> {
         let queue = &mut self.lanes[lane];
+        let mut wanted = queue.waiting.iter().filter(|(_, waiting)| is_wanted(waiting.shape));
         let (_, waiting) = if takes_newest {
-            queue.waiting.iter().max_by_key(|(position, _)| position.arrival)?
+            wanted.max_by_key(|(position, _)| position.arrival)?
         } else {
-            queue.waiting.first_key_value().inspect(|(position, _)| queue.round = position.round)?
+            wanted.next().inspect(|(position, _)| queue.round = position.round)?
         };
         let conn = waiting.conn;
         self.remove(conn)

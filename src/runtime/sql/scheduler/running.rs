@@ -9,6 +9,9 @@ use crate::runtime::sql::lane::{Class, Lane};
 const SILENCE_MIN: Duration = super::CHECK_INTERVAL;
 const SILENCE_MAX: Duration = Duration::from_millis(128);
 
+/// Less processor time between two checks counts as none. A function of the host may wait briefly for each row.
+const WORK_MIN: Duration = Duration::from_micros(250);
+
 /// Where the system does not tell whether a thread sleeps, this long a silence is taken for that.
 const SILENCE_UNPROVEN: Duration = Duration::from_millis(500);
 
@@ -101,7 +104,7 @@ impl Running {
         busy_at: Time,
         now: Time,
     ) {
-        let has_worked = used > self.used;
+        let has_worked = self.work_since_sample(used) >= WORK_MIN;
         if has_worked {
             self.silent_since = self.sampled_at.after(used - self.used);
         }

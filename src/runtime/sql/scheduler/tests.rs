@@ -220,10 +220,13 @@ fn threads_follow_the_processors_and_not_the_clients() {
             machine.run_for(ms(30_000));
             let case =
                 format!("{clients} clients, {cost} ms, expected {expected:?}, {slowdown} times slower");
-            assert!(machine.most_threads <= 40, "{} threads: {case}", machine.most_threads);
+            // In the slowest cases nothing ends for seconds, as in a crowd of endless statements.
+            let most =
+                if cost * u64::from(slowdown) < 500 { 40 } else { STUCK_THREADS_MAX + 2 + QUIET_STARTS_MAX };
+            assert!(machine.most_threads <= most, "{} threads: {case}", machine.most_threads);
             let possible = 2 * 30_000 / u32::try_from(cost).unwrap() / slowdown;
             assert!(
-                machine.all_answers() + 30 >= possible * 85 / 100,
+                machine.all_answers() as usize + most >= possible as usize * 85 / 100,
                 "{} answers: {case}",
                 machine.all_answers()
             );
@@ -270,6 +273,41 @@ fn statements_that_never_end_starve_no_finite_one() {
             assert!(is_answered, "{crowd} of {expected:?}, blocked for {blocks:?}; shape {shape}");
         }
     }
+}
+
+#[test]
+fn a_finite_statement_in_the_middle_of_endless_ones_of_its_text_is_reached() {
+    let mut machine = Machine::new(2, 512);
+    let endless = read(1, ENDLESS).expected(None);
+    machine.add_many(20, endless);
+    let finite = machine.add(read(1, ms(1)).expected(None));
+    machine.add_many(20, endless);
+    machine.run_for(ms(12_000));
+    assert_eq!(machine.answers[finite], 1);
+}
+
+#[test]
+fn under_a_limit_endless_statements_leave_a_thread_to_another_shape_in_their_lane() {
+    for limit in [3, 4, 9, 30] {
+        let mut machine = Machine::new(2, limit);
+        machine.add_many(if limit == 3 { 1 } else { 40 }, read(1, ENDLESS).expected(None));
+        machine.run_for(ms(1_000));
+        assert!(machine.answers_within(read(2, ms(1)).expected(None), ms(1_000)), "limit {limit}");
+    }
+}
+
+#[test]
+fn a_statement_that_wakes_briefly_for_each_row_counts_as_blocked() {
+    let mut running = Running::new(Lane::of(read(1, ms(10)).estimate), 1, 0, Activity::Working, Time(0));
+    for check in 1..=10 {
+        running.handle_sample(
+            Duration::from_micros(40) * check,
+            || Some(true),
+            Time(0),
+            Time(0).after(ms(2) * check),
+        );
+    }
+    assert_eq!(running.activity(), Activity::Blocked);
 }
 
 #[test]
