@@ -52,14 +52,28 @@ pub(super) enum Decision {
     GiveUp(String),
 }
 
+/// The first and the last time at which a leader had a majority, without a period's gap between them.
+#[derive(Clone, Copy, Debug, Default)]
+struct Majority(Option<(Time, Time)>);
+
+impl Majority {
+    /// Notes whether the leader has a majority now. Returns for how long it has kept one.
+    fn observe(&mut self, has_majority: bool, period: Duration, now: Time) -> Duration {
+        self.0.take_if(|(_, last)| now.since(*last) > period);
+        if has_majority {
+            self.0.get_or_insert((now, now)).1 = now;
+        }
+        self.0.map_or(Duration::ZERO, |(first, last)| last.since(first))
+    }
+}
+
 /// A leadership whose last append was ignored.
 #[derive(Debug)]
 struct IgnoredLeader {
     term: Term,
     difference: Difference,
     heard: Time,
-    /// The first and the last time at which it had a majority, without a period's gap between them.
-    majority: Option<(Time, Time)>,
+    majority: Majority,
     /// When this node last had a leader of its own, or else when the first ignored append arrived.
     led: Time,
     /// This node has had a leader of its own since the first append.
@@ -84,8 +98,8 @@ enum Writes {
 #[derive(Debug, Default)]
 pub(super) struct Divergence {
     ignored: BTreeMap<NodeId, IgnoredLeader>,
-    /// When this node's own leader last said that it had a majority.
-    own_majority: Option<Time>,
+    /// That of this node's own leaders, or its own while it leads several voters.
+    own_majority: Majority,
     /// The leader and term whose log this one continues. If its digests differ although the writes match, old entries
     /// are the cause.
     joined: Option<(NodeId, Term)>,
@@ -145,10 +159,17 @@ impl Divergence {
         }
 
         self.ignored.remove(&from);
-        if summary.has_majority {
-            self.own_majority = Some(now);
-        }
+        self.own_majority.observe(summary.has_majority, period(replica), now);
         self.accept(replica, from, append)
+    }
+
+    /// This node leads, and a majority has just answered it.
+    pub(super) fn handle_own_majority(&mut self, replica: &RaftReplica, now: Time) {
+        self.own_majority.observe(
+            !is_only_voter(replica.configuration(), replica.id()),
+            period(replica),
+            now,
+        );
     }
 
     fn accept(&mut self, replica: &RaftReplica, from: NodeId, append: &AppendEntries) -> Decision {
@@ -168,8 +189,9 @@ impl Divergence {
     ) -> Decision {
         let is_alone = is_only_voter(replica.configuration(), replica.id());
         let has_later_members = has_later_members(replica, summary);
-        let has_own_majority = (replica.leads() && !is_alone)
-            || self.own_majority.is_some_and(|at| now.since(at) < period(replica));
+        // That a node still leads shows nothing: delayed answers can keep a deposed leader from stepping down for long.
+        let has_own_majority =
+            self.own_majority.observe(false, period(replica), now) >= PERIODS * period(replica);
 
         let leader = self.remember(replica, (from, append.term), difference, now);
         leader.may_lead =
@@ -224,7 +246,7 @@ impl Divergence {
     pub(super) fn is_outvoted(&self, replica: &RaftReplica, now: Time) -> bool {
         let mut unopposed =
             self.ignored.values().filter(|it| it.may_lead && !it.was_opposed && it.is_recent(replica, now));
-        unopposed.any(|it| it.is_reported && it.majority.is_some())
+        unopposed.any(|it| it.is_reported && it.majority.0.is_some())
             || self.rewound.is_some_and(|at| now.since(at) < PERIODS * period(replica))
     }
 
@@ -308,7 +330,7 @@ impl Divergence {
             term,
             difference,
             heard: now,
-            majority: None,
+            majority: Majority::default(),
             led: now,
             was_opposed: false,
             may_lead: false,
@@ -336,11 +358,7 @@ impl IgnoredLeader {
             self.led = now;
             self.was_opposed = true;
         }
-        self.majority.take_if(|(_, last)| now.since(*last) > period);
-        if has_majority {
-            self.majority.get_or_insert((now, now)).1 = now;
-        }
-        let lasted = self.majority.map_or(Duration::ZERO, |(first, last)| last.since(first));
+        let lasted = self.majority.observe(has_majority, period, now);
         if !self.is_reported && (self.difference.is_proof() || lasted >= 2 * period) {
             self.is_reported = true;
             log::error!("a leader with another history is ignored: {}", self.describe(id));

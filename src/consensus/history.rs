@@ -76,7 +76,7 @@ pub(super) fn summarize(
     }
     let fingerprints = replica.log()?.fingerprints();
     Some(LogSummary {
-        has_majority: replica.is_majority(|id| leadership.is_up(replica, id, now)),
+        has_majority: leadership.has_majority(replica, now),
         is_only_voter: is_only_voter(replica.configuration(), replica.id()),
         last_index: replica.last_index(),
         configuration_index: replica.configurations().committed().index,
@@ -119,9 +119,11 @@ pub(super) fn compare(
     }
     let has_other_leader = replica.active_leader().is_some_and(|leader| leader != from);
     let has_old_members = summary.configuration_index < replica.configurations().committed().index;
-    // A higher term deposes a working leader only if the present voters can have elected the sender.
-    let is_elected_here =
-        !summary.is_only_voter && !has_old_members && is_voter(replica.configuration(), from);
+    // A higher term deposes a working leader only if the present voters can have elected the sender. They may lack an
+    // uncommitted change that takes its vote away.
+    let may_vote = is_voter(replica.configuration(), from)
+        || is_voter(&replica.configurations().committed().configuration, from);
+    let is_elected_here = !summary.is_only_voter && !has_old_members && may_vote;
     // A recovery may revert to a state before the last membership change.
     let is_old_copy =
         summary.is_only_voter && has_old_members && !recovery::is_after_log(replica, append.term);

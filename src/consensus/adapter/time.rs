@@ -141,6 +141,9 @@ impl Consensus {
         if let Some(leadership) = self.leader.current_mut() {
             leadership.broadcast_commit(&mut self.replica);
             leadership.check_snapshots_sent(&mut self.replica, now);
+            if leadership.has_majority(&self.replica, now) {
+                self.follower.divergence_mut().handle_own_majority(&self.replica, now);
+            }
         }
     }
 

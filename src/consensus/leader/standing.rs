@@ -140,6 +140,11 @@ impl Leadership {
         self.has_heard(id, 2 * replica.config().heartbeat, now)
     }
 
+    /// Whether this leader and the voters that are up form a majority.
+    pub(in crate::consensus) fn has_majority(&self, replica: &RaftReplica, now: Time) -> bool {
+        replica.is_majority(|id| self.is_up(replica, id, now))
+    }
+
     pub(super) fn has_heard(&self, id: NodeId, within: Duration, now: Time) -> bool {
         self.peers.get(&id).is_some_and(|peer| is_within(peer.evidence.heard, within, now))
     }

@@ -2,6 +2,8 @@
 
 use super::equal_writes::recovered;
 use super::*;
+use crate::base::Role;
+use crate::consensus::Change;
 
 const ALL: &[u64] = &[1, 2, 3];
 
@@ -34,4 +36,45 @@ fn a_node_that_has_dropped_entries_campaigns_as_usual_once_its_log_matches_the_l
     node.hear(2, &from_log(&cluster, 6));
     node.wait(2 * ELECTION);
     assert!(node.sent_to(3).iter().any(|it| matches!(it, Message::RequestVote(_))));
+}
+
+/// Node 1 has led term 2 for a while, and only node 2 answers it. Also returns its log, all of which is committed.
+fn leader_of_bare_majority() -> (Node, Stored) {
+    let mut node = leader();
+    for _ in 0..40 {
+        node.receive(2, exact(2, 0, 2));
+        node.wait(HEARTBEAT);
+    }
+    let stored = node.stored.clone();
+    (node, stored)
+}
+
+#[test]
+fn a_leader_follows_a_successor_whose_demotion_it_has_not_committed() {
+    let (mut node, mut cluster) = leader_of_bare_majority();
+    node.consensus.request_change(&Change::Assign { id: NodeId(3), role: Role::Spare }).unwrap();
+    node.poll();
+    node.persist_all();
+    cluster.term = Term(3);
+    cluster.entries.push(entry(3, 3, EntryKind::Barrier, bytes(0)));
+    node.hear(3, &from_log(&cluster, 2));
+    assert_eq!((node.consensus.leader(), node.stored.entries), (Some(NodeId(3)), cluster.entries));
+}
+
+#[test]
+fn a_deposed_leader_that_gets_delayed_answers_follows_a_successor_that_it_did_not_know() {
+    let (mut node, mut cluster) = leader_of_bare_majority();
+    node.propose(7);
+    node.persist_all();
+    cluster.term = Term(4);
+    cluster.entries.extend([change(3, 3, &voters(&[1, 2, 3, 4])), entry(4, 4, EntryKind::Barrier, bytes(0))]);
+    let append = from_log(&cluster, 2);
+    for _ in 0..3 {
+        node.hear_for(2 * ELECTION, &[(4, &append)]);
+        assert!(node.consensus.is_leader());
+        node.receive(2, exact(2, 0, 2));
+    }
+    node.hear_for(10 * ELECTION, &[(4, &append)]);
+    assert_eq!(node.consensus.unavailable(), None);
+    assert_eq!((node.consensus.leader(), node.stored.entries), (Some(NodeId(4)), cluster.entries));
 }

@@ -347,11 +347,16 @@ fn stray_machines_mix_no_histories_and_leave_a_working_majority_alone() {
 }
 
 #[test]
+fn a_deposed_leader_does_not_take_its_successor_for_a_stray() {
+    run(703_317_699_808, None).unwrap();
+}
+
+#[test]
 fn random_accidents_find_each_seeded_bug() {
     let seeds = variable("CLUSTERS_BUG_SEEDS").unwrap_or(200);
     // Only every fourth seed has the accident in which a bug can show.
     for (bug, recorded, symptom) in [
-        (SeededBug::EmptyLogVotes, 320, "is a second leader"),
+        (SeededBug::EmptyLogVotes, 324, "is a second leader"),
         (SeededBug::OnlyVoterLeadsOn, 17, "is a second leader"),
         (SeededBug::UncomparedHistories, 23, "mixes two histories"),
     ] {

@@ -266,7 +266,7 @@ fn a_log_that_ends_where_that_of_another_recovery_begins_is_not_continued() {
 
 #[test]
 fn sequences_of_recoveries_find_each_seeded_bug() {
-    for (bug, recorded) in [(SeededBug::DroppedWithoutCopy, 0), (SeededBug::UnnamedHistories, 0)] {
+    for (bug, recorded) in [(SeededBug::DroppedWithoutCopy, 5), (SeededBug::UnnamedHistories, 20)] {
         let shows = |seed| run(seed, Some(bug)).is_err_and(|text| text.contains("has dropped"));
         search(bug, recorded, 0..variable("CLUSTERS_BUG_SEEDS").unwrap_or(400), shows);
     }
