@@ -8,8 +8,8 @@
 //! - after a pause of this process or the network, old buffered messages arrive in a burst. So the first messages after
 //!   a silence do not count.
 //!
-//! Two cases are not detected: a message delayed by less than an election timeout, and a deposed leader during the
-//! election timeouts that it takes to notice.
+//! Two cases are not detected: the delay of messages that arrive without a silence before them, and a deposed leader
+//! during the election timeouts that it takes to notice.
 
 use std::time::Duration;
 

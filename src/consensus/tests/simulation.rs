@@ -86,6 +86,7 @@ struct SimulatedNode {
     defect: Option<liveness::Defect>,
     tick_at: u64,
     reads: BTreeMap<ReadIndexId, Read>,
+    arrivals: followers::Arrivals,
     /// When it had left each term, as others can see it.
     left: BTreeMap<u64, u64>,
     term: u64,
@@ -121,8 +122,7 @@ struct Simulation {
     seeded_bugs: Option<SeededBug>,
     /// The highest index that a leader has acknowledged.
     acknowledged: u64,
-    /// When `acknowledged` grew, and its new value.
-    acknowledgements: Vec<(u64, u64)>,
+    acknowledgements: Vec<followers::Acknowledgement>,
     calm: bool,
     /// The node whose messages are printed; 0 is none.
     traced: u64,
@@ -180,6 +180,7 @@ impl Simulation {
                 defect: None,
                 tick_at: u64::MAX,
                 reads: BTreeMap::new(),
+                arrivals: followers::Arrivals::default(),
                 left: BTreeMap::new(),
                 term: 0,
             });

@@ -352,6 +352,11 @@ fn a_deposed_leader_does_not_take_its_successor_for_a_stray() {
 }
 
 #[test]
+fn a_follower_may_count_its_age_from_an_append_that_was_long_on_its_way() {
+    run(7_000_860, None).unwrap();
+}
+
+#[test]
 fn random_accidents_find_each_seeded_bug() {
     let seeds = variable("CLUSTERS_BUG_SEEDS").unwrap_or(200);
     // Only every fourth seed has the accident in which a bug can show.

@@ -6,10 +6,17 @@ use super::disk::Packet;
 use crate::base::Prng;
 use crate::codec::peer::Message;
 
+/// A packet, and when its sender first sent it.
+#[derive(Clone, Debug)]
+pub(super) struct Sent {
+    pub(super) packet: Packet,
+    pub(super) at: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Conn {
     pub(super) number: u64,
-    pub(super) queue: VecDeque<(u64, Packet)>,
+    pub(super) queue: VecDeque<(u64, Sent)>,
     last_due: u64,
     /// Whether the receiver has seen it.
     pub(super) opened: bool,
@@ -22,7 +29,7 @@ pub(super) struct Broken {
     /// A snapshot did not arrive.
     pub(super) lost_snapshot: bool,
     /// Packets that are sent a second time.
-    pub(super) again: Vec<Packet>,
+    pub(super) again: Vec<Sent>,
 }
 
 /// The network. All times are in microseconds.
@@ -51,7 +58,7 @@ impl Net {
     pub(super) fn send(
         &mut self,
         way: (u64, u64),
-        packet: Packet,
+        Sent { packet, at }: Sent,
         now: u64,
         calm: bool,
         prng: &mut Prng,
@@ -78,14 +85,14 @@ impl Net {
         for (more, part) in parts {
             due = (due + more).max(conn.last_due);
             conn.last_due = due;
-            conn.queue.push_back((due, part));
+            conn.queue.push_back((due, Sent { packet: part, at }));
             arrivals.push((due, conn.number));
         }
         arrivals
     }
 
     /// The packets that have arrived on a connection, and whether it is the first.
-    pub(super) fn arrive(&mut self, way: (u64, u64), number: u64, now: u64) -> Option<(Packet, bool)> {
+    pub(super) fn arrive(&mut self, way: (u64, u64), number: u64, now: u64) -> Option<(Sent, bool)> {
         let conns = self.conns.get_mut(&way)?;
         let conn = conns.iter_mut().find(|conn| conn.number == number)?;
         conn.queue.front().filter(|part| part.0 <= now)?;
@@ -110,18 +117,19 @@ impl Net {
         conn.broken = true;
         let kept = prng.below(conn.queue.len() as u64 + 1);
         let lost = conn.queue.split_off(usize::try_from(kept).unwrap());
-        let lost_snapshot = lost.iter().any(|it| matches!(it.1, Packet::Data));
+        let lost_snapshot = lost.iter().any(|it| matches!(it.1.packet, Packet::Data));
         let late = if prng.below(2) == 0 { prng.below(9000 * MS) } else { 0 };
         let mut again = Vec::new();
-        for (due, packet) in &mut conn.queue {
+        for (due, sent) in &mut conn.queue {
             *due += late;
-            let plain = matches!(packet, Packet::Message(it) if !matches!(it, Message::InstallSnapshot(_)));
+            let plain =
+                matches!(&sent.packet, Packet::Message(it) if !matches!(it, Message::InstallSnapshot(_)));
             if doubles && plain && prng.below(6) == 0 {
-                again.push(packet.clone());
+                again.push(sent.clone());
             }
         }
         let end = conn.queue.back().map_or(now, |it| it.0) + prng.below(100 * MS);
-        conn.queue.push_back((end, Packet::End));
+        conn.queue.push_back((end, Sent { packet: Packet::End, at: now }));
         let arrivals = conn.queue.iter().map(|it| (it.0, conn.number)).collect();
         Some(Broken { arrivals, lost_snapshot, again })
     }

@@ -51,7 +51,7 @@ impl Simulation {
             return Ok(());
         }
         if let Some((node, _)) = self.lease_of(stepped).filter(|(node, _)| !node.is_leader()) {
-            self.acknowledge(node.applied_index().0);
+            self.acknowledge(node.applied_index().0, node.term().0);
             self.done.holder_reads += 1;
         }
         for id in 1..=self.count() {
@@ -104,7 +104,7 @@ impl Simulation {
         let first = self.acknowledgements.len() - 1;
         self.run(u64::MAX / 2, self.now + seconds * 1000 * MS).unwrap();
         let times: Vec<u64> =
-            self.acknowledgements[first..].iter().map(|it| it.0).chain([self.now]).collect();
+            self.acknowledgements[first..].iter().map(|it| it.at).chain([self.now]).collect();
         times.windows(2).map(|pair| (pair[1] - pair[0]) / MS).filter(|pause| *pause > 150).collect()
     }
 

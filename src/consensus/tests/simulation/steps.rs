@@ -5,7 +5,7 @@ use std::io::Write;
 use super::checker::{Verdict, must};
 use super::disk::{Job, Packet};
 use super::liveness::Defect;
-use super::net::{Broken, MS};
+use super::net::{Broken, MS, Sent};
 use super::{CNode, Event, Kind, Ours, Server, Simulation};
 use crate::base::{Index, NodeId};
 use crate::codec::membership::Configuration;
@@ -158,7 +158,7 @@ impl Simulation {
             Server::CNode(it) if noticed => it.send_failed(way.1),
             Server::Ours(_) | Server::CNode(_) | Server::Down(_) => {}
         }
-        again.into_iter().for_each(|packet| self.post(way, packet));
+        again.into_iter().for_each(|sent| self.transmit(way, sent));
     }
 
     /// Prints a packet, to debug a failure.
@@ -177,25 +177,33 @@ impl Simulation {
     }
 
     fn post(&mut self, way: (u64, u64), packet: Packet) {
+        self.transmit(way, Sent { packet, at: self.now });
+    }
+
+    fn transmit(&mut self, way: (u64, u64), sent: Sent) {
         if self.histories.are_apart(way) {
             return;
         }
-        self.trace("sent", way, &packet);
+        self.trace("sent", way, &sent.packet);
         let now = self.now;
         let calm = self.calm;
-        if self.scenario.restless && !calm && matches!(packet, Packet::Snapshot(..)) {
+        if self.scenario.restless && !calm && matches!(sent.packet, Packet::Snapshot(..)) {
             let soon = now + self.prng.below(2000 * MS);
             self.at(soon, Event::Break { way });
         }
-        for (due, conn) in self.net.send(way, packet, now, calm, &mut self.prng) {
+        for (due, conn) in self.net.send(way, sent, now, calm, &mut self.prng) {
             self.at(due, Event::Arrival { way, conn });
         }
     }
 
     fn arrive(&mut self, way: (u64, u64), conn: u64) -> Verdict {
-        let Some((packet, first)) = self.net.arrive(way, conn, self.now) else { return Ok(()) };
+        let Some((Sent { packet, at }, first)) = self.net.arrive(way, conn, self.now) else { return Ok(()) };
         self.trace("arrives", way, &packet);
         let (from, id) = way;
+        if let Packet::Message(Message::AppendEntries(append)) = &packet {
+            let arrived = self.clock(id, self.now);
+            self.place(id).arrivals.note(arrived, at, append.term.0);
+        }
         let sent = matches!(packet, Packet::Data);
         if matches!(self.place(id).server, Server::Down(_)) {
             // On a connection that broke before, this is no loss that `reconnect` could see.
@@ -446,7 +454,7 @@ impl Simulation {
         let place = &self.places[usize::try_from(id - 1).unwrap()];
         if let Some(machine) = place.server.machine() {
             let index = machine.index.0;
-            self.acknowledge(index);
+            self.acknowledge(index, term);
         }
         Ok(())
     }
