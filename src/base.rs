@@ -8,6 +8,7 @@ pub mod flight_recorder;
 pub mod fork_safe;
 pub mod histogram;
 pub mod ids;
+pub mod invariant;
 pub mod limits;
 #[cfg(test)]
 pub mod log_lines;
@@ -26,6 +27,7 @@ pub use entry::{Entry, EntryKind, LogReadError, Payload};
 pub use flight_recorder::{Event, FlightRecorder};
 pub use fork_safe::{ProcessMutex, ProcessOnce};
 pub use ids::{CommitId, History, Index, Lineage, NodeId, PageNo, Term};
+pub use invariant::BrokenInvariant;
 pub use page_address::{PageAddress, SLOT_BYTES, bytes_of_slots, slot_offset};
 pub use prng::Prng;
 pub use space::{FileUsage, Resource, SpaceRequest};

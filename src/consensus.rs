@@ -181,6 +181,15 @@ pub enum ConsensusError {
     Backlog,
 }
 
+/// The reason why an [`Effect::Persist`] has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PersistFailure<'a> {
+    /// The disk is full. At most the term, vote or truncation became durable.
+    NoSpace,
+    /// The state of the disk is unknown, for this reason. The node becomes unavailable.
+    Fatal(&'a str),
+}
+
 /// Work for the caller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {

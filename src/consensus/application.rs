@@ -8,7 +8,7 @@
 
 use super::replica::RaftReplica;
 use super::{Effect, SeededBug};
-use crate::base::{Entry, Index, LogReadError, Time, limits};
+use crate::base::{BrokenInvariant, Entry, Index, LogReadError, Time, limits};
 
 /// How often a failed chunk read is retried. It can race with the log writer, which renames and truncates segments.
 const TRIES: u32 = 5;
@@ -229,6 +229,7 @@ impl Application {
             self.reading = Some(first);
             return Some(Effect::ReadEntries { first, last });
         }
+        let first = if replica.has_bug(SeededBug::SkippedEntry) { first.next().min(last) } else { first };
         let entries = replica.call("apply", |raw| {
             let cached = |index| match raw.store().entry(Index(index)) {
                 Some(found) => found,
@@ -240,10 +241,13 @@ impl Application {
     }
 
     fn emit_apply(&mut self, replica: &mut RaftReplica, entries: Vec<Entry>) -> Option<Effect> {
-        debug_assert!(
-            entries.first().is_none_or(|first| first.index == self.handed_out.next()),
-            "entries are handed out once, and without gaps"
-        );
+        let mut places = (self.handed_out.next().0..).zip(&entries);
+        if let Some((expected, entry)) = places.find(|(expected, entry)| entry.index.0 != *expected) {
+            let invariant = "entries are applied once, without gaps";
+            let broken = BrokenInvariant::new(invariant, format_args!("entry {expected}"), entry.index);
+            replica.fail(&broken.to_string());
+            return None;
+        }
         self.handed_out = entries.last()?.index;
         for entry in &entries {
             if let Some((_, placed)) = replica.decode_change(entry) {

@@ -31,7 +31,7 @@ use super::read_index::{ReadIndexId, ReadIndexRounds};
 use super::read_leases::Grants;
 use super::replica::RaftReplica;
 use super::{Effect, Reads};
-use crate::base::{Index, NodeId, Prng, Term, Time};
+use crate::base::{BrokenInvariant, Index, NodeId, Prng, Term, Time};
 
 /// The current leadership, and the state that carries over from one leadership to the next.
 #[derive(Debug)]
@@ -112,11 +112,12 @@ impl Leader {
             self.known = ended.known;
         }
         if let Some(term) = term {
-            debug_assert!(
-                term > self.last_term,
-                "term {term} is led after term {}: an index and term could identify two entries",
-                self.last_term
-            );
+            // Otherwise an index and term could identify two entries.
+            if term <= self.last_term {
+                let expected = format_args!("a term above {}", self.last_term);
+                return replica
+                    .fail(&BrokenInvariant::new("no term is led twice", expected, term).to_string());
+            }
             self.last_term = term;
         }
 

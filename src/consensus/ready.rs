@@ -18,7 +18,7 @@ use super::outbound::OutboundMessage;
 use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
 use super::start::Start;
-use crate::base::{Index, NodeId, Term};
+use crate::base::{BrokenInvariant, Index, NodeId, Term};
 
 /// The content of a Ready, with payloads.
 pub(super) struct Taken {
@@ -188,11 +188,9 @@ impl Persistence {
         // An early acknowledgement can commit an entry that no majority has. A leader's appends need not wait
         // for its entries, because it counts itself only after its own sync.
         let at_once = leads && metadata.is_none() && !self.holds_back();
-        let held = if at_once || replica.has_bug(SeededBug::EarlyVotes) {
-            Vec::new()
-        } else {
-            std::mem::take(&mut messages)
-        };
+        let is_early =
+            replica.has_bug(SeededBug::EarlyVotes) || replica.has_bug(SeededBug::CheckedEarlyVotes);
+        let held = if at_once || is_early { Vec::new() } else { std::mem::take(&mut messages) };
 
         let last = entries.last().map(|entry| entry.index);
         let mut work = Outstanding {
@@ -218,13 +216,25 @@ impl Persistence {
             Next::Wait
         };
 
-        debug_assert!(
-            messages.is_empty()
-                || self.durable_term() == Some(vote.0)
-                || replica.has_bug(SeededBug::EarlyVotes),
-            "a message is sent before its term and vote are durable"
-        );
+        if !messages.is_empty()
+            && !replica.has_bug(SeededBug::EarlyVotes)
+            && let Err(broken) = self.check_durable(vote)
+        {
+            replica.fail(&broken.to_string());
+            return (Vec::new(), Next::Wait);
+        }
         (messages, next)
+    }
+
+    fn check_durable(&self, (term, vote): (Term, NodeId)) -> Result<(), BrokenInvariant> {
+        if self.metadata == Some((term, vote)) && !self.stores_metadata() {
+            return Ok(());
+        }
+        Err(BrokenInvariant::new(
+            "a term and vote are durable before a message is sent",
+            format_args!("term {term} and the vote for node {vote} on disk"),
+            "no completed write of them",
+        ))
     }
 
     /// Stores a term and vote with which raft-rs was started.

@@ -18,8 +18,14 @@ pub enum SeededBug {
     UncappedMatch,
     /// A configuration is in force once it is committed.
     LateConfiguration,
-    /// Votes are sent before they are durable.
+    /// Votes are sent before they are durable, and the node does not check that.
     EarlyVotes,
+    /// The same, but the node checks its invariant.
+    CheckedEarlyVotes,
+    /// The first of several committed entries is not handed out.
+    SkippedEntry,
+    /// A transaction is proposed twice.
+    RepeatedProposal,
     /// Snapshots carry the configuration in force.
     UncommittedSnapshot,
     /// The log is compacted while a peer that installs a snapshot needs it.

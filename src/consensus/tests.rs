@@ -12,6 +12,7 @@ mod divergence;
 mod election_wait;
 mod failover;
 mod harness;
+mod invariants;
 mod leases;
 mod legacy_peers;
 mod members;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::scheduler::{ConnectionId, QueueEffect, Timeouts};
 use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{Index, Prng, Time};
+use crate::base::{BrokenInvariant, Index, Prng, Time};
 use crate::pages::{CommitDenied, Database, Garbage, PageStore, ReadCheck, Version};
 pub use state::DatabaseState;
 
@@ -349,22 +349,32 @@ impl Databases {
 
     /// Marks the database's versions up to `seq` as committed. For versions that need no log entry, once the
     /// entry before them is committed.
-    pub(super) fn commit_to(&mut self, db: DatabaseId, seq: u64) {
-        self.commit(db, |database| database.commit_to(seq));
+    pub(super) fn commit_to(&mut self, db: DatabaseId, seq: u64) -> Result<(), BrokenInvariant> {
+        self.commit(db, |database| database.commit(None, seq))
     }
 
     /// Marks the versions up to `seq`, which this log entry holds, as committed.
-    pub(super) fn commit_entry(&mut self, db: DatabaseId, entry: Index, seq: u64) {
-        self.commit(db, |database| database.commit_entry(entry.0, seq));
+    pub(super) fn commit_entry(
+        &mut self,
+        db: DatabaseId,
+        entry: Index,
+        seq: u64,
+    ) -> Result<(), BrokenInvariant> {
+        self.commit(db, |database| database.commit(Some(entry.0), seq))
     }
 
-    fn commit(&mut self, db: DatabaseId, commit: impl FnOnce(&Database) -> Garbage) {
+    fn commit(
+        &mut self,
+        db: DatabaseId,
+        commit: impl FnOnce(&Database) -> Result<Garbage, BrokenInvariant>,
+    ) -> Result<(), BrokenInvariant> {
         if let Some(state) = self.list.get(&db) {
-            let garbage = commit(&state.database);
+            let garbage = commit(&state.database)?;
             self.note_size(db);
             self.newly_committed.insert(db);
             self.note_garbage(garbage);
         }
+        Ok(())
     }
 
     /// Takes old pages that may not be needed any more; small amounts are dropped at once.

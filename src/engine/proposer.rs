@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::databases::{DatabaseId, Databases};
 use super::scheduler::ConnectionId;
 use crate::base::histogram::{Latencies, Latency};
-use crate::base::{Index, Payload, Term, Time, limits};
+use crate::base::{BrokenInvariant, Index, Payload, Term, Time, limits};
 use crate::codec::command::{encode_frames, with_commit_ids};
 use crate::pages::Database;
 
@@ -59,15 +59,35 @@ impl Proposer {
     /// its next one, and one sync carries those of all databases. Versions that need no entry are committed
     /// here. During a series of short statements, transactions wait while another writer is about to run.
     /// They also wait briefly for a holder of the write lock that `commits_soon`, while others queue behind it.
+    ///
+    /// # Errors
+    /// An invariant is broken, and nothing more may be proposed.
     pub fn next(
         &mut self,
         databases: &mut Databases,
         commits_soon: impl Fn(ConnectionId) -> bool,
         now: Time,
-    ) -> Option<Proposal> {
+    ) -> Result<Option<Proposal>, BrokenInvariant> {
+        let Some(proposal) = self.choose(databases, commits_soon, now)? else { return Ok(None) };
+        match self.last_in_flight(proposal.db) {
+            Some(last) if last >= proposal.seq => Err(BrokenInvariant::new(
+                "entries enter the log in version order",
+                format_args!("a version after {last}"),
+                proposal.seq,
+            )),
+            _ => Ok(Some(proposal)),
+        }
+    }
+
+    fn choose(
+        &mut self,
+        databases: &mut Databases,
+        commits_soon: impl Fn(ConnectionId) -> bool,
+        now: Time,
+    ) -> Result<Option<Proposal>, BrokenInvariant> {
         // Later versions build on this one's pages, so their entries must not overtake it.
         if let Some(held) = self.held.take() {
-            return Some(held);
+            return Ok(Some(held));
         }
 
         while let Some(db) = databases.unproposed() {
@@ -92,19 +112,27 @@ impl Proposer {
             // A database with enough proposals in flight is checked again at its next commit.
             let flying = self.counts.get(&db).copied().unwrap_or(0);
             if flying < limits::PROPOSALS_IN_FLIGHT_MAX
-                && let Some(proposal) = self.take(databases, db)
+                && let Some(proposal) = self.take(databases, db)?
             {
-                return Some(proposal);
+                return Ok(Some(proposal));
             }
             databases.note_proposed(db);
         }
-        None
+        Ok(None)
+    }
+
+    /// The database's last version that is proposed and not committed.
+    fn last_in_flight(&self, db: DatabaseId) -> Option<u64> {
+        // This avoids a search through the proposals of all other databases.
+        self.counts.get(&db)?;
+        self.in_flight.iter().rfind(|flying| flying.db == db).map(|flying| flying.seq)
     }
 
     /// The number of the database's transactions that are finished and not proposed.
     fn finished(&self, db: DatabaseId, database: &Database) -> u64 {
-        let last = self.in_flight.iter().rev().find(|flying| flying.db == db);
-        database.head_seq().saturating_sub(last.map_or_else(|| database.committed_seq(), |last| last.seq))
+        database
+            .head_seq()
+            .saturating_sub(self.last_in_flight(db).unwrap_or_else(|| database.committed_seq()))
     }
 
     /// When transactions have waited long enough for others.
@@ -136,28 +164,30 @@ impl Proposer {
         waited
     }
 
-    fn take(&mut self, databases: &mut Databases, db: DatabaseId) -> Option<Proposal> {
-        loop {
-            let database = &databases.get(db)?.database;
-            let group = database.take_group(
-                limits::GROUP_PAGES_MAX,
-                limits::GROUP_PAGES_MAX * database.page_size() as usize,
-            )?;
+    fn take(
+        &mut self,
+        databases: &mut Databases,
+        db: DatabaseId,
+    ) -> Result<Option<Proposal>, BrokenInvariant> {
+        while let Some(database) = databases.get(db).map(|state| &state.database) {
+            let bytes_max = limits::GROUP_PAGES_MAX * database.page_size() as usize;
+            let Some(group) = database.take_group(limits::GROUP_PAGES_MAX, bytes_max) else { break };
             if !group.pages.is_empty() {
                 let seq = group.last_seq;
                 let transactions = group.transactions;
                 let pages = group.pages.into_iter().map(|(number, page)| (number, page.into_shared()));
                 let payload = encode_frames(database.name(), database.page_size(), pages.collect());
                 let payload = with_commit_ids(payload, &group.ids);
-                return Some(Proposal { payload, db, seq, transactions });
+                return Ok(Some(Proposal { payload, db, seq, transactions }));
             }
             // No page has changed, so there is no entry: the version is committed or lost with the one before
             // it.
             match self.in_flight.iter_mut().rev().find(|flying| flying.db == db) {
                 Some(flying) => flying.seq = group.last_seq,
-                None => databases.commit_to(db, group.last_seq),
+                None => databases.commit_to(db, group.last_seq)?,
             }
         }
+        Ok(None)
     }
 
     /// Whether [`Self::note_undone`] was called during this leadership.
@@ -179,29 +209,28 @@ impl Proposer {
     /// The log accepted the proposal at this index and term.
     pub fn handle_proposed(&mut self, proposal: &Proposal, index: Index, term: Term, now: Time) {
         let &Proposal { db, seq, transactions, .. } = proposal;
-        debug_assert!(
-            self.in_flight.iter().rfind(|earlier| earlier.db == db).is_none_or(|earlier| earlier.seq < seq),
-            "entries must enter the log in version order"
-        );
         *self.counts.entry(db).or_default() += 1;
         self.in_flight.push_back(InFlight { index, term, db, seq, transactions, since: now });
     }
 
     /// The entry at `index` is committed. If it is the oldest in flight, its versions are committed too.
     /// Otherwise this returns false: the entry is another node's and must be applied from its bytes.
+    ///
+    /// # Errors
+    /// An invariant is broken, and the versions are not committed.
     pub fn handle_committed(
         &mut self,
         databases: &mut Databases,
         index: Index,
         term: Term,
         now: Time,
-    ) -> bool {
-        let Some(oldest) = self.in_flight.front() else { return false };
+    ) -> Result<bool, BrokenInvariant> {
+        let Some(oldest) = self.in_flight.front() else { return Ok(false) };
         if oldest.index != index || oldest.term != term {
-            return false;
+            return Ok(false);
         }
         let db = oldest.db;
-        let seq = oldest.seq;
+        databases.commit_entry(db, index, oldest.seq)?;
         self.latency.record(now.since(oldest.since));
         self.committed = self.committed.saturating_add(u64::from(oldest.transactions));
         self.in_flight.pop_front();
@@ -211,9 +240,8 @@ impl Proposer {
                 self.counts.remove(&db);
             }
         }
-        databases.commit_entry(db, index, seq);
         databases.note_ran(db);
-        true
+        Ok(true)
     }
 
     /// Number of proposals in flight.
@@ -300,7 +328,7 @@ mod tests {
         let db = databases.insert(Arc::clone(&database));
         databases.note_ran(db);
         let mut proposer = Proposer::default();
-        let proposal = proposer.next(&mut databases, |_| false, Time(0)).unwrap();
+        let proposal = proposer.next(&mut databases, |_| false, Time(0)).unwrap().unwrap();
         proposer.handle_proposed(&proposal, Index(5), Term(2), Time(0));
         (proposer, databases, database, seq)
     }
@@ -309,7 +337,8 @@ mod tests {
     fn a_transaction_is_committed_only_by_the_entry_with_its_index_and_term() {
         let (mut proposer, mut databases, database, seq) = proposed();
         for (index, term, is_own) in [(4, 2, false), (5, 3, false), (5, 2, true)] {
-            let commits = proposer.handle_committed(&mut databases, Index(index), Term(term), Time(1));
+            let commits =
+                proposer.handle_committed(&mut databases, Index(index), Term(term), Time(1)).unwrap();
             assert_eq!(
                 (commits, database.committed_seq() == seq),
                 (is_own, is_own),
@@ -321,7 +350,7 @@ mod tests {
     #[test]
     fn a_database_whose_entries_are_all_committed_takes_no_memory_here() {
         let (mut proposer, mut databases, ..) = proposed();
-        assert!(proposer.handle_committed(&mut databases, Index(5), Term(2), Time(1)));
+        assert!(proposer.handle_committed(&mut databases, Index(5), Term(2), Time(1)).unwrap());
         assert_eq!((proposer.in_flight(), proposer.counts.len()), (0, 0));
     }
 }

@@ -9,7 +9,7 @@ use super::verification::Verification;
 use crate::base::histogram::Latencies;
 use crate::base::{Entry, EntryKind, Event, Index, Resource, Term, Time};
 use crate::codec::command::encode_undo;
-use crate::consensus::{Consensus, ConsensusError};
+use crate::consensus::{Consensus, ConsensusError, SeededBug};
 use crate::engine::apply::{Applier, ApplyFailure};
 use crate::engine::proposer::Proposer;
 use crate::engine::{ConnectionId, Databases};
@@ -173,11 +173,22 @@ impl DataReplica {
             }
             self.proposer.note_undone();
         }
-        while let Some(proposal) = self.proposer.next(databases, &commits_soon, now) {
+        loop {
+            let proposal = match self.proposer.next(databases, &commits_soon, now) {
+                Ok(Some(proposal)) => proposal,
+                Ok(None) => break,
+                Err(broken) => {
+                    consensus.fail(&broken.to_string());
+                    break;
+                }
+            };
             match consensus.propose(EntryKind::Command, proposal.payload.clone()) {
                 Ok((index, term)) => {
                     outbox.note(now, Event::Proposed, [index.0, term.0]);
                     self.proposer.handle_proposed(&proposal, index, term, now);
+                    if consensus.has_bug(SeededBug::RepeatedProposal) {
+                        self.proposer.put_back(proposal);
+                    }
                 }
                 Err(ConsensusError::Backlog) => {
                     self.proposer.put_back(proposal);
@@ -192,10 +203,11 @@ impl DataReplica {
     /// Applies a committed entry.
     ///
     /// # Errors
-    /// The entry is invalid. It does not count as applied, so no snapshot will cover it.
+    /// The entry is invalid, or an invariant is broken. The entry does not count as applied, so no snapshot will cover it.
     pub fn apply(&mut self, entry: &Entry, databases: &mut Databases, now: Time) -> Result<(), ApplyFailure> {
         if entry.kind == EntryKind::Command {
-            let is_own = self.proposer.handle_committed(databases, entry.index, entry.term, now);
+            let is_own = (self.proposer.handle_committed(databases, entry.index, entry.term, now))
+                .map_err(|broken| ApplyFailure { index: entry.index, reason: broken.to_string() })?;
             if !is_own {
                 self.applier.apply(databases, entry.index, &entry.payload)?;
             }

@@ -18,7 +18,7 @@ use super::{
     ApplyError, CommitDenied, CommitOutcome, Garbage, Page, Version, View, WriteLockError, WriterId,
 };
 use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{CommitId, PageNo};
+use crate::base::{BrokenInvariant, CommitId, PageNo};
 use deltas::ChangeMasks;
 use first_page::FirstPage;
 
@@ -286,6 +286,34 @@ impl Chain {
         Some(group)
     }
 
+    /// Checks that the transactions up to `seq` lead from the committed version to that version.
+    pub(super) fn check_links(&self, seq: u64) -> Result<(), BrokenInvariant> {
+        const INVARIANT: &str = "each transaction builds on the one before it";
+        let mut base_seq = self.committed.seq;
+        let mut base_pages = self.committed.n_pages;
+        for record in self.records.iter().take_while(|record| record.seq <= seq) {
+            if record.seq <= base_seq {
+                return Err(BrokenInvariant::new(
+                    INVARIANT,
+                    format_args!("a version after {base_seq}"),
+                    record.seq,
+                ));
+            }
+            if record.before != base_pages {
+                return Err(BrokenInvariant::new(
+                    INVARIANT,
+                    format_args!("a base of {base_pages} pages"),
+                    record.before,
+                ));
+            }
+            // A commit continues from a version that the chain has kept, and rebuilds any other.
+            let kept = self.versions.iter().find(|version| version.seq == record.seq);
+            base_seq = record.seq;
+            base_pages = kept.map_or(record.n_pages, |version| version.n_pages);
+        }
+        Ok(())
+    }
+
     /// Advances the committed version to `seq`, and returns garbage, which must be dropped without the mutex.
     pub(super) fn commit_to(&mut self, seq: u64) -> Garbage {
         let mut garbage = Garbage::default();
@@ -309,7 +337,6 @@ impl Chain {
             self.pages_held -= record.pages.len();
             self.ids.note_committed(record.id);
             if record.seq > next.seq {
-                debug_assert_eq!(record.before, next.n_pages, "each transaction builds on the one before it");
                 let version = Arc::make_mut(&mut next);
                 version.advance(&record.pages, record.n_pages);
                 version.seq = record.seq;
@@ -456,6 +483,12 @@ impl Chain {
     #[cfg(test)]
     pub(super) fn age(&mut self, versions: u64) {
         self.counter_max += versions;
+    }
+
+    #[cfg(test)]
+    pub(super) fn spoil(&mut self, in_size: bool) {
+        let record = self.records.front_mut().unwrap();
+        if in_size { record.before += 1 } else { record.seq = self.committed.seq }
     }
 
     fn note_discarded(&mut self, range: (u64, u64, DiscardCause)) {

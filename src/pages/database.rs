@@ -17,7 +17,7 @@ use super::{
     ReadCheck, StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
 };
 use crate::base::limits::{SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
-use crate::base::{CommitId, PageNo, lock};
+use crate::base::{BrokenInvariant, CommitId, PageNo, lock};
 pub use first_page::FirstPageUse;
 pub use watch::{CommittedVersion, ReplacedVersions};
 
@@ -284,29 +284,46 @@ impl Database {
         self.chain().take_group(max_pages, max_bytes)
     }
 
-    /// Advances the committed version to `seq`, since the entry that holds it is committed. A version that is already
-    /// committed changes nothing. Returns the garbage.
+    /// Advances the committed version to `seq`. A version that is already committed changes nothing. Returns the garbage.
+    ///
+    /// `entry` is the committed log entry that holds these versions, unless they need none. It is recorded atomically.
+    /// Otherwise a reader could see a version together with the wrong entry, and continue its transaction on another
+    /// leader without noticing this entry's changes.
+    ///
+    /// # Errors
+    /// The versions do not form a chain. Nothing has changed.
     ///
     /// # Panics
     /// If the version is neither committed nor speculative. An entry whose versions were discarded must be applied from
     /// its bytes.
-    pub fn commit_to(&self, seq: u64) -> Garbage {
-        let garbage = self.change_committed(|chain| chain.commit_to(seq));
+    pub fn commit(&self, entry: Option<u64>, seq: u64) -> Result<Garbage, BrokenInvariant> {
+        if entry.is_some() {
+            self.keep_for_watches();
+        }
+        let garbage = self.change_committed(|chain| {
+            chain.check_links(seq)?;
+            if let Some(entry) = entry {
+                chain.ids().note_entry(entry);
+            }
+            Ok(chain.commit_to(seq))
+        })?;
         self.note_committed(garbage.pages());
-        garbage
+        Ok(garbage)
     }
 
-    /// Like [`Self::commit_to`], and atomically records that log entry `entry` holds these versions. Otherwise a reader
-    /// could see a version together with the wrong entry, and continue its transaction on another leader without
-    /// noticing this entry's changes.
-    pub fn commit_entry(&self, entry: u64, seq: u64) -> Garbage {
-        self.keep_for_watches();
-        let garbage = self.change_committed(|chain| {
-            chain.ids().note_entry(entry);
-            chain.commit_to(seq)
-        });
-        self.note_committed(garbage.pages());
-        garbage
+    /// Like [`Self::commit`] without an entry.
+    ///
+    /// # Panics
+    /// Also if the versions do not form a chain.
+    #[cfg(any(test, feature = "test-doubles"))]
+    pub fn commit_to(&self, seq: u64) -> Garbage {
+        self.commit(None, seq).unwrap_or_else(|broken| panic!("{broken}"))
+    }
+
+    /// Gives the oldest uncommitted transaction a wrong base: another size, or else the committed version's number.
+    #[cfg(test)]
+    pub fn spoil_chain(&self, in_size: bool) {
+        self.chain().spoil(in_size);
     }
 
     /// Drops every version beyond the committed one, and breaks the write lock of a running writer: its commit

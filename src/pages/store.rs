@@ -30,11 +30,13 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::{Database, Page, View};
 use crate::base::limits::{PEER_PAYLOAD_BYTES_MAX, WRITER_CACHE_BYTES};
-use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_pool, slot_offset};
+use crate::base::{
+    BrokenInvariant, PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_pool, slot_offset,
+};
 use cache::PageCache;
 use outside::OutsideReaders;
 pub use retained::{Import, RetainedSlots, StoredPage};
@@ -201,6 +203,8 @@ pub struct PageStore {
     /// The claim that all versions since the last sweep share.
     claim: Mutex<Arc<Claim>>,
     outside: OutsideReaders,
+    /// Set if `space` has contradicted itself. No slot is written or freed afterwards.
+    broken: OnceLock<BrokenInvariant>,
     #[cfg(test)]
     seeded_bug: Option<seeded_bugs::SeededBug>,
 }
@@ -253,10 +257,16 @@ impl PageStore {
             usage: Mutex::default(),
             claim: Mutex::new(Claim::new(&file)),
             outside: OutsideReaders::default(),
+            broken: OnceLock::new(),
             file,
             #[cfg(test)]
             seeded_bug: None,
         }
+    }
+
+    /// The invariant because of which this store writes no more, if there is one.
+    pub fn broken_invariant(&self) -> Option<&BrokenInvariant> {
+        self.broken.get()
     }
 
     pub fn budget(&self) -> MemoryBudget {

@@ -494,7 +494,9 @@ impl EventLoop {
 
     /// Handles a result of the log writer.
     fn handle_disk(&mut self, done: DiskDone, now: Time) {
-        self.log_writer.handle_done(&done);
+        if let Err(broken) = self.log_writer.handle_done(&done) {
+            return self.core.handle_broken_invariant(&broken, now);
+        }
         if let Some(file) = &self.page_file
             && !matches!(done, DiskDone::Persisted { .. })
         {

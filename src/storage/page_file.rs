@@ -214,6 +214,9 @@ impl PageFile {
         }
         let released = self.store.release().map(PageEvent::Released);
         let full = self.store.spill().err().map(|error| PageEvent::Full(describe_error(error)));
+        if let Some(broken) = self.store.broken_invariant() {
+            return vec![PageEvent::Failed(broken.to_string())];
+        }
         let spilled = self.store.take_awaited().then_some(PageEvent::Spilled);
         let damaged =
             std::mem::take(&mut *lock(&self.access.failed_reads)).into_values().map(PageEvent::Damaged);

@@ -29,7 +29,7 @@ use super::records;
 use super::segment_file::{Closing, OpenSegment, Preparation};
 use super::snapshots::complete_snapshots;
 use crate::base::limits::{BATCH_ENTRIES_MAX, SEGMENT_BYTES, WRITE_BYTES_MAX};
-use crate::base::{Entry, Index, Lineage, NodeId, Term};
+use crate::base::{BrokenInvariant, Entry, Index, Lineage, NodeId, Term};
 use crate::disk::{Disk, Folders};
 use crate::format::metadata::Metadata;
 use crate::format::names::{self, FileName};
@@ -214,8 +214,7 @@ impl<D: Disk> DirectoryWriter<D> {
             current.first = self.next_index;
         }
         let end = current.used + bytes;
-        debug_assert!(end <= current.len, "entries go only into the durable length of a segment");
-        debug_assert!(current.dirty_to <= current.used, "a failed write is erased before the next batch");
+        check_room(current, end).map_err(|broken| self.io.fail(broken.to_string()))?;
         let written = write_in_pieces(&mut self.io, current, batches, &mut self.buffer);
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);
@@ -309,6 +308,26 @@ impl<D: Disk> DirectoryWriter<D> {
         // Sync before the entries of that history. Otherwise a crash leaves them under the name of another one.
         self.io.sync_dir()
     }
+}
+
+/// Checks that the segment can take batches up to the offset `end`.
+fn check_room<F>(segment: &OpenSegment<F>, end: u64) -> Result<(), BrokenInvariant> {
+    if end > segment.len {
+        let expected = format_args!("an end of at most {}", segment.len);
+        return Err(BrokenInvariant::new(
+            "entries go only into the durable length of a segment",
+            expected,
+            end,
+        ));
+    }
+    if segment.dirty_to > segment.used {
+        return Err(BrokenInvariant::new(
+            "a failed write is erased before the next batch",
+            format_args!("zeros from offset {}", segment.used),
+            format_args!("its bytes up to {}", segment.dirty_to),
+        ));
+    }
+    Ok(())
 }
 
 /// Splits batches for writing, so that none has more entries than can be read back. Their bytes are limited too, since

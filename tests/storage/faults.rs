@@ -206,7 +206,7 @@ fn a_group_of_many_transactions_has_an_end() {
     let mut proposer = Proposer::default();
     let mut sizes = Vec::new();
     let mut index = 2;
-    while let Some(proposal) = proposer.next(&mut databases, |_| false, Time(0)) {
+    while let Some(proposal) = proposer.next(&mut databases, |_| false, Time(0)).unwrap() {
         let bytes = proposal.payload.contiguous();
         let Command::Frames(frames) = Command::decode(&bytes).unwrap() else { panic!("pages expected") };
         sizes.push(frames.pages.len());

@@ -9,7 +9,7 @@ use crate::consensus::membership::{ChangeError, is_voter};
 use crate::consensus::outbound::translate;
 use crate::consensus::ready::{Completion, Next, Taken, take_ready};
 use crate::consensus::replica::Restart;
-use crate::consensus::{Effect, SeededBug};
+use crate::consensus::{Effect, PersistFailure, SeededBug};
 
 impl Consensus {
     /// Returns the next effect.
@@ -178,15 +178,13 @@ impl Consensus {
         self.send(messages);
     }
 
-    /// The write for `ticket` and all later ones have failed. If `no_space`, the disk is full, and at most the term,
-    /// vote or truncation became durable. Otherwise the state of the disk is unknown, and this node becomes
-    /// unavailable.
-    pub fn handle_persist_failed(&mut self, ticket: u64, no_space: bool) {
+    /// The write for `ticket` and all later ones have failed.
+    pub fn handle_persist_failed(&mut self, ticket: u64, failure: PersistFailure<'_>) {
         if !self.persistence.awaits(ticket) {
             return;
         }
-        if !no_space {
-            self.fail("the log could not be written");
+        if let PersistFailure::Fatal(cause) = failure {
+            self.fail(&format!("the log could not be written: {cause}"));
             return;
         }
         let role = self.role.current(&self.replica);

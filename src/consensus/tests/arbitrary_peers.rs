@@ -26,6 +26,7 @@ use super::simulation::ours::Ours;
 use crate::base::{Entry, EntryKind, Index, LogReadError, NodeId, Prng, Role, Term, Time};
 use crate::codec::peer::Message;
 use crate::consensus::Config;
+use crate::consensus::PersistFailure;
 use crate::consensus::inbound::{INVALID_TERMS_FROM, READ_PROBES_FROM};
 use crate::consensus::replica::panic_text;
 use crate::consensus::seeded_bugs::SeededBug;
@@ -381,7 +382,7 @@ impl ArbitraryPeers {
         let asked = consensus.persistence().last_ticket();
         match self.prng.below(4) {
             0 => consensus.handle_persisted(asked + 1),
-            1 => consensus.handle_persist_failed(asked + 1, false),
+            1 => consensus.handle_persist_failed(asked + 1, PersistFailure::Fatal("planned")),
             2 => consensus.handle_applied(Index(u64::MAX)),
             _ => consensus.handle_entries_read(Index(self.prng.below(40)), Ok(Vec::new())),
         }
@@ -404,7 +405,7 @@ impl ArbitraryPeers {
         self.server.poll();
         self.note_own();
         if let Some(text) = self.server.consensus.unavailable() {
-            must!(text == "the log could not be written", "unavailable: {text}");
+            must!(text == "the log could not be written: planned", "unavailable: {text}");
             self.done.failures += 1;
             self.restart();
             return Ok(());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, VoteResult};
-use crate::consensus::{Config, Consensus, Effect, Reads, Restored};
+use crate::consensus::{Config, Consensus, Effect, PersistFailure, Reads, Restored};
 
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(500);
 pub(super) const ELECTION: Duration = Duration::from_millis(3000);
@@ -236,7 +236,7 @@ impl Node {
         let failed: Vec<Work> = self.queue.drain(..).collect();
         self.full = true;
         for work in failed {
-            self.consensus.handle_persist_failed(work.ticket, true);
+            self.consensus.handle_persist_failed(work.ticket, PersistFailure::NoSpace);
         }
         self.poll();
     }

@@ -4,6 +4,7 @@ use super::harness::*;
 use crate::base::{EntryKind, Index, NodeId, Role, Term, limits};
 use crate::codec::membership::SnapshotMeta;
 use crate::codec::peer::{InstallSnapshot, Message};
+use crate::consensus::PersistFailure;
 use crate::consensus::membership::ChangeError;
 use crate::consensus::{Change, ConsensusError, Effect, Offer};
 
@@ -141,11 +142,11 @@ fn a_failed_write_ends_this_servers_part() {
     node.take_news();
     node.propose(2);
     let ticket = node.queue[0].ticket;
-    node.consensus.handle_persist_failed(ticket + 1, false);
+    node.consensus.handle_persist_failed(ticket + 1, PersistFailure::Fatal("planned"));
     assert_eq!(node.consensus.unavailable(), None, "no such ticket");
-    node.consensus.handle_persist_failed(ticket, false);
+    node.consensus.handle_persist_failed(ticket, PersistFailure::Fatal("planned"));
     node.poll();
-    let text = "the log could not be written".to_owned();
+    let text = "the log could not be written: planned".to_owned();
     assert_eq!(node.take_news(), [Effect::Unavailable { text }]);
     node.consensus.handle_persisted(ticket);
     node.poll();

@@ -75,9 +75,9 @@ fn a_commit_in_a_database_that_was_deleted_since_is_not_called_lost() {
     let pinned = database.pin(View::Head);
     database.reserve(who, &pinned).unwrap();
     let written = database.publish_as(id, who, pinned, Changes { n_pages: 2, ..Changes::default() });
-    databases.commit_entry(db, Index(5), written.seq());
+    databases.commit_entry(db, Index(5), written.seq()).unwrap();
     let deleted = database.publish_delete(who, database.pin(View::Head));
-    databases.commit_entry(db, Index(6), deleted.seq());
+    databases.commit_entry(db, Index(6), deleted.seq()).unwrap();
     database.release(who);
     assert!(databases.get(db).unwrap().is_deleted());
     databases.forget_empty(db);
@@ -153,7 +153,7 @@ fn the_total_size_follows_commits_snapshots_and_deletions() {
     database.reserve(WriterId(1), &pinned).unwrap();
     let deleted = database.publish_delete(WriterId(1), pinned);
     assert_eq!(pages(&databases), (10, 2), "it is not committed");
-    databases.commit_to(large, deleted.seq());
+    databases.commit_to(large, deleted.seq()).unwrap();
     assert_eq!(pages(&databases), (2, 2));
     databases.forget_empty(empty);
     databases.restore(vec![with_pages(b"large", 4), with_pages(b"new", 3)]);

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use super::Core;
-use crate::base::{Entry, Event, FileUsage, Index, LogReadError, NodeId, Resource, Term, Time};
+use crate::base::{
+    BrokenInvariant, Entry, Event, FileUsage, Index, LogReadError, NodeId, Resource, Term, Time,
+};
 use crate::codec::client::{Failure, failure};
 use crate::codec::peer::Message;
+use crate::consensus::PersistFailure;
 use crate::node::clients::{Clients, Closed};
 use crate::node::effect::{Effect, SnapshotForm};
 use crate::node::memory_budget;
@@ -34,7 +37,14 @@ impl Core {
         } else {
             log::error!("the log could not be written: {text}");
         }
-        self.consensus.handle_persist_failed(ticket, lacks.is_some());
+        let failure = if lacks.is_some() { PersistFailure::NoSpace } else { PersistFailure::Fatal(text) };
+        self.consensus.handle_persist_failed(ticket, failure);
+        self.run_until_idle(now);
+    }
+
+    /// A check outside the core has failed, which makes this node unavailable.
+    pub fn handle_broken_invariant(&mut self, broken: &BrokenInvariant, now: Time) {
+        self.consensus.fail(&broken.to_string());
         self.run_until_idle(now);
     }
 

@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 use super::PageIo;
 use super::outside::OutsideReaders;
 use super::slot_set::SlotSet;
+use crate::base::BrokenInvariant;
 
 /// The most slots in one hole, 64 MiB. Reads of the file may block while a hole is punched.
 const HOLE_SLOTS_MAX: u64 = 16_384;
@@ -88,20 +89,27 @@ fn header() -> SlotSet {
 }
 
 impl FreeSpace {
-    /// Takes the lowest free slot that is already allocated on disk, else the lowest free one.
-    pub(super) fn take(&mut self) -> Option<u32> {
+    /// Takes the lowest free slot that is already allocated on disk, else the lowest free one. `None` if all are taken.
+    pub(super) fn take(&mut self) -> Result<Option<u32>, BrokenInvariant> {
         let on_disk = self.taken.first_missing(self.next_on_disk, Some(&self.on_disk));
         self.next_on_disk = on_disk.unwrap_or(u32::MAX);
-        let slot = on_disk
-            .or_else(|| self.taken.first_missing(self.next, None).inspect(|slot| self.next = *slot))?;
-        debug_assert!(
-            !self.current.contains(slot) && self.old.iter().all(|(_, slots)| !slots.contains(slot)),
-            "slot {slot} is reused while a version or page table may refer to it"
-        );
+        let lowest = || self.taken.first_missing(self.next, None).inspect(|slot| self.next = *slot);
+        let Some(slot) = on_disk.or_else(lowest) else { return Ok(None) };
+        if self.current.contains(slot) || self.old.iter().any(|(_, slots)| slots.contains(slot)) {
+            let invariant = "no slot is reused while a version or page table may refer to it";
+            return Err(BrokenInvariant::new(invariant, "a free slot", format_args!("slot {slot} in use")));
+        }
         self.taken.insert(slot);
         self.current.insert(slot);
         self.taken_since += 1;
-        Some(slot)
+        Ok(Some(slot))
+    }
+
+    /// Takes all slots for free, although versions refer to them.
+    #[cfg(test)]
+    pub(super) fn spoil(&mut self) {
+        self.taken = header();
+        self.next_on_disk = 0;
     }
 
     /// Records whether this slot is allocated on disk, after a write to it has succeeded or failed.
@@ -217,7 +225,9 @@ mod tests {
     }
 
     fn take(space: &mut FreeSpace, count: usize) -> Vec<u32> {
-        (0..count).map(|_| space.take().inspect(|slot| space.note_written(*slot, true)).unwrap()).collect()
+        (0..count)
+            .map(|_| space.take().unwrap().inspect(|slot| space.note_written(*slot, true)).unwrap())
+            .collect()
     }
 
     /// Returns the claim of the versions before.

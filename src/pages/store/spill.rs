@@ -152,6 +152,9 @@ impl PageStore {
 
     /// Returns these ranges of slots to the file system.
     pub(super) fn punch(&self, holes: &[Range<u64>], space: &FreeSpace) {
+        if self.broken_invariant().is_some() {
+            return;
+        }
         let bytes = |slots: u64| slots * SLOT_BYTES as u64;
         holes.iter().for_each(|hole| self.file.punch_hole(bytes(hole.start)..bytes(hole.end)));
         if holes.last().is_some_and(|hole| hole.start >= space.end()) {
@@ -285,8 +288,8 @@ impl PageStore {
         pages: impl Iterator<Item = &'a Page>,
         space: &mut FreeSpace,
     ) -> io::Result<Vec<PageAddress>> {
-        let place = |page: &'a Page| Some((PageAddress::new(space.take()?, page.as_slice())?, page));
-        let placed: Vec<_> = pages.map(place).collect::<Option<_>>().ok_or(io::ErrorKind::FileTooLarge)?;
+        let place = |page: &'a Page| Ok((self.place(page, space)?, page));
+        let placed: Vec<_> = pages.map(place).collect::<io::Result<_>>()?;
         let mut bytes = Vec::new();
         for run in placed.chunk_by(|(one, _), (next, _)| one.slot() + 1 == next.slot()) {
             let Some((first, _)) = run.first() else { continue };
@@ -303,5 +306,22 @@ impl PageStore {
             }
         }
         Ok(placed.into_iter().map(|(address, _)| address).collect())
+    }
+
+    /// Takes a free slot for this page.
+    fn place(&self, page: &Page, space: &mut FreeSpace) -> io::Result<PageAddress> {
+        match self.broken_invariant().cloned().map_or_else(|| space.take(), Err) {
+            Ok(slot) => {
+                let address = slot.and_then(|slot| PageAddress::new(slot, page.as_slice()));
+                Ok(address.ok_or(io::ErrorKind::FileTooLarge)?)
+            }
+            Err(broken) => {
+                if self.broken.set(broken.clone()).is_ok() {
+                    // The thread that spills reports it to the node.
+                    self.file.request_spill();
+                }
+                Err(io::Error::other(broken))
+            }
+        }
     }
 }

@@ -466,7 +466,7 @@ fn the_slots_of_a_failed_import_are_free_though_nothing_else_is_written() {
     drop(import);
     assert_eq!(file.requests.load(Ordering::Relaxed), before + 1);
     store.spill().unwrap();
-    assert_eq!(lock(&store.space).take(), Some(1));
+    assert_eq!(lock(&store.space).take(), Ok(Some(1)));
 }
 
 #[test]
@@ -650,4 +650,31 @@ fn databases_that_come_and_go_do_not_fill_the_list_of_the_store() {
     (0..100).for_each(|_| store.attach(&database()));
     assert!(lock(&store.databases).len() < 10);
     assert_eq!(store.databases().len(), 1);
+}
+
+#[test]
+fn a_broken_invariant_of_the_slots_overwrites_no_page_and_fails_the_node() {
+    crate::base::BrokenInvariant::plan();
+    let mut disk = SimulatedDisk::new(1);
+    let budget = MemoryBudget::new(64 * SLOT_BYTES);
+    let options = PageFileOptions { budget, new_id: 1, threads: Box::new(()), counters: Arc::default() };
+    let file = PageFile::open(&mut disk, options).unwrap();
+    let store = file.store();
+    let db = database();
+    store.attach(&db);
+    commit_all(&db, 200, 1);
+    assert!(store.spill().unwrap() > 0);
+
+    let operations = disk.operations();
+    let mut space = lock(&store.space);
+    space.spoil();
+    assert!(store.write([&image(2, 2)].into_iter(), &mut space).is_err());
+    drop(space);
+    // A sweep makes the sets agree again, and would free the slots of these pages.
+    commit_all(&db, 200, 2);
+    store.request_release();
+    let text = "broken invariant (no slot is reused while a version or page table may refer to it): expected a free \
+                slot, found slot 1 in use";
+    assert_eq!(file.maintain(&mut disk), [crate::pages::PageEvent::Failed(text.to_owned())]);
+    assert_eq!(disk.operations(), operations);
 }

@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 
 use super::segments::{self, PrepareRequester, SharedWriter};
 use super::{DiskDone, DiskWork, LogWriter};
+use crate::base::BrokenInvariant;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
 use crate::runtime::metrics::Meters;
@@ -162,10 +163,20 @@ impl LogWriterHandle {
     }
 
     /// A piece of work is done.
-    pub fn handle_done(&mut self, done: &DiskDone) {
+    ///
+    /// # Errors
+    /// The result is out of order, and must not be acted on.
+    pub fn handle_done(&mut self, done: &DiskDone) -> Result<(), BrokenInvariant> {
         // Only successes are checked: after a panic, the writer also fails tickets that it has already reported.
-        if let DiskDone::Persisted { ticket } = done {
-            debug_assert!(*ticket > self.answered, "the log writer must report results in submission order");
+        if let DiskDone::Persisted { ticket } = *done
+            && (ticket <= self.answered || ticket > self.last)
+        {
+            let expected = format_args!("a ticket above {} and at most {}", self.answered, self.last);
+            return Err(BrokenInvariant::new(
+                "the log writer reports results in submission order",
+                expected,
+                ticket,
+            ));
         }
         match done {
             DiskDone::Persisted { ticket } | DiskDone::Failed { ticket, .. } => {
@@ -181,15 +192,18 @@ impl LogWriterHandle {
             }
             DiskDone::Discarded | DiskDone::Measured(_) | DiskDone::Closed { .. } => {}
         }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
     use std::sync::Arc;
 
-    use super::super::DiskWork;
-    use super::LogWriterHandle;
+    use super::super::{DiskDone, DiskWork};
+    use super::{DiskThreads, LogWriterHandle};
+    use crate::base::BrokenInvariant;
     use crate::base::log_lines::lines_of;
     use crate::disk::DirectoryLock;
     use crate::disk::real::RealDisk;
@@ -197,16 +211,38 @@ mod tests {
     use crate::runtime::os::clock::Clock;
     use crate::storage::writer::{DirectoryWriter, WriterConfig, WriterState};
 
+    fn start(place: &Path) -> (DiskThreads, LogWriterHandle) {
+        let disk = RealDisk::open(place).unwrap();
+        let lock = Arc::new(DirectoryLock::take(place).unwrap());
+        let writer = DirectoryWriter::new(disk.clone(), WriterState::default(), WriterConfig::default());
+        LogWriterHandle::start(writer, &disk, &lock, Clock::start(), &Meters::default(), |_| {}).unwrap()
+    }
+
+    #[test]
+    fn a_result_that_is_late_repeated_or_never_submitted_breaks_an_invariant() {
+        BrokenInvariant::plan();
+        let place = tempfile::tempdir().unwrap();
+        let (_threads, mut log_writer) = start(place.path());
+        for ticket in 1..=3 {
+            let work = DiskWork::Persist { ticket, truncate_from: None, entries: Vec::new(), metadata: None };
+            log_writer.submit(work, || false);
+        }
+        let mut report = |ticket| log_writer.handle_done(&DiskDone::Persisted { ticket });
+        assert_eq!(report(2), Ok(()));
+        for ticket in [1, 2, 4] {
+            let text = format!(
+                "broken invariant (the log writer reports results in submission order): expected a ticket above 2 and \
+                 at most 3, found {ticket}"
+            );
+            assert_eq!(report(ticket).unwrap_err().to_string(), text);
+        }
+        assert_eq!(report(3), Ok(()));
+    }
+
     #[test]
     fn a_node_that_stops_logs_no_error_whichever_thread_ends_first() {
         let place = tempfile::tempdir().unwrap();
-        let disk = RealDisk::open(place.path()).unwrap();
-        let lock = Arc::new(DirectoryLock::take(place.path()).unwrap());
-        let writer = DirectoryWriter::new(disk.clone(), WriterState::default(), WriterConfig::default());
-        let clock = Clock::start();
-        let meters = Meters::default();
-        let (threads, mut log_writer) =
-            LogWriterHandle::start(writer, &disk, &lock, clock, &meters, |_| {}).unwrap();
+        let (threads, mut log_writer) = start(place.path());
         log_writer.submit(DiskWork::Close, || false);
         // Waits until both threads have ended.
         drop(threads);

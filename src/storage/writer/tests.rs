@@ -242,3 +242,30 @@ fn a_replaced_snapshot_of_a_higher_term_never_outlives_its_log() {
         }
     }
 }
+
+#[test]
+fn a_broken_invariant_of_a_segment_ends_all_writing() {
+    crate::base::BrokenInvariant::plan();
+    for (is_short, invariant) in [
+        (true, "entries go only into the durable length of a segment"),
+        (false, "a failed write is erased before the next batch"),
+    ] {
+        let disk = SimulatedDisk::new(1);
+        let mut writer = fresh(&disk);
+        writer.append(&[entries(1, 1, 1, 400)]).unwrap();
+        let current = writer.current.as_mut().unwrap();
+        if is_short {
+            current.len = current.used;
+        } else {
+            current.dirty_to = current.used + 8;
+        }
+        let written = writer.bytes_written();
+        let batch = entries(2, 1, 1, 400);
+        let bytes = crate::format::segment::batch_bytes(&batch);
+        let batches = [batch];
+        let error = writer.write(&batches, bytes).unwrap_err();
+        let start = format!("broken invariant ({invariant}): expected");
+        assert!(matches!(&error, StorageError::Failed { text } if text.starts_with(&start)), "{error}");
+        assert_eq!((writer.append(&batches), writer.bytes_written()), (Err(error), written));
+    }
+}

@@ -147,7 +147,8 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.kind, self.detail.as_str()) {
-            (_, "") | (ProblemKind::Failed, _) => f.write_str(self.kind.text()),
+            (_, "") => f.write_str(self.kind.text()),
+            (ProblemKind::Failed, error) => write!(f, "{}. The error: {error}", self.kind.text()),
             (ProblemKind::LowDiskSpace, free) => {
                 write!(f, "has {free} free, too little for the next snapshot")
             }

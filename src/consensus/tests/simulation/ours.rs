@@ -10,7 +10,9 @@ use crate::codec::peer::{InstallSnapshot, Message};
 use crate::consensus::membership::Placed;
 use crate::consensus::seeded_bugs::SeededBug;
 use crate::consensus::tests::harness::Work;
-use crate::consensus::{Change, Config, Consensus, Effect, Offer, ReadIndexId, Restored, Started};
+use crate::consensus::{
+    Change, Config, Consensus, Effect, Offer, PersistFailure, ReadIndexId, Restored, Started,
+};
 
 /// A leader's snapshot that is being received.
 struct Intake {
@@ -282,12 +284,13 @@ impl Ours {
         if self.disk.jobs.iter().any(|job| !matches!(job, Job::Write(..))) {
             return;
         }
+        let failure = if no_space { PersistFailure::NoSpace } else { PersistFailure::Fatal("planned") };
         if let Some(ticket) = self.disk.fail() {
-            self.consensus.handle_persist_failed(ticket, no_space);
+            self.consensus.handle_persist_failed(ticket, failure);
         }
         // The node may have given that ticket up already, and then learns of a broken disk from a later one.
         while !no_space && let Some(ticket) = self.disk.fail() {
-            self.consensus.handle_persist_failed(ticket, false);
+            self.consensus.handle_persist_failed(ticket, failure);
         }
     }
 

@@ -380,7 +380,7 @@ impl Simulation {
         let (term, leads, commit) = match &place.server {
             Server::Ours(it) => {
                 if let Some(text) = it.consensus.unavailable() {
-                    must!(text == "the log could not be written", "unavailable: {text}");
+                    must!(text == "the log could not be written: planned", "unavailable: {text}");
                     self.kill(id);
                     return Ok(());
                 }

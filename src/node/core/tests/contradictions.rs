@@ -1,6 +1,8 @@
 //! Internal errors: the node becomes unavailable, gives the reason, and has its last events at hand.
 
 use super::*;
+use crate::base::BrokenInvariant;
+use crate::consensus::SeededBug;
 
 /// A node that has committed a row, and then met `contradiction`. Returns why it is unavailable, and its
 /// earlier events.
@@ -79,9 +81,59 @@ fn on_the_disk() {
         );
         world.collect();
     });
-    assert!(!text.is_empty());
+    assert_eq!(text, "the log could not be written: a thread panicked while it accessed the log");
     assert_told(
         &told,
         &["persisted ticket", "proposed index", "persist ticket", "not persisted ticket", "unavailable"],
     );
+}
+
+#[test]
+fn a_proposal_out_of_version_order_is_not_stored_and_the_health_report_names_the_invariant() {
+    BrokenInvariant::plan();
+    SeededBug::seed(Some(SeededBug::RepeatedProposal));
+    let mut world = World::new();
+    world.open(A);
+    world.exec(A, "UPDATE t SET a = 1");
+    world.run_write(false);
+    world.sync();
+    let text =
+        "broken invariant (entries enter the log in version order): expected a version after 1, found 1";
+    assert_eq!(world.core.unavailable(), Some(text));
+    assert_eq!(world.commands(), 0);
+    assert!(world.answers(A)[0].starts_with("failure"));
+    let health = world.core.health(None, world.now);
+    assert!(health.own.iter().any(|problem| problem.to_string().contains(text)), "{health:?}");
+}
+
+#[test]
+fn a_transaction_that_breaks_the_invariant_of_the_chain_is_not_applied_or_acknowledged() {
+    BrokenInvariant::plan();
+    for (in_size, flaw) in [(true, "a base of 1 pages, found 2"), (false, "a version after 1, found 1")] {
+        let (text, _) = after(|world| {
+            let database = Arc::clone(&world.databases[&A]);
+            let before = (database.committed_seq(), world.core.replica.applied_index());
+            world.exec(A, "UPDATE t SET a = 2");
+            world.run_write(false);
+            database.spoil_chain(in_size);
+            world.sync();
+            assert_eq!((database.committed_seq(), world.core.replica.applied_index()), before);
+            assert!(world.answers(A)[0].starts_with("failure"));
+        });
+        let end = format!("broken invariant (each transaction builds on the one before it): expected {flaw}");
+        assert!(text.ends_with(&end), "{text}");
+    }
+}
+
+#[test]
+fn an_invariant_that_is_broken_outside_the_core_acknowledges_no_waiting_write() {
+    BrokenInvariant::plan();
+    let (text, _) = after(|world| {
+        world.exec(A, "UPDATE t SET a = 2");
+        world.run_write(false);
+        world.core.handle_broken_invariant(&BrokenInvariant::new("one is one", 1, 2), world.now);
+        world.sync();
+        assert!(world.answers(A)[0].starts_with("failure"));
+    });
+    assert_eq!(text, "broken invariant (one is one): expected 1, found 2");
 }
