@@ -14,7 +14,8 @@
 //!   statement gets the lock. Storing entries and voting need no SQL.
 //!
 //! A leader leaves because of a disk only if the other voters may do better: see `other_disks`. A follower whose answers
-//! wait for its disk sends receipts meanwhile, so that its leader does not take it for dead.
+//! wait for its disk sends receipts meanwhile, so that its leader does not take it for dead. They also report each disk
+//! operation that ends, since a new segment or a snapshot takes several syncs.
 //!
 //! Health reports show these stalls for any node. How a leader judges its members is in `leader::standing`.
 
@@ -143,6 +144,14 @@ pub(super) enum Remedy {
     TestOthers,
 }
 
+/// What a follower tells its leader about work that is not stored yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Receipt {
+    /// A disk operation has ended since the last receipt.
+    Progress,
+    Waiting,
+}
+
 /// What a node has yet to store.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unstored {
@@ -150,6 +159,10 @@ pub(super) struct Unstored {
     pub(super) oldest_ticket: Option<u64>,
     /// A leader has announced entries that this node lacks. A snapshot brings them without any log write.
     pub(super) awaits_entries: bool,
+    /// A leader's snapshot is being received or installed.
+    pub(super) takes_snapshot: bool,
+    /// The last log write has found the disk full.
+    pub(super) has_failed: bool,
 }
 
 /// Stalls that make this node useless as a leader. Outlives leaderships.
@@ -177,6 +190,8 @@ pub(super) struct StallDetector {
     others: OtherDisks,
     /// A receipt was sent since the last tick.
     has_sent_receipt: bool,
+    /// A disk operation has ended during this log write or snapshot, and no receipt has reported that.
+    has_progressed: bool,
 }
 
 impl StallDetector {
@@ -196,6 +211,7 @@ impl StallDetector {
             late_ticks_max: LATE_TIMEOUTS * election_ticks,
             others: OtherDisks::default(),
             has_sent_receipt: false,
+            has_progressed: false,
         }
     }
 
@@ -245,17 +261,30 @@ impl StallDetector {
         self.operation_mark.and(self.operation.ticks_beyond(self.operation_ticks_max))
     }
 
-    /// An append has arrived. Returns whether to send a receipt, because answers have waited for the disk for a third of
-    /// the time after which the leader would step down.
+    /// An append has arrived. Returns the receipt to send: for progress, if the leader `reads_progress`, or because answers
+    /// have waited for the disk for a third of the time after which the leader would step down.
     ///
-    /// A snapshot delays no answer, so there a receipt only reports a hang. Slow syncs must not count: a leader that leaves
+    /// A snapshot delays no answer, so there only a hang counts as waiting. Slow syncs must not: a leader that steps down
     /// for them ends the transfer, and its successor begins it anew.
-    pub(super) fn take_receipt(&mut self, replica: &RaftReplica, unstored: Unstored) -> bool {
-        let is_due = match unstored.oldest_ticket {
+    pub(super) fn take_receipt(
+        &mut self,
+        replica: &RaftReplica,
+        unstored: Unstored,
+        reads_progress: bool,
+    ) -> Option<Receipt> {
+        let is_waiting = match unstored.oldest_ticket {
             Some(ticket) => self.disk.exceeds(Some(ticket), self.election_ticks / 3),
             None => self.operation.exceeds(self.awaited_work(unstored), long_stall_ticks(replica)),
         };
-        is_due && !std::mem::replace(&mut self.has_sent_receipt, true)
+        let receipt = if std::mem::take(&mut self.has_progressed) && reads_progress {
+            Receipt::Progress
+        } else if is_waiting && !self.has_sent_receipt {
+            Receipt::Waiting
+        } else {
+            return None;
+        };
+        self.has_sent_receipt = true;
+        Some(receipt)
     }
 
     /// The stalls of this node, whatever its role.
@@ -279,6 +308,12 @@ impl StallDetector {
     pub(super) fn tick(&mut self, replica: &RaftReplica, unstored: Unstored, is_committing: bool) {
         self.has_sent_receipt = false;
         self.disk.tick(unstored.oldest_ticket);
+        // The operations of a full disk end too, but store nothing.
+        let is_storing = (self.disk.ticks > 1 || unstored.takes_snapshot)
+            && !unstored.has_failed
+            && !replica.has_bug(SeededBug::UnreportedSyncs);
+        let has_ended = self.operation.mark.is_some_and(|mark| Some(mark) != self.operation_mark);
+        self.has_progressed = is_storing && (self.has_progressed || has_ended);
         self.sql.tick(self.sql_mark);
         self.operation.tick(self.operation_mark);
         // Quick log writes begin and end between two ticks.
@@ -293,11 +328,13 @@ impl StallDetector {
         self.commit.tick((replica.leads() && committed < replica.last_index()).then_some(committed.0));
     }
 
-    /// Decides after each tick whether this node should go on leading.
+    /// Decides after each tick whether this node should go on leading. `majority_hung_ticks`: for how long it has had no
+    /// majority without a hung voter.
     pub(super) fn check_stalls(
         &mut self,
         replica: &RaftReplica,
         transferring: bool,
+        majority_hung_ticks: usize,
         standing: impl Fn(NodeId) -> Standing,
     ) -> Option<Remedy> {
         // The only voter has no successor, so it keeps waiting.
@@ -308,7 +345,7 @@ impl StallDetector {
             return None;
         }
 
-        let blocked_ticks = if needs_hung_voter(replica, &standing) { self.commit.ticks } else { 0 };
+        let blocked_ticks = self.commit.ticks.min(majority_hung_ticks);
         let stalled_ticks = self.disk.ticks.max(self.operation.ticks).max(blocked_ticks);
         if self.others.tick(replica, stalled_ticks, self.hung_ticks().max(blocked_ticks), standing) {
             return Some(Remedy::TestOthers);
@@ -358,13 +395,4 @@ impl StallDetector {
         self.late_ticks_max = (self.late_ticks_max * 2).min(least * BACKOFF_MAX);
         true
     }
-}
-
-/// Whether the voters that answer this leader are a majority only with those that have hung.
-fn needs_hung_voter(replica: &RaftReplica, standing: impl Fn(NodeId) -> Standing) -> bool {
-    let voters = || replica.configuration().voters().map(|it| it.id);
-    let working = voters().filter(|id| *id == replica.id() || standing(*id) > Standing::Hung);
-    working.count() <= voters().count() / 2
-        && voters().any(|id| standing(id) == Standing::Hung)
-        && !replica.has_bug(SeededBug::AnswersAreProgress)
 }

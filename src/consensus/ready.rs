@@ -86,6 +86,8 @@ pub(super) struct Persistence {
     withheld: Option<Index>,
     /// The first entry after a bootstrap, which is on disk already.
     bootstrap_entry: Option<(Index, Term)>,
+    /// A write has failed, and none has succeeded since.
+    has_failed: bool,
 }
 
 /// Takes raft-rs's next Ready, if there is one.
@@ -148,6 +150,7 @@ impl Persistence {
             lost_from: None,
             withheld: None,
             bootstrap_entry: start.bootstrap_entry,
+            has_failed: false,
         }
     }
 
@@ -258,6 +261,7 @@ impl Persistence {
         if self.outstanding.front()?.ticket.is_some_and(|own| own > ticket) {
             return None;
         }
+        self.has_failed = false;
         self.outstanding.pop_front().map(|work| work.completion)
     }
 
@@ -286,11 +290,17 @@ impl Persistence {
     /// A snapshot has replaced the log on disk, with any lost entries.
     pub(super) fn handle_log_replaced(&mut self) {
         self.lost_from = None;
+        self.has_failed = false;
     }
 
     /// Whether nothing waits for the disk.
     pub(super) fn is_idle(&self) -> bool {
         self.outstanding.is_empty()
+    }
+
+    /// Whether a write has failed, and none has succeeded since.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     /// The first ticket that is not done.
@@ -341,6 +351,7 @@ impl Persistence {
             self.metadata = None;
         }
         self.outstanding.clear();
+        self.has_failed = true;
         self.withheld = None;
         first
     }

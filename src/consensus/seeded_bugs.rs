@@ -125,6 +125,10 @@ pub enum SeededBug {
     AnswersAreProgress,
     /// A leader of the C library gets receipts that it reads as rejections.
     ReceiptsAsRejections,
+    /// A follower does not report the progress of its disk within a log write or a snapshot.
+    UnreportedSyncs,
+    /// A voter counts as hung for as long as the commit has waited, whatever progress it has made meanwhile.
+    HungSinceLastCommit,
 }
 
 impl SeededBug {

@@ -80,7 +80,7 @@ impl AppendResult {
     pub const EXACT: u64 = u64::from_le_bytes(*b"\0\0\0\0XACT");
 
     /// The value of `rejected` in a *receipt*, by which a follower reports that a long append is still arriving, or
-    /// that its answers wait for its disk. It cannot be mistaken for a log index or a read-index probe.
+    /// how its disk is doing. It cannot be mistaken for a log index or a read-index probe.
     pub const RECEIPT: u64 = 3 << 62;
 
     /// The `features` value of a receipt whose sender waits for its disk. Releases before 10 ignore it.

@@ -5,6 +5,7 @@ use raft::eraftpb::MessageType;
 use super::Consensus;
 use crate::base::{Index, NodeId, Term, Time};
 use crate::codec::peer::{AppendEntries, AppendResult, InstallSnapshot, Message, ReadLeaseRequest};
+use crate::consensus::disk_stall::Receipt;
 use crate::consensus::divergence::Decision;
 use crate::consensus::inbound::{INVALID_TERMS_FROM, READ_PROBES_FROM};
 use crate::consensus::leader::Standing;
@@ -91,11 +92,15 @@ impl Consensus {
         let unstored = self.unstored();
         if durable == Some(self.term())
             && (is_this_library || unstored.oldest_ticket.is_some())
-            && self.stalls.take_receipt(&self.replica, unstored)
+            && let Some(receipt) = self.stalls.take_receipt(&self.replica, unstored, is_this_library)
             && !self.has_bug(SeededBug::SilentWhileStoring)
         {
             if is_this_library || self.has_bug(SeededBug::ReceiptsAsRejections) {
-                return self.send_receipt(from, AppendResult::AWAITS_DISK);
+                let features = match receipt {
+                    Receipt::Progress => AppendResult::EXACT,
+                    Receipt::Waiting => AppendResult::AWAITS_DISK,
+                };
+                return self.send_receipt(from, features);
             }
             // A C leader would read a receipt as a rejection, and send all unacknowledged entries again. An
             // acknowledgement of nothing only counts as contact there.

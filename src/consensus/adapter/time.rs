@@ -91,7 +91,12 @@ impl Consensus {
     }
 
     pub(super) fn unstored(&self) -> Unstored {
-        Unstored { oldest_ticket: self.persistence.oldest_ticket(), awaits_entries: self.awaits_entries() }
+        Unstored {
+            oldest_ticket: self.persistence.oldest_ticket(),
+            awaits_entries: self.awaits_entries(),
+            takes_snapshot: self.follower.has_intake(),
+            has_failed: self.persistence.has_failed(),
+        }
     }
 
     /// Notes whether entries wait for a commit. Call it after the events of each moment.
@@ -157,7 +162,8 @@ impl Consensus {
         }
         let leadership = self.leader.current();
         let standing = |id| leadership.map_or(Standing::Silent, |it| it.standing(&self.replica, id, now));
-        match self.stalls.check_stalls(&self.replica, self.changes.is_transferring(), standing) {
+        let hung_ticks = leadership.map_or(0, |it| it.majority_hung_ticks(&self.replica, now));
+        match self.stalls.check_stalls(&self.replica, self.changes.is_transferring(), hung_ticks, standing) {
             Some(Remedy::TestOthers) => {
                 if let Err(refused) = self.propose(EntryKind::Barrier, barrier()) {
                     log::debug!("no barrier tests the other voters' disks: {refused:?}");

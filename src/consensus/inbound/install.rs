@@ -164,7 +164,7 @@ impl Follower {
         self.installing().is_some()
     }
 
-    #[cfg(test)]
+    /// Whether a snapshot is being received or installed.
     pub(in crate::consensus) fn has_intake(&self) -> bool {
         self.intake.is_some()
     }

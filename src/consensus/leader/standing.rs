@@ -13,6 +13,7 @@ use raft::ProgressState;
 use self::copies::Copies;
 use super::Leadership;
 use crate::base::{Index, NodeId, Time};
+use crate::consensus::SeededBug;
 use crate::consensus::disk_stall::{Stall, stall_ticks};
 use crate::consensus::membership::is_voter;
 use crate::consensus::replica::RaftReplica;
@@ -22,7 +23,7 @@ use crate::consensus::replica::RaftReplica;
 pub(in crate::consensus) enum Standing {
     /// It may be down, or only cut off from this leader.
     Silent,
-    /// It answers and lacks entries, but has stored none for longer than a disk operation may take.
+    /// It answers and lacks entries, but has made no progress for longer than a disk operation may take.
     Hung,
     /// It sends only receipts, because it waits for its disk or for the rest of an append.
     Slow,
@@ -40,7 +41,7 @@ pub(super) struct Evidence {
     replicated: Option<Time>,
     /// When it last said that it waits for its disk.
     awaited_disk: Option<Time>,
-    /// For how long it has answered without storing the entries that it lacks.
+    /// For how long it has answered without storing the entries that it lacks, or reporting progress towards that.
     storing: Stall,
     copies: Copies,
 }
@@ -51,7 +52,7 @@ impl Evidence {
         self.replicated = Some(now);
     }
 
-    /// A receipt that does not await the disk shows that an append is still arriving, which is progress.
+    /// A receipt that does not await the disk shows progress: an append is still arriving, or a disk operation has ended.
     pub(super) fn handle_receipt(&mut self, awaits_disk: bool, now: Time) {
         self.heard = Some(now);
         if awaits_disk {
@@ -122,6 +123,25 @@ impl Leadership {
         } else {
             Standing::Slow
         }
+    }
+
+    /// For how many ticks each majority of the voters that answer has had a hung one. 0 if one majority has none.
+    pub(in crate::consensus) fn majority_hung_ticks(&self, replica: &RaftReplica, now: Time) -> usize {
+        const SILENT: usize = usize::MAX;
+        let hung_ticks = |id: NodeId| match self.standing(replica, id, now) {
+            _ if id == replica.id() => 0,
+            Standing::Silent => SILENT,
+            Standing::Hung if replica.has_bug(SeededBug::HungSinceLastCommit) => SILENT - 1,
+            Standing::Hung => self.peers.get(&id).map_or(0, |peer| peer.evidence.storing.ticks()),
+            Standing::Slow | Standing::Starved | Standing::Storing => 0,
+        };
+        let mut ticks: Vec<usize> = replica.configuration().voters().map(|it| hung_ticks(it.id)).collect();
+        ticks.sort_unstable();
+        let has_hung_voter = ticks.iter().any(|ticks| (1..SILENT).contains(ticks));
+        if !has_hung_voter || replica.has_bug(SeededBug::AnswersAreProgress) {
+            return 0;
+        }
+        ticks.get(ticks.len() / 2).copied().unwrap_or(0)
     }
 
     /// Whether a member has taken longer to store an entry than a disk operation may take, even if it makes progress. A

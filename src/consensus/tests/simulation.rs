@@ -83,6 +83,8 @@ struct SimulatedNode {
     slow_disk: bool,
     /// What each sync adds to a write, until the test changes it.
     sync_time: u64,
+    /// When the disk began its last piece of work.
+    work_began: u64,
     defect: Option<liveness::Defect>,
     tick_at: u64,
     reads: BTreeMap<ReadIndexId, Read>,
@@ -177,6 +179,7 @@ impl Simulation {
                 disk_busy: false,
                 slow_disk: false,
                 sync_time: 0,
+                work_began: 0,
                 defect: None,
                 tick_at: u64::MAX,
                 reads: BTreeMap::new(),

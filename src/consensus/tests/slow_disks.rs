@@ -83,9 +83,11 @@ fn a_leader_with_blocked_sql_lets_a_transfer_finish_before_it_gives_up() {
     let replica = node.consensus.replica();
     let mut stalls = StallDetector::new(replica);
     stalls.handle_sql_waits(Some(7));
+    let nothing =
+        Unstored { oldest_ticket: None, awaits_entries: false, takes_snapshot: false, has_failed: false };
     for _ in 0..100 {
-        stalls.tick(replica, Unstored { oldest_ticket: None, awaits_entries: false }, true);
+        stalls.tick(replica, nothing, true);
     }
-    assert!(stalls.check_stalls(replica, true, |_| Standing::Storing).is_none());
-    assert!(matches!(stalls.check_stalls(replica, false, |_| Standing::Storing), Some(Remedy::GiveUp(_))));
+    assert!(stalls.check_stalls(replica, true, 0, |_| Standing::Storing).is_none());
+    assert!(matches!(stalls.check_stalls(replica, false, 0, |_| Standing::Storing), Some(Remedy::GiveUp(_))));
 }

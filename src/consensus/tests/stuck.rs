@@ -205,6 +205,92 @@ fn a_write_of_several_slow_syncs_is_no_hang() {
     assert_eq!(cluster.node(leader).applied_numbers(), [7, 8]);
 }
 
+/// Five voters, of which these many are silent. Returns the leader, and the followers that answer.
+fn led_with_silent(silent: usize) -> (Cluster, u64, Vec<u64>) {
+    let (mut cluster, leader) = led(5);
+    let mut followers = Vec::from_iter((1..=5).filter(|id| *id != leader));
+    cluster.cut = followers.drain(..silent).collect();
+    cluster.node(leader).take_news();
+    (cluster, leader, followers)
+}
+
+#[test]
+fn a_leader_waits_for_several_slow_syncs_of_a_follower_that_it_needs() {
+    let (mut cluster, leader, followers) = led_with_silent(2);
+    cluster.node(leader).propose(7);
+    write_slowly(&mut cluster, followers[0]);
+    assert_eq!(cluster.node(leader).take_news(), []);
+    assert_eq!(cluster.node(leader).applied_numbers(), [7]);
+}
+
+#[test]
+fn a_leader_steps_down_for_a_hang_after_slow_syncs_as_soon_as_for_any_other() {
+    let (mut cluster, leader, followers) = led_with_silent(2);
+    cluster.node(leader).propose(7);
+    for sync in 0..3 {
+        cluster.node(followers[0]).consensus.handle_disk_waits(Some(sync));
+        wait_frozen(&mut cluster, followers[0], 4 * ELECTION);
+        assert!(cluster.node(leader).consensus.is_leader());
+    }
+    wait_frozen(&mut cluster, followers[0], 2 * ELECTION);
+    assert!(!cluster.node(leader).consensus.is_leader());
+}
+
+#[test]
+fn a_slow_follower_hides_no_hung_one_and_can_replace_it() {
+    for (silent, stays) in [(1, true), (2, false)] {
+        let (mut cluster, leader, followers) = led_with_silent(silent);
+        cluster.node(leader).propose(7);
+        for sync in 0..4 {
+            cluster.node(followers[0]).consensus.handle_disk_waits(Some(sync));
+            wait_all_frozen(&mut cluster, &followers[..2], 4 * ELECTION);
+        }
+        assert!(cluster.node(leader).consensus.is_leader(), "any other leader would need the slow one too");
+        cluster.node(followers[0]).consensus.handle_disk_waits(None);
+        wait_frozen(&mut cluster, followers[1], 3 * ELECTION);
+        assert_eq!(cluster.node(leader).consensus.is_leader(), stays, "{silent} are silent");
+    }
+}
+
+/// A follower stores an entry in three slow syncs. Returns its answers meanwhile, as `rejected` and `features`.
+fn answers_during_slow_syncs(is_c_leader: bool, was_full: bool) -> Vec<(u64, Option<u64>)> {
+    let (mut cluster, leader) = led(3);
+    let follower = leader % 3 + 1;
+    cluster.node(leader).propose(7);
+    let mut message = std::mem::take(&mut cluster.node(leader).sent).swap_remove(0).1;
+    if is_c_leader && let Message::AppendEntries(append) = &mut message {
+        append.summary = None;
+    }
+    let node = cluster.node(follower);
+    node.receive(leader, message.clone());
+    if was_full {
+        node.run_full();
+    }
+    node.sent.clear();
+    for heartbeat in 0..12 {
+        node.consensus.handle_disk_waits(Some(heartbeat / 4));
+        node.wait(HEARTBEAT);
+        node.receive(leader, message.clone());
+    }
+    let answer = |message| match message {
+        Message::AppendResult(result) => (result.rejected, result.features),
+        other => panic!("{other:?}"),
+    };
+    node.sent_to(leader).into_iter().map(answer).collect()
+}
+
+#[test]
+fn each_slow_sync_is_reported_once_but_not_to_a_c_leader_or_by_a_full_disk() {
+    const PROGRESS: (u64, Option<u64>) = (AppendResult::RECEIPT, Some(AppendResult::EXACT));
+    for (was_full, reports) in [(false, 2), (true, 0)] {
+        let answers = answers_during_slow_syncs(false, was_full);
+        assert_eq!(answers.iter().filter(|it| **it == PROGRESS).count(), reports, "{answers:?}");
+        assert!(answers.contains(&(AppendResult::RECEIPT, Some(AppendResult::AWAITS_DISK))));
+    }
+    let answers = answers_during_slow_syncs(true, false);
+    assert!(!answers.is_empty() && answers.iter().all(|(rejected, _)| *rejected == 0), "{answers:?}");
+}
+
 #[test]
 pub(super) fn a_hung_leader_makes_way_for_a_majority_that_it_does_not_reach() {
     let (mut cluster, old) = led(3);

@@ -78,6 +78,22 @@ pub(in crate::consensus::tests) enum Job {
     },
 }
 
+impl Job {
+    /// The syncs in a row that this takes, unless `has_long_work` leaves out those of segments and snapshots.
+    pub(super) fn syncs(&self, has_long_work: bool) -> u64 {
+        const SEGMENT_ENTRIES: u64 = 5;
+        let begins_segment = |entry: &Entry| entry.index.0.is_multiple_of(SEGMENT_ENTRIES);
+        match self {
+            // A vote is written to a new file, which takes a sync of the file and one of the directory.
+            Self::Write(work, _) if work.metadata.is_some() => 2,
+            _ if !has_long_work => 1,
+            Self::Write(work, _) if !work.entries.iter().any(begins_segment) => 1,
+            Self::StoreLineage(_) | Self::Store { .. } => 2,
+            Self::Write(..) | Self::KeepCopy | Self::Snapshot { .. } | Self::Install { .. } => 4,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(in crate::consensus::tests) struct Disk {
     pub(in crate::consensus::tests) stored: Stored,

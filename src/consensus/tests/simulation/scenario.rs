@@ -33,6 +33,8 @@ pub(super) struct Scenario {
     pub(super) away: u64,
     /// How long a slow disk takes at most for one piece of work, in ms.
     pub(super) slow_disk: u64,
+    /// A new segment and a snapshot take several syncs, each of which the node sees as a disk operation.
+    pub(super) has_long_work: bool,
     /// Time between faults and between requests.
     pub(super) fault_every: u64,
     pub(super) client_every: u64,
@@ -79,6 +81,7 @@ impl Scenario {
             trailing: prng.below(40),
             away: (1 + prng.below(20)) * 1000 * MS,
             slow_disk: SLOW_DISK,
+            has_long_work: false,
             fault_every: (200 + prng.below(6000)) * MS,
             client_every: (4 + prng.below(100)) * MS,
             faults,

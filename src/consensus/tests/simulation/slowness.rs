@@ -2,13 +2,16 @@
 //!
 //! Writes must commit meanwhile, also after a handover or the leader's death. A leader may leave by itself only if its disk
 //! is slow and those of a majority are not.
+//!
+//! A second simulation has a minority down, and new segments and snapshots that take several syncs each. No node may then
+//! give up its role. The leader must stay, unless its own disk is slow and a majority runs without it.
 
-use dqlite_seeds::{Seeds, search};
+use dqlite_seeds::{Seeds, search, variable};
 
 use super::checker::{Verdict, must};
 use super::net::MS;
 use super::scenario::Scenario;
-use super::{Kind, Server, Simulation};
+use super::{Event, Kind, Server, Simulation};
 use crate::consensus::SeededBug;
 use crate::consensus::tests::harness::bytes;
 
@@ -35,6 +38,9 @@ impl Simulation {
                 }
             }
             self.run(u64::MAX / 2, self.now + SECOND / 4)?;
+            if self.scenario.has_long_work {
+                self.check_roles()?;
+            }
         }
         Err(format!("no write commits in {} s{}", time / SECOND, self.describe()))
     }
@@ -70,6 +76,68 @@ impl Simulation {
         }
         self.settle(leader)?;
         (0..3).try_for_each(|_| self.write_within(limit))
+    }
+
+    /// Tells the node which sync its disk is working on.
+    pub(super) fn report_sync(&mut self, id: u64) {
+        let now = self.now;
+        let has_long_work = self.scenario.has_long_work;
+        let place = self.place(id);
+        if has_long_work && let Server::Ours(it) = &mut place.server {
+            let done = (now - place.work_began).checked_div(place.sync_time).filter(|_| place.disk_busy);
+            it.consensus.handle_disk_waits(done.map(|syncs| place.work_began + syncs));
+        }
+    }
+
+    /// Fails if a node would refuse DESCRIBE, for which a role manager replaces it.
+    fn check_roles(&self) -> Verdict {
+        let hangs = |server: &Server| matches!(server, Server::Ours(it) if it.consensus.hangs_alone());
+        must!(
+            !self.places.iter().any(|it| hangs(&it.server)),
+            "a slow node gives up its role{}",
+            self.describe()
+        );
+        Ok(())
+    }
+
+    /// Returns how many snapshots slow followers have installed.
+    fn run_long_work(&mut self) -> Result<u64, String> {
+        self.calm = true;
+        self.write_within(60 * SECOND)?;
+        let leader = self.leaders()[0];
+        let voters = self.count();
+        let mut followers: Vec<u64> = (1..=voters).filter(|id| *id != leader).collect();
+        followers.sort_by_cached_key(|_| self.prng.next_u64());
+        let down = self.prng.below(voters / 2 + 3).min(voters / 2);
+        let (dead, running) = followers.split_at(usize::try_from(down).unwrap());
+
+        // In half of the runs, a follower first misses more entries than the log keeps.
+        let late = running[0];
+        self.run(u64::MAX / 2, self.now + SECOND)?;
+        if self.prng.below(2) == 0 {
+            self.kill(late);
+            (0..3 * self.scenario.threshold).try_for_each(|_| self.write_within(60 * SECOND))?;
+            self.run(u64::MAX / 2, self.now + 10 * SECOND)?;
+            self.at(self.now, Event::Start { id: late });
+        }
+        let sync_time = [2000, 4000, 6000, 9500, 12_000][usize::try_from(self.prng.below(5)).unwrap()] * MS;
+        for &id in running.iter().chain([&leader]) {
+            let is_slow = id == late || self.prng.below(3) == 0;
+            self.place(id).sync_time = if is_slow { sync_time } else { 0 };
+        }
+        let has_better = self.place(leader).sync_time > 0 && running.len() as u64 > voters / 2;
+        let leaderships = self.done.leaderships;
+        let installs = self.done.installs;
+        self.run(u64::MAX / 2, self.now + 2 * SECOND)?;
+        dead.iter().for_each(|id| self.kill(*id));
+
+        for _ in 0..12 {
+            let written = self.write_within(60 * SECOND + 60 * sync_time);
+            let stays = self.leaders() == [leader] && self.done.leaderships == leaderships;
+            must!(has_better || stays, "syncs of {} ms depose {leader}{}", sync_time / MS, self.describe());
+            written?;
+        }
+        Ok(self.done.installs - installs)
     }
 
     /// All disks are slow, and a write is on its way to them.
@@ -109,6 +177,28 @@ fn simulation(seed: u64, bug: Option<SeededBug>) -> Simulation {
         ..Scenario::of(seed)
     };
     Simulation::new(seed, bug, scenario)
+}
+
+fn run_long_work(seed: u64, bug: Option<SeededBug>) -> Result<u64, String> {
+    let mut simulation = simulation(seed, bug);
+    simulation.scenario = Scenario { has_long_work: true, threshold: 7, trailing: 2, ..simulation.scenario };
+    simulation.traced = variable("CLUSTERS_TRACE").unwrap_or(0);
+    simulation.run_long_work()
+}
+
+#[test]
+fn slow_syncs_of_segments_and_snapshots_change_no_leader_and_no_role() {
+    let seeds = Seeds::named("CLUSTERS", 100);
+    let installs: u64 = seeds.try_run(|seed| run_long_work(seed, None)).iter().sum();
+    assert!(!seeds.is_full() || installs > 0, "no slow follower needs a snapshot");
+}
+
+#[test]
+fn slow_syncs_of_segments_and_snapshots_find_each_seeded_bug() {
+    for (bug, recorded) in [(SeededBug::UnreportedSyncs, 3), (SeededBug::HungSinceLastCommit, 3)] {
+        let shows = |seed| run_long_work(seed, Some(bug)).is_err_and(|text| text.contains("depose"));
+        run_long_work(search(bug, recorded, 0..200, shows), None).unwrap();
+    }
 }
 
 #[test]

@@ -65,6 +65,7 @@ impl Simulation {
                 self.check_disk(id)?;
             }
             Event::Tick { .. } => {
+                self.report_sync(id);
                 let place = self.place(id);
                 place.tick_at = u64::MAX;
                 match &mut place.server {
@@ -332,6 +333,8 @@ impl Simulation {
     }
 
     fn schedule(&mut self, id: u64) {
+        let now = self.now;
+        let has_long_work = self.scenario.has_long_work;
         let place = self.place(id);
         let life = place.life;
         let slow = place.slow_disk;
@@ -341,15 +344,14 @@ impl Simulation {
             Server::Down(_) => return,
         };
         let c_node = matches!(place.server, Server::CNode(_));
-        // A vote is written to a new file, which takes a sync of the file and one of the directory.
-        let is_vote = matches!(jobs, Some(Job::Write(work, _)) if work.metadata.is_some());
-        let syncs = place.sync_time * if is_vote { 2 } else { 1 };
+        let syncs = place.sync_time * jobs.map_or(0, |job| job.syncs(has_long_work));
         let mut due = None;
         if let Some(job) = jobs
             && !place.disk_busy
         {
             let large = !matches!(job, Job::Write(..) | Job::StoreLineage(_));
             place.disk_busy = true;
+            place.work_began = now;
             due = Some(match (large, slow) {
                 (false, false) => 4,
                 (true, false) => 400,
