@@ -23,6 +23,7 @@
 //! | `Application` | `application` | how far committed entries are handed out and applied |
 //! | `StallDetector` | `disk_stall` | how long disk and SQLite have made no progress |
 //! | `CommitWatch` | `commit_watch` | since when the leader's entries wait for a commit |
+//! | `Inheritance` | `inheritance` | whether the log is that of a lone node with another ID |
 //! | `Addresses` | `addresses` | the addresses of callers and of moved members |
 //!
 //! # Contract with the disk
@@ -68,6 +69,7 @@ mod election_wait;
 mod failover;
 mod history;
 mod inbound;
+mod inheritance;
 mod known_peers;
 mod last_majority;
 mod leader;
@@ -272,6 +274,9 @@ pub enum Effect {
     /// After all earlier work for the disk, keep a copy of the log and its snapshot for the operator. Answered by
     /// [`Consensus::handle_copied`].
     KeepCopy { reason: String },
+    /// After all earlier work for the disk, delete the log and its snapshots, then store term 1 without a vote. Answered by
+    /// [`Consensus::handle_erased`].
+    EraseLog,
     /// Store this for [`Restored::lineage`], before any later work for the disk.
     StoreLineage(Lineage),
     /// The cluster has continued with a different history. Store the reason for [`Restored::divergence`].

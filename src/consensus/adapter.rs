@@ -1,9 +1,10 @@
 //! [`Consensus`]: its parts, its start and its getters.
 //!
 //! `Consensus` routes each event to its parts, fixes the order of their steps, and queues the effects that they
-//! return. The submodules are the four sources of events.
+//! return. Four submodules are the sources of events, and `inherited_log` replaces the log of another node.
 
 mod disk;
+mod inherited_log;
 mod peers;
 mod requests;
 mod time;
@@ -17,6 +18,7 @@ use super::application::Application;
 use super::commit_watch::CommitWatch;
 use super::disk_stall::StallDetector;
 use super::inbound::Follower;
+use super::inheritance::Inheritance;
 use super::leader::Leader;
 use super::lineage::LineageGuard;
 use super::log_view::LogView;
@@ -41,6 +43,7 @@ pub struct Consensus {
     role: VisibleRole,
     leader: Leader,
     follower: Follower,
+    inheritance: Inheritance,
     elections: Elections,
     changes: PendingChanges,
     persistence: Persistence,
@@ -61,6 +64,7 @@ impl Consensus {
         let leader = Leader::new(!config.seed);
         let divergence = restored.divergence.take();
         let lineage = restored.lineage;
+        let inheritance = Inheritance::of(&restored, config.id);
         let (replica, start) = RaftReplica::new(config, restored, clock.tick())?;
         let mut consensus = Self {
             stalls: StallDetector::new(&replica),
@@ -70,6 +74,7 @@ impl Consensus {
             role: VisibleRole::new(start.term),
             leader,
             follower: Follower::new(LineageGuard::new(lineage, start.recovery)),
+            inheritance,
             elections: Elections::new(start.recovery),
             changes: PendingChanges::default(),
             persistence: Persistence::new(&start),

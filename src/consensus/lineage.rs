@@ -134,7 +134,8 @@ impl LineageGuard {
                     || self.recovery.is_at_or_after(replica, first.index)
                     || last_write(replica).0 >= first.term;
                 if crosses_recovery
-                    && let Some(wait) = self.keep(replica, first.index, (from, append.term), now)
+                    && let Some(wait) =
+                        self.keep(replica, first.index, recovery_reason(from, append.term), now)
                 {
                     return wait;
                 }
@@ -175,11 +176,21 @@ impl LineageGuard {
         let is_unproven = history.is_none() && self.own.history.id != 0;
         if (is_foreign || goes_back || is_unproven || self.recovery.ends_log(replica))
             && !history.is_some_and(|history| self.is_continued_by(replica, history))
-            && let Some(wait) = self.keep(replica, Index(2), (from, head.term), now)
+            && let Some(wait) = self.keep(replica, Index(2), recovery_reason(from, head.term), now)
         {
             return wait;
         }
         Verdict::Take(if is_foreign { self.join(head.term, history) } else { None })
+    }
+
+    /// Ensures that all writes are copied, for this reason. Returns `None` once the whole log may be dropped.
+    pub(super) fn keep_all(
+        &mut self,
+        replica: &RaftReplica,
+        reason: impl FnOnce() -> String,
+        now: Time,
+    ) -> Option<Verdict> {
+        self.keep(replica, Index(2), |_| reason(), now)
     }
 
     /// The result of an [`Effect::KeepCopy`].
@@ -221,7 +232,7 @@ impl LineageGuard {
         &mut self,
         replica: &RaftReplica,
         first: Index,
-        (leader, term): (NodeId, Term),
+        reason: impl FnOnce(Index) -> String,
         now: Time,
     ) -> Option<Verdict> {
         if replica.has_bug(SeededBug::DroppedWithoutCopy) {
@@ -244,11 +255,7 @@ impl LineageGuard {
             LogCopy::None | LogCopy::Kept(_) if is_pausing => Some(Verdict::Wait(None)),
             LogCopy::None | LogCopy::Kept(_) => {
                 self.copy = LogCopy::Running(write);
-                let reason = format!(
-                    "node {leader} leads term {term}, and because of a recovery it may lack this node's writes up to \
-                     entry {index}"
-                );
-                Some(Verdict::Wait(Some(Effect::KeepCopy { reason })))
+                Some(Verdict::Wait(Some(Effect::KeepCopy { reason: reason(index) })))
             }
         }
     }
@@ -259,6 +266,15 @@ impl LineageGuard {
 
     fn set(&mut self, lineage: Lineage) -> Option<Effect> {
         (std::mem::replace(&mut self.own, lineage) != lineage).then_some(Effect::StoreLineage(lineage))
+    }
+}
+
+/// The reason for a copy, by the index of the last write.
+fn recovery_reason(leader: NodeId, term: Term) -> impl FnOnce(Index) -> String {
+    move |index| {
+        format!(
+            "node {leader} leads term {term}, and because of a recovery it may lack this node's writes up to entry {index}"
+        )
     }
 }
 

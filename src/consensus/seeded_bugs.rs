@@ -87,6 +87,8 @@ pub enum SeededBug {
     BarriersCountAsWrites,
     /// A node drops writes for another history's leader without a copy, as up to release 7.
     DroppedWithoutCopy,
+    /// A node treats the log of a lone node with another ID as its own.
+    InheritedLogIsOwn,
     /// Only terms and entries show a recovery, and not the ID of the leader's history.
     UnnamedHistories,
     /// A reader in the leader's process does not compare the lease with the clock.

@@ -251,6 +251,7 @@ impl Core {
             }
             Raft::Rewound { index, term } => self.replica.handle_rewound((index, term)),
             Raft::KeepCopy { reason } => self.outbox.push(Effect::KeepCopy { reason }),
+            Raft::EraseLog => self.outbox.push(Effect::EraseLog),
             Raft::StoreLineage(lineage) => self.outbox.push(Effect::StoreLineage(lineage)),
             Raft::Diverged { reason } => self.outbox.push(Effect::Identity(IdentityEffect::Diverged(reason))),
             Raft::Unavailable { text } => {

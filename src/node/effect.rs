@@ -139,6 +139,8 @@ pub enum Effect {
     },
     /// Keep a copy of the log for the operator, in order with the work of the log. Result: `handle_copied`.
     KeepCopy { reason: String },
+    /// Delete the log, its snapshots and its records, and reset the term. Answered by `handle_erased`.
+    EraseLog,
     /// Store the history that the log belongs to, in the same order.
     StoreLineage(Lineage),
     /// Another server has connected: it can be reached again.

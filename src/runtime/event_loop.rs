@@ -456,6 +456,7 @@ impl EventLoop {
                 self.submit(DiskWork::Persist { ticket, truncate_from, entries, metadata });
             }
             Effect::KeepCopy { reason } => self.submit(DiskWork::KeepCopy { reason }),
+            Effect::EraseLog => self.submit(DiskWork::Erase),
             Effect::StoreLineage(lineage) => self.submit(DiskWork::StoreLineage(lineage)),
             Effect::PeerConnected { id } => self.peers.handle_heard(id, now),
             Effect::AcceptOffer { conn } => self.accept_offer(conn),
@@ -509,6 +510,7 @@ impl EventLoop {
                 let result = result.map(|name| self.meters.dropped.handle_kept(name, &reason));
                 self.core.handle_copied(result, now);
             }
+            DiskDone::Erased { error } => self.handle_erased(error.as_deref(), now),
             DiskDone::Measured(usage) => self.core.handle_file_usage(usage, now),
             DiskDone::Persisted { ticket } => {
                 // Clients that waited for this write may write again.

@@ -48,6 +48,8 @@ pub enum DiskWork {
     FreeSpace(SpaceRequest),
     /// Keeps a copy of the log, for this reason.
     KeepCopy { reason: String },
+    /// Deletes the log, its snapshots and its records.
+    Erase,
     /// Stores the history that the log belongs to. While that fails, so does all work that would change the log.
     StoreLineage(Lineage),
     /// Closes the files and ends the thread.
@@ -89,6 +91,10 @@ pub enum DiskDone {
     Copied {
         reason: String,
         result: Result<String, String>,
+    },
+    /// The log is erased, unless there is an error.
+    Erased {
+        error: Option<String>,
     },
     /// The lineage is stored, or will be before the log changes.
     LineageTaken,
@@ -158,6 +164,7 @@ fn refused(work: &DiskWork) -> Option<DiskDone> {
         DiskWork::Install { .. } => DiskDone::NotInstalled { text },
         DiskWork::Restore { .. } => DiskDone::NotRestored { next: Index(0), no_space: false, text },
         DiskWork::KeepCopy { reason } => DiskDone::Copied { reason: reason.clone(), result: Err(text) },
+        DiskWork::Erase => DiskDone::Erased { error: Some(text) },
         DiskWork::StoreLineage(_) => DiskDone::LineageTaken,
         DiskWork::Discard { .. } | DiskWork::FreeSpace(_) => return None,
         DiskWork::Close => DiskDone::Closed { error: Some(text) },
@@ -290,6 +297,10 @@ impl<D: Disk> LogWriter<D> {
                         reason,
                         result: writer.keep_copy().map_err(|it| it.to_string()),
                     });
+                }
+                DiskWork::Erase => {
+                    batch.flush(writer, report);
+                    report(DiskDone::Erased { error: writer.erase().err().map(|error| error.to_string()) });
                 }
                 DiskWork::StoreLineage(lineage) => {
                     batch.flush(writer, report);

@@ -14,6 +14,7 @@
 
 mod ahead;
 mod begin;
+mod erase;
 mod install;
 mod space;
 #[cfg(test)]

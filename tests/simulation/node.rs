@@ -203,7 +203,9 @@ impl Node {
                     self.jobs.push(Job::Open(conn, database));
                 }
                 Effect::FreeSpace(request) => self.work.push_back(DiskWork::FreeSpace(request)),
-                Effect::KeepCopy { .. } | Effect::StoreLineage(_) => unreachable!("no node is recovered"),
+                Effect::KeepCopy { .. } | Effect::EraseLog | Effect::StoreLineage(_) => {
+                    unreachable!("no node is recovered")
+                }
                 Effect::RunSql { conn, request } => self.jobs.push(Job::Run(conn, request)),
                 Effect::ResumeSql { conn } => self.jobs.push(Job::Resume(conn)),
                 Effect::CloseSql { conn } => self.jobs.push(Job::Close(conn)),
@@ -404,7 +406,9 @@ impl Node {
                 self.placing.clear();
                 self.core.handle_not_restored(next, no_space, &text, self.now);
             }
-            Some(DiskDone::Copied { .. } | DiskDone::LineageTaken) => unreachable!("no node is recovered"),
+            Some(DiskDone::Copied { .. } | DiskDone::Erased { .. } | DiskDone::LineageTaken) => {
+                unreachable!("no node is recovered")
+            }
             Some(DiskDone::Discarded | DiskDone::Closed { .. }) | None => {}
         }
         self.collect();

@@ -30,6 +30,13 @@ impl Consensus {
             return;
         }
 
+        if self.has_disposable_log() {
+            if matches!(message, Message::AppendEntries(_)) {
+                self.dispose_of_log(from);
+            }
+            return;
+        }
+
         self.addresses.note_caller(from, from_address);
         match message {
             Message::AppendEntries(append) => self.handle_append(from, append, now),
@@ -233,6 +240,7 @@ impl Consensus {
     pub fn handle_append_arriving(&mut self, from: NodeId, from_address: &str, term: Term, now: Time) {
         self.note_time(now);
         if !(self.term().0.max(1)..INVALID_TERMS_FROM).contains(&term.0)
+            || self.has_disposable_log()
             || !self.may_follow_before_comparison(from, term)
             || !self.follower.accepts_leader(&mut self.replica, from, term)
         {
@@ -408,6 +416,10 @@ impl Consensus {
         now: Time,
     ) -> Offer {
         self.note_time(now);
+        if self.listens_to(from) && self.has_disposable_log() {
+            self.dispose_of_log(from);
+            return Offer::Skip;
+        }
         if !self.listens_to(from)
             || !self.follower.divergence_mut().admit_snapshot(
                 &self.replica,

@@ -239,7 +239,7 @@ impl CNode {
     /// The disk has done its oldest work.
     pub(super) fn disk_done(&mut self) {
         match self.disk.work() {
-            None | Some(Job::Store { .. } | Job::KeepCopy | Job::StoreLineage(_)) => {}
+            None | Some(Job::Store { .. } | Job::KeepCopy | Job::Erase | Job::StoreLineage(_)) => {}
             Some(Job::Write(work, completion)) => self.written(&work, completion),
             Some(Job::Snapshot { keep_from, .. }) => {
                 let gone = keep_from.0.saturating_sub(self.base + 1).min(self.log.len() as u64);

@@ -11,6 +11,8 @@
 //! | none | if it is a member; or else unless the cluster is restored, recovered, or founded with one voter so far |
 //!
 //! This node may have missed that the peer was added, so the other members are asked before its next attempt.
+//!
+//! A node with the log of a lone node of another ID admits any other cluster, whose leader then replaces that log.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -107,6 +109,14 @@ impl ClusterAdmission {
         ClusterIdentity::relation((self.identity(), node.config.id()), (theirs, id))
     }
 
+    /// Whether the peer's identity shows that it belongs to this cluster, before or after a recovery.
+    pub fn is_related(&self, theirs: Option<&ClusterIdentity>, id: NodeId, node: NodeStatus<'_>) -> bool {
+        match self.relation(theirs, id, node) {
+            Relation::Same | Relation::Successor | Relation::Predecessor => true,
+            Relation::Foreign | Relation::Unknown => false,
+        }
+    }
+
     /// The evidence that this node has founded a cluster at the address of another one's member, as after the loss of its
     /// disk. A restore or a recovery does that on purpose.
     pub fn former_cluster(&self, consensus: &Consensus, now: Time) -> Option<String> {
@@ -183,6 +193,9 @@ impl ClusterAdmission {
         node: NodeStatus<'_>,
         outbox: &mut Outbox,
     ) -> Result<Option<ClusterIdentity>, String> {
+        if node.consensus.has_disposable_log() && !self.is_related(theirs, id, node) {
+            return Ok(None);
+        }
         let successor = self.check_identity((id, address), theirs, node, outbox)?;
         // A cluster that began on the C library has no identity that binds, or none at all. Any other recovered one may
         // then be its successor.

@@ -342,6 +342,27 @@ impl Peers {
         }
     }
 
+    /// If a node of this node's cluster is connected, closes the connections of all others, and returns true. Those were
+    /// admitted only because the log was disposable.
+    pub fn prefer_own_cluster(&mut self, node: NodeStatus<'_>, outbox: &mut Outbox) -> bool {
+        let is_related = |it: &Inbound| self.admission.is_related(it.identity.as_deref(), it.id, node);
+        if !self.inbound.values().any(is_related) {
+            return false;
+        }
+        let others = self.inbound.iter().filter(|(_, inbound)| !is_related(inbound));
+        for conn in others.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.close(conn, "it does not have this cluster's identity", outbox, node.now);
+        }
+        true
+    }
+
+    /// The log is erased, so this node is free to join any cluster.
+    pub fn unbind_identity(&mut self, node: NodeStatus<'_>, outbox: &mut Outbox) {
+        if let Some(unbound) = self.admission.identity().map(ClusterIdentity::unbound) {
+            self.adopt(unbound, node, outbox);
+        }
+    }
+
     /// Adopts this identity, and closes the connections of nodes that now belong to another cluster.
     fn adopt(&mut self, identity: ClusterIdentity, node: NodeStatus<'_>, outbox: &mut Outbox) {
         if !self.admission.adopt(identity, outbox) {

@@ -35,6 +35,8 @@ impl Core {
     /// with the C library.
     pub fn set_cluster_files(&mut self, files: ClusterFiles, founds: bool, now: Time) {
         self.with_peers(now, |peers, node, _| peers.set_cluster_files(&files, founds, node));
+        // Without a binding identity, no leader can be told from that of the log's own cluster.
+        self.consensus.allow_erasing(files.identity.as_ref().is_some_and(|it| it.is_binding()));
         self.consensus.set_moves(files.moves);
         if let Some(stored) = &files.expected_archives {
             self.clients.expect_archives(stored, now);
@@ -151,6 +153,10 @@ impl Core {
 
     /// Another server sent bytes on this connection.
     pub(super) fn handle_peer_bytes(&mut self, conn: ConnectionId, bytes: &[u8], now: Time) {
+        // A copy of a lone node's directory can become a member of that node's cluster, and needs only the later entries.
+        if self.consensus.has_disposable_log() && self.with_peers(now, Peers::prefer_own_cluster) {
+            self.consensus.allow_erasing(false);
+        }
         self.with_peers(now, |peers, node, _| peers.handle_bytes(conn, bytes, node));
         while let Some((from, address, received)) =
             self.with_peers(now, |peers, node, outbox| peers.poll_received(conn, node, outbox))

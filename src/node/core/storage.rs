@@ -10,6 +10,7 @@ use crate::codec::client::{Failure, failure};
 use crate::codec::peer::Message;
 use crate::consensus::PersistFailure;
 use crate::node::clients::{Clients, Closed};
+use crate::node::cluster::peers::Peers;
 use crate::node::effect::{Effect, SnapshotForm};
 use crate::node::memory_budget;
 use crate::node::quarantine::DamageEvent;
@@ -235,6 +236,37 @@ impl Core {
     pub fn handle_restored(&mut self, databases: Vec<Arc<Database>>, now: Time) -> Vec<Arc<Version>> {
         let Some((index, term)) = self.intake.finish() else { return Vec::new() };
         log::info!("the snapshot at {index} is installed");
+        let old = self.replace_databases(databases, (index, term), now);
+        self.outbox.note(now, Event::Restored, [index.0, term.0]);
+        self.consensus.handle_snapshot_installed(Ok(()));
+        self.forget_removed_members();
+        self.run_until_idle(now);
+        old
+    }
+
+    /// Handles the result of [`Effect::EraseLog`]. Without an `error`, this node is now like one in an empty directory.
+    /// Returns old versions, like [`Self::handle_restored`].
+    pub fn handle_erased(&mut self, error: Option<&str>, now: Time) -> Vec<Arc<Version>> {
+        let mut old = Vec::new();
+        if let Some(error) = error {
+            self.consensus.fail(&format!("the log of another node could not be erased: {error}"));
+        } else {
+            old = self.replace_databases(Vec::new(), (Index(0), Term(0)), now);
+            self.consensus.handle_erased(now);
+            self.forget_removed_members();
+            self.with_peers(now, Peers::unbind_identity);
+        }
+        self.run_until_idle(now);
+        old
+    }
+
+    /// Takes the databases as they are after this entry. Returns the old versions.
+    fn replace_databases(
+        &mut self,
+        databases: Vec<Arc<Database>>,
+        (index, term): (Index, Term),
+        now: Time,
+    ) -> Vec<Arc<Version>> {
         // Clients with follower reads must open again: a name may stand for another database now.
         self.with_clients(now, |clients, node| clients.close_databases(Closed::All, node));
         let old = self.databases.restore(databases);
@@ -243,10 +275,6 @@ impl Core {
         self.peers.handle_restored();
         self.replica.handle_restored((index, term));
         self.snapshots.handle_restored(index, term);
-        self.outbox.note(now, Event::Restored, [index.0, term.0]);
-        self.consensus.handle_snapshot_installed(Ok(()));
-        self.forget_removed_members();
-        self.run_until_idle(now);
         old
     }
 

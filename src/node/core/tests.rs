@@ -7,6 +7,7 @@ mod drain;
 mod follower_reads;
 mod frozen_members;
 mod gathering;
+mod inherited_log;
 mod interrupts;
 mod last_writes;
 mod leftovers;
@@ -245,6 +246,7 @@ impl World {
                 | Effect::Identity(_)
                 | Effect::EndMoves
                 | Effect::KeepCopy { .. }
+                | Effect::EraseLog
                 | Effect::StoreLineage(_)
                 | Effect::ExpectArchive(_)
                 | Effect::SendSnapshot { .. } => panic!("nobody sends or needs a snapshot here"),

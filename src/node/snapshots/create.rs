@@ -295,10 +295,11 @@ impl Snapshotter {
     }
 
     /// A leader's snapshot at this entry has replaced log and databases.
+    /// Index 0 stands for an erased log.
     pub fn handle_restored(&mut self, index: Index, term: Term) {
         self.schedule.handle_restored(index, term);
         self.space.handle_restored();
-        self.counts.received += 1;
+        self.counts.received += u64::from(index > Index(0));
     }
 
     pub fn handle_stop(&mut self) {

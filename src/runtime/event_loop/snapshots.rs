@@ -269,6 +269,12 @@ impl EventLoop {
         drop_aside(old);
     }
 
+    pub(super) fn handle_erased(&mut self, error: Option<&str>, now: Time) {
+        // A local snapshot in progress belongs to the erased log.
+        self.transfers.cancel_writing();
+        drop_aside(self.core.handle_erased(error, now));
+    }
+
     pub(super) fn handle_not_restored(&mut self, next: Index, no_space: bool, text: &str, now: Time) {
         self.transfers.placing = DroppedAside::default();
         self.core.handle_not_restored(next, no_space, text, now);

@@ -132,6 +132,7 @@ impl LogWriterHandle {
             DiskWork::Install { .. }
             | DiskWork::Restore { .. }
             | DiskWork::KeepCopy { .. }
+            | DiskWork::Erase
             | DiskWork::StoreLineage(_) => self.installs += 1,
             DiskWork::Discard { .. } | DiskWork::FreeSpace(_) => {}
             DiskWork::Close => self.requester.end(),
@@ -186,6 +187,7 @@ impl LogWriterHandle {
             | DiskDone::NotInstalled { .. }
             | DiskDone::Restored
             | DiskDone::Copied { .. }
+            | DiskDone::Erased { .. }
             | DiskDone::LineageTaken
             | DiskDone::NotRestored { .. } => {
                 self.installs = self.installs.saturating_sub(1);

@@ -4,6 +4,7 @@ mod c_start;
 mod copies;
 mod count;
 mod crash;
+mod erase;
 mod keep;
 mod order;
 mod pieces;

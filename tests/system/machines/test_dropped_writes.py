@@ -35,6 +35,11 @@ def release_7(earlier_release, build_folder):
     return Library(str(earlier_release(7)), build_folder)
 
 
+@pytest.fixture(scope="session")
+def release_10(earlier_release, build_folder):
+    return Library(str(earlier_release(10)), build_folder)
+
+
 @pytest.fixture
 def other(request):
     return request.getfixturevalue(request.param)
@@ -295,3 +300,36 @@ def test_a_voter_that_has_missed_the_edit_and_a_write_elects_the_recovered_one(c
     cluster.start(three)
     wait_for("late", three)
     assert copies(one) == copies(three) == []
+
+
+@pytest.mark.parametrize(
+    ("other", "options", "environment"),
+    [
+        pytest.param("c_host", [], {}, id="entries"),
+        pytest.param("c_host", [SNAPSHOTS], {}, id="snapshot"),
+        pytest.param("c_host", [SNAPSHOTS], BUDGET, id="page-file"),
+        *(pytest.param(host, options, {}, marks=SOAK) for host in ("c_library", "release_10") for options in ([], [SNAPSHOTS])),
+    ],
+    indirect=["other"],
+)
+def test_a_node_that_ran_alone_joins_under_a_new_id_and_keeps_its_writes(cluster, c_host, other, options, environment):
+    (one,) = grow(cluster, other, options=options, environment=environment)
+    two = cluster.new(OPTIONS, *options, host=c_host, environment=environment)
+    two.id = 1
+    cluster.start(two)
+    for node, word in [(one, "cluster"), (two, "own")]:
+        for number in range(12):
+            cluster.execute(f"CREATE TABLE IF NOT EXISTS pages{number} AS SELECT randomblob(9000)", among=[node])
+            write(cluster, word, node)
+    cluster.execute("CREATE TABLE IF NOT EXISTS t(a)", database="only-alone", among=[two])
+    two.stop()
+    two.id = 2
+    cluster.assign(cluster.start(two), "voter", [one])
+    assert words_on(cluster, two) == {"cluster"}
+    assert cluster.query("SELECT count(*) FROM sqlite_master", "only-alone", [two]) == [[0]]
+    assert [it.name for it in copies(two)] == ["dropped-1"]
+    assert (copies(two)[0] / "pages").exists() == bool(environment)
+    write(cluster, "joined")
+    cluster.restart(two)
+    assert words_on(cluster, two) == {"cluster", "joined"}
+    assert follow_remedy(cluster, REMEDY.search(two.output()).group()) == {"own"}

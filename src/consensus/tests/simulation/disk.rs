@@ -58,6 +58,7 @@ pub(in crate::consensus::tests) enum Completion {
 pub(in crate::consensus::tests) enum Job {
     Write(Work, Completion),
     KeepCopy,
+    Erase,
     StoreLineage(Lineage),
     /// A snapshot of this node's own.
     Snapshot {
@@ -89,7 +90,9 @@ impl Job {
             _ if !has_long_work => 1,
             Self::Write(work, _) if !work.entries.iter().any(begins_segment) => 1,
             Self::StoreLineage(_) | Self::Store { .. } => 2,
-            Self::Write(..) | Self::KeepCopy | Self::Snapshot { .. } | Self::Install { .. } => 4,
+            Self::Write(..) | Self::KeepCopy | Self::Erase | Self::Snapshot { .. } | Self::Install { .. } => {
+                4
+            }
         }
     }
 }
@@ -107,6 +110,8 @@ pub(in crate::consensus::tests) struct Disk {
     /// The entry that a recovery has appended.
     pub(in crate::consensus::tests) recovery: Option<Entry>,
     pub(in crate::consensus::tests) lineage: Lineage,
+    /// The log has the binding identity of another cluster than the simulated one.
+    pub(super) is_foreign: bool,
     /// The copies that the node has kept for the operator.
     pub(super) kept: Vec<Writes>,
     /// What the disk had before and after each truncation or installation, until that is checked.
@@ -187,6 +192,12 @@ impl Disk {
             Job::Write(work, _) => self.write(work, work.entries.len()),
             Job::Store { .. } => {}
             Job::KeepCopy => self.kept.push(self.exportable()),
+            Job::Erase => {
+                self.stored = Stored { term: Term(1), ..Stored::default() };
+                self.image = 0;
+                self.lineage = Lineage::default();
+                self.is_foreign = false;
+            }
             Job::StoreLineage(lineage) => self.lineage = *lineage,
             Job::Snapshot { meta, image, keep_from } => {
                 self.stored.snapshot = Some(meta.clone());
@@ -212,6 +223,15 @@ impl Disk {
                 self.jobs.pop_front();
             } else {
                 self.work();
+            }
+        }
+        if matches!(self.jobs.front(), Some(Job::Erase)) {
+            let left = prng.below(self.stored.entries.len() as u64 + 1);
+            self.stored.entries.truncate(usize::try_from(left).unwrap());
+            let covered = self.stored.snapshot.as_ref().map_or(Index(0), |it| it.index);
+            // A start ignores segments that end before the snapshot.
+            if self.stored.entries.last().is_some_and(|last| last.index < covered) {
+                self.stored.entries.clear();
             }
         }
         if !self.refuses()

@@ -10,6 +10,7 @@
 //!
 //! A run ends early at one limit that the manual names: a stray has no entry to compare, and a snapshot that looks right.
 
+mod newcomers;
 mod recoveries;
 mod survival;
 

@@ -71,6 +71,7 @@ impl Ours {
         };
         let mut consensus = Consensus::new(config, restored, now).unwrap();
         SeededBug::seed(None);
+        consensus.allow_erasing(disk.is_foreign);
         if let Some(raw) = consensus.replica_mut().raw_for_test() {
             raw.mut_store().bound(64, 32);
         }
@@ -119,6 +120,7 @@ impl Ours {
                 Effect::ProbeLeader { probe, id, .. } => self.probes.push((probe, id)),
                 Effect::Rewound { index, .. } => self.machine.index = index,
                 Effect::KeepCopy { .. } => self.disk.jobs.push_back(Job::KeepCopy),
+                Effect::EraseLog => self.disk.jobs.push_back(Job::Erase),
                 Effect::StoreLineage(lineage) => self.disk.jobs.push_back(Job::StoreLineage(lineage)),
                 Effect::Diverged { reason } => self.disk.divergence = Some(reason),
                 Effect::BecameLeader { .. } | Effect::Connect { .. } => {}
@@ -244,6 +246,10 @@ impl Ours {
         match self.disk.work() {
             None | Some(Job::StoreLineage(_)) => {}
             Some(Job::KeepCopy) => self.consensus.handle_copied(Ok(()), self.now),
+            Some(Job::Erase) => {
+                self.machine = Machine::default();
+                self.consensus.handle_erased(self.now);
+            }
             Some(Job::Write(work, _)) => {
                 self.consensus.handle_persisted(work.ticket);
             }

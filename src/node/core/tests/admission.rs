@@ -18,12 +18,12 @@ use crate::node::{Core, CoreConfig, Effect};
 
 const NOW: Time = Time(0);
 
-fn identity(id: u64, origin: Origin) -> ClusterIdentity {
+pub(super) fn identity(id: u64, origin: Origin) -> ClusterIdentity {
     ClusterIdentity::new(ClusterId(id), origin)
 }
 
 impl Core {
-    fn admit(
+    pub(super) fn admit(
         &mut self,
         (id, address): (NodeId, &str),
         theirs: Option<&ClusterIdentity>,
@@ -48,6 +48,11 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
         configuration_committed: true,
         ..consensus::Restored::default()
     };
+    start(log, identity)
+}
+
+/// Node 1 on this log.
+pub(super) fn start(log: consensus::Restored, identity: Option<ClusterIdentity>) -> Core {
     let config = CoreConfig {
         consensus: consensus::Config {
             id: NodeId(1),
@@ -76,7 +81,7 @@ fn node(voters: &[u64], identity: Option<ClusterIdentity>) -> Core {
 }
 
 /// Node `id` connects with this identity, and sends a heartbeat as the leader of term `id`.
-fn lead(core: &mut Core, id: u64, identity: &ClusterIdentity) {
+pub(super) fn lead(core: &mut Core, id: u64, identity: &ClusterIdentity) {
     let mut bytes = PROTOCOL_VERSION.to_le_bytes().to_vec();
     bytes.extend(crate::codec::identity::encode_connect(identity, NodeId(id), &format!("host{id}")));
     let prev_index = Index(1);
@@ -96,7 +101,7 @@ fn lead(core: &mut Core, id: u64, identity: &ClusterIdentity) {
     core.handle_bytes(ConnectionId(id), &bytes, NOW);
 }
 
-fn effects(core: &mut Core) -> Vec<Effect> {
+pub(super) fn effects(core: &mut Core) -> Vec<Effect> {
     std::iter::from_fn(|| core.poll_effect()).collect()
 }
 

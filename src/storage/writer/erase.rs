@@ -1,0 +1,47 @@
+//! Erasure of the whole log, after which the directory is like that of a new member.
+
+use super::DirectoryWriter;
+use crate::base::{Index, NodeId, Term};
+use crate::disk::Disk;
+use crate::format::names;
+use crate::storage::io::StorageError;
+use crate::storage::records;
+use crate::storage::snapshots::complete_snapshots;
+
+impl<D: Disk> DirectoryWriter<D> {
+    /// Deletes the log, its snapshots and its records, and stores term 1 without a vote. A crash leaves no log, or a
+    /// beginning of the log with its vote and its cluster identity, by which the next start knows to go on.
+    ///
+    /// # Errors
+    /// The directory is as after a crash, and the writer must not be used any more.
+    pub fn erase(&mut self) -> Result<(), StorageError> {
+        self.begin()?;
+        self.drop_preparation()?;
+        self.finish_current()?;
+        // Sync before the first deletion. Otherwise a crash can bring an open segment back after a shorter log.
+        self.io.sync_changed_names()?;
+        while let Some((first, last)) = self.closed.pop_back() {
+            self.io.unlink(&names::closed_name(first, last))?;
+            // Sync before the files in front of it are deleted. Otherwise a crash can leave a gap in the log.
+            self.io.sync_dir()?;
+        }
+        for snapshot in complete_snapshots(&self.io.list()?) {
+            self.io.unlink(&names::snapshot_meta_name(snapshot))?;
+            self.io.unlink(&names::snapshot_name(snapshot))?;
+        }
+        self.next_index = Index(1);
+        self.snapshot_index = Index(0);
+        self.snapshot_is_table = false;
+
+        // A start takes the highest term and vote of both files. So the first write makes the deletions durable while the
+        // vote still counts. With term 0, a node with a bootstrap ID would found a cluster.
+        for _ in names::METADATA {
+            self.set_metadata(Term(1), NodeId(0))?;
+        }
+        for name in records::FILES {
+            self.io.unlink(name)?;
+        }
+        // Sync before the first entry of another log. Otherwise a crash can give that log the old cluster's identity.
+        self.io.sync_dir()
+    }
+}

@@ -1,0 +1,83 @@
+//! Erasure of the log, against a disk whose power fails.
+
+use super::script::{load, survivals};
+use super::*;
+use crate::disk::simulated::{Fault, Survival};
+use crate::format::names::CLUSTER_ID;
+use crate::storage::records;
+
+/// The directory of node 1 in term 3, with 30 entries and these snapshots.
+fn lone_directory(snapshots: &[u64]) -> (SimulatedDisk, DirectoryWriter<SimulatedDisk>) {
+    let disk = SimulatedDisk::new(1);
+    records::write(&mut disk.clone(), CLUSTER_ID, "identity\n").unwrap();
+    let mut writer = fresh(&disk);
+    writer.set_metadata(Term(3), NodeId(1)).unwrap();
+    (1..=30).for_each(|index| writer.append(&[vec![entry(index, 1, 400)]]).unwrap());
+    for &index in snapshots {
+        writer.install_snapshot_files(snapshot(&disk, index, 1), 0).unwrap();
+    }
+    (disk, writer)
+}
+
+/// Cuts the power at each operation of an erasure. Returns the first directory that is neither empty nor still node 1's.
+fn find_flaw(snapshots: &[u64], ignored: Option<&str>) -> Option<String> {
+    for number in 0.. {
+        let (disk, mut writer) = lone_directory(snapshots);
+        disk.ignore_syncs(ignored);
+        disk.fail_at(number, Fault::PowerOff);
+        let is_done = writer.erase().is_ok();
+        for (seed, survival) in survivals(8) {
+            let mut after = disk.fork(seed);
+            after.crash(survival);
+            let found = names(&after);
+            let has_identity = found.iter().any(|name| name == CLUSTER_ID);
+            let is_right = load(&mut after, false).is_ok_and(|loaded| {
+                let is_empty = loaded.last_index == Index(0);
+                let is_inherited =
+                    has_identity && loaded.voted_for == NodeId(1) && loaded.configuration.servers.len() == 1;
+                let is_new =
+                    is_empty && !has_identity && (loaded.term, loaded.voted_for) == (Term(1), NodeId(0));
+                if is_done { is_new } else { is_empty || is_inherited }
+            });
+            if !is_right {
+                return Some(format!("operation {number}, {survival:?}: {found:?}"));
+            }
+        }
+        if is_done {
+            break;
+        }
+    }
+    None
+}
+
+#[test]
+fn a_power_cut_during_an_erasure_leaves_no_log_or_one_that_is_still_inherited() {
+    for snapshots in [&[][..], &[12], &[12, 25], &[12, 30]] {
+        assert_eq!(find_flaw(snapshots, None), None, "{snapshots:?}");
+    }
+}
+
+#[test]
+fn each_sync_of_an_erasure_is_needed() {
+    let (disk, mut writer) = lone_directory(&[12, 25]);
+    let before = disk.sync_classes();
+    writer.erase().unwrap();
+    let classes = &disk.sync_classes() - &before;
+    let classes = Vec::from_iter(classes.into_iter().filter(|class| class.starts_with("sync_dir")));
+    assert!(classes.len() >= 3, "{classes:?}");
+    for class in classes {
+        assert!(find_flaw(&[12, 25], Some(&class)).is_some(), "{class}");
+    }
+}
+
+#[test]
+fn an_erased_directory_takes_another_log_and_keeps_the_copy() {
+    let (mut disk, mut writer) = lone_directory(&[12, 25]);
+    let copy = writer.keep_copy().unwrap();
+    writer.erase().unwrap();
+    writer.append(&[entries(1, 3, 1, 48)]).unwrap();
+    disk.crash(Survival::Nothing);
+    let loaded = load(&mut disk, false).unwrap();
+    assert_eq!((loaded.snapshot.is_none(), loaded.entries), (true, entries(1, 3, 1, 48)));
+    assert_eq!(crate::storage::dropped::list(&mut disk).unwrap(), [copy]);
+}
