@@ -8,6 +8,7 @@ mod dump;
 mod float;
 mod foreign_keys;
 mod import;
+mod integrity;
 mod literal;
 mod output;
 mod reason;

@@ -13,7 +13,7 @@ use super::reason::Reason;
 use super::session::{Session, refusal};
 use super::source::Source;
 use super::split::{Piece, Splitter};
-use super::{dump, foreign_keys, import};
+use super::{dump, foreign_keys, import, integrity};
 use crate::terminal::warn;
 
 /// The maximum nesting depth of `.read`, as in SQLite's shell.
@@ -170,15 +170,15 @@ impl Interpreter {
         if self.is_plain_insert(sql) {
             return self.session.execute_all(sql, "INSERT");
         }
-        self.session.run(sql, &mut |rows| output::print(rows, self.format, &mut self.out))
+        self.session.run(sql, &mut |rows| output::print(rows, self.format, &mut self.out))?;
+        integrity::warn_if_missing(&self.session, sql);
+        Ok(())
     }
 
     fn print_databases(&mut self) -> anyhow::Result<()> {
-        let names = self.session.databases()?.ok_or_else(|| {
+        let mut names = self.session.databases()?.ok_or_else(|| {
             anyhow!("the leader does not list its databases: it runs the C library or an earlier release")
         })?;
-        let names = names.split_terminator(',').map(|name| name.replace("%2C", ",").replace("%25", "%"));
-        let mut names: Vec<String> = names.collect();
         names.sort();
         output::print_names(&names, self.format, &mut self.out)
     }

@@ -74,10 +74,22 @@ impl Session {
         self.interrupt_flag.as_ref().is_some_and(|flag| flag.swap(false, Ordering::Relaxed))
     }
 
-    /// The leader's list of databases, if it reports one.
-    pub fn databases(&self) -> anyhow::Result<Option<String>> {
+    /// The name of the session's database.
+    pub fn database(&self) -> &str {
+        &self.database
+    }
+
+    /// A new session on the same database.
+    pub fn another(&self) -> Self {
+        Self::new(self.cluster.clone(), self.patience, &self.database, self.interrupt_flag.clone())
+    }
+
+    /// The names of the cluster's databases, if the leader reports them.
+    pub fn databases(&self) -> anyhow::Result<Option<Vec<String>>> {
         let mut leader = connect::leader(&self.cluster, self.patience)?;
-        Ok(leader.node_report()?.get(item::DATABASES))
+        let unescaped = |name: &str| name.replace("%2C", ",").replace("%25", "%");
+        let listed = leader.node_report()?.get(item::DATABASES);
+        Ok(listed.map(|names| names.split_terminator(',').map(unescaped).collect()))
     }
 
     /// Runs one statement and discards its rows.

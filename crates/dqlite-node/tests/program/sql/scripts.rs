@@ -203,3 +203,34 @@ fn a_dump_that_needs_foreign_keys_off_names_the_option_that_loads_it() {
         }
     }
 }
+
+#[test]
+fn a_check_of_a_database_that_does_not_exist_gets_a_warning() {
+    let scene = Scene::new();
+    assert_eq!(quiet(&scene.script("a,%2C.bin", "CREATE TABLE t(a)")), "");
+    quiet(&scene.script("bare", "PRAGMA user_version = 1"));
+    for check in [
+        "PRAGMA quick_check",
+        "/* all */ pragma Integrity_Check(9);",
+        "PRAGMA main.\"quick_check\"",
+        "SELECT * FROM pragma_integrity_check()",
+        "BEGIN; PRAGMA quick_check; COMMIT",
+    ] {
+        let output = quiet(&scene.script("a,%2C.bin", check));
+        assert!(output.ends_with("\nok\n"), "{output}");
+        assert_eq!(quiet(&scene.script("bare", check)), output);
+        for name in ["app", "a", "BARE"] {
+            assert_eq!(warned(&scene.script(name, check), &format!("has no database {name};")), output);
+        }
+    }
+    for other in [
+        "SELECT 'pragma_quick_check' AS quick_check",
+        "PRAGMA page_count",
+        "PRAGMA temp.quick_check",
+        "BEGIN; CREATE TABLE t(a); PRAGMA quick_check; ROLLBACK",
+    ] {
+        quiet(&scene.script("app", other));
+    }
+    quiet(&scene.script("bare", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT"));
+    warned(&scene.script("bare", "PRAGMA quick_check"), "has no database bare;");
+}
