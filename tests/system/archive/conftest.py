@@ -4,6 +4,7 @@ import pytest
 from archive.commands import Archive
 from archive.fleet import Fleet
 from archive.stores import DirectoryStore, S3Store, install_seaweedfs
+from harness.namespaces import ip
 
 
 @pytest.fixture
@@ -15,6 +16,8 @@ def store(request, folder, server, online):
         return
     # SeaweedFS has fixed ports.
     request.getfixturevalue("private_network")
+    # Ethernet's MTU. With loopback's own, a socket's buffer takes a whole upload, which hides the store's early refusals.
+    ip("link set lo mtu 1500")
     with online():
         weed = install_seaweedfs()
     # It also has sockets with fixed names in /tmp, so only one may run.

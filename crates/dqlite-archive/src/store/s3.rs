@@ -1,9 +1,10 @@
 //! A store in S3, or in a service with its interface and conditional writes.
 //!
 //! object_store signs requests and parses answers. `settings` reads the environment, `client` makes one HTTP request
-//! with `proxy`, `fallback` and `tls`, `failure` says what went wrong, and `retry` whether to ask again.
+//! with `proxy`, `fallback`, `tls` and `early_refusal`, `failure` says what went wrong, and `retry` whether to ask again.
 
 mod client;
+mod early_refusal;
 mod failure;
 mod fallback;
 mod proxy;
@@ -36,6 +37,9 @@ use super::{Patience, Store, Unconditional};
 
 /// Limit for the pages of one listing. A store may fill each with 1,000 names.
 const PAGES_MAX: usize = 10_000;
+
+/// A body up to this size leaves in the first packets of its request, so a refusal cannot interrupt it.
+const SMALL_BODY_BYTES: usize = 8 << 10;
 
 pub struct S3 {
     client: AmazonS3,
@@ -134,6 +138,16 @@ impl S3 {
         Ok(has_begun && page.objects.iter().all(|object| object.location != *path))
     }
 
+    /// Whether an object exists after its upload has failed. A proxy can turn the store's early refusal into a broken
+    /// connection or a 502, and would do so on each retry. This request is small, so its response arrives.
+    fn exists_after(&self, failed: &Failure, path: &Path) -> anyhow::Result<bool> {
+        match self.once(self.client.get_opts(path, GetOptions::new().with_range(Some(0..1_u64)))) {
+            Ok(_) => Ok(true),
+            Err(refusal) if refusal.kind() == Kind::Refused => bail!("{failed}; for a read, {refusal}"),
+            Err(_) => Ok(false),
+        }
+    }
+
     /// Reads the first bytes of an object. Objects never change, so an interrupted download resumes where it
     /// stopped.
     fn download(&self, path: &Path, limit: usize) -> Result<Option<Vec<u8>>, Failure> {
@@ -186,12 +200,19 @@ impl Store for S3 {
         let body = PutPayload::from(bytes.to_vec());
         let put = self.request(async || client.put_opts(&path, body.clone(), PutMode::Create.into()).await);
         let Err(failure) = put else { return Ok(true) };
+        let context = || format!("cannot write {}", self.describe(name));
         match failure.kind() {
             Kind::Exists => Ok(false),
+            Kind::Unreachable | Kind::Busy
+                if bytes.len() > SMALL_BODY_BYTES
+                    && self.exists_after(&failure, &path).with_context(context)? =>
+            {
+                Ok(false)
+            }
             // Some stores answer with a conflict for as long as the object exists.
             Kind::Conflict if self.read(name, 1)?.is_some() => Ok(false),
             Kind::Unsupported => Err(failure).context(Unconditional(self.describe(""))),
-            _ => Err(failure).context(format!("cannot write {}", self.describe(name))),
+            _ => Err(failure).with_context(context),
         }
     }
 

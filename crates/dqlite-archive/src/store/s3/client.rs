@@ -16,6 +16,7 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, AsSendBody, Body};
 
+use super::early_refusal::EarlyRefusals;
 use super::failure::{Failure, Kind, element};
 use super::fallback::{Answer, Fallback};
 use super::proxy::{self, AbsoluteForm, Proxies, Route};
@@ -74,8 +75,10 @@ impl Client {
                 .timeout_resolve(Some(RESOLVE_TIMEOUT))
                 .build()
         };
-        let connector =
-            || ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(tls.clone());
+        let connector = || {
+            let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+            tcp.chain(tls.clone()).chain(EarlyRefusals)
+        };
         Ok(Self {
             direct: Agent::with_parts(config(None), connector(), DefaultResolver::default()),
             tunnel: Agent::with_parts(config(proxies.for_tunnels()), connector(), DefaultResolver::default()),
@@ -144,7 +147,8 @@ impl Client {
                 Ok(_) if is_range => self.downloads.note_progress(),
                 Ok(_) => {}
                 Err(error) if is_range => return Err(failure(error.into()).after(bytes)),
-                Err(error) => return Err(failure(error.into())),
+                Err(error) if head.status.is_success() => return Err(failure(error.into())),
+                Err(error) => return Err(failure(error.into()).within_refusal(head.status)),
             }
         }
     }

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
+use http::StatusCode;
 use http::response::Parts;
 
 /// Limit for the store's own text when it is quoted in a message.
@@ -51,6 +52,11 @@ impl Failure {
             return self;
         }
         Self { kind: Kind::Partial, received, ..self }
+    }
+
+    /// The same failure, in the body of a refusal. The kind stays, since it depends on the missing error code.
+    pub fn within_refusal(self, status: StatusCode) -> Self {
+        Self { text: format!("{}, after the status {status}", self.text), ..self }
     }
 
     pub fn received(&self) -> &[u8] {

@@ -1,5 +1,7 @@
 //! The store against a server on loopback that gives prepared answers.
 
+mod early_refusals;
+
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -18,6 +20,9 @@ const PATIENT: Patience = Patience { retry_for: LONG, silence: LONG, warn: |_| {
 
 /// The answer that closes the connection.
 const CLOSE: &str = "close";
+
+/// Precedes an answer that is sent after the request's headers. The connection is then closed, with the body unread.
+const EARLY: &str = "early ";
 
 struct Server {
     address: String,
@@ -71,7 +76,7 @@ impl Script {
         let mut first = [0];
         let Some(tls) = self.tls.clone() else { return self.serve(port, socket) };
         if socket.peek(&mut first)? == 1 && first == *b"C" {
-            self.read(port, &mut socket)?;
+            self.seen.send((port, read_head(&mut socket)?)).map_err(io::Error::other)?;
             socket.write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
         }
         self.serve(port, StreamOwned::new(ServerConnection::new(tls).unwrap(), socket))
@@ -79,30 +84,39 @@ impl Script {
 
     fn serve(&self, port: u16, mut stream: impl Read + Write) -> io::Result<()> {
         loop {
-            self.read(port, &mut stream)?;
-            let mut answers = self.answers.lock().unwrap();
-            let answer = if answers.len() > 1 { answers.pop_front().unwrap() } else { answers[0].clone() };
+            let mut request = read_head(&mut stream)?;
+            let answer = self.next_answer();
+            let early = answer.strip_prefix(EARLY);
+            if early.is_none() {
+                let length =
+                    request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+                Read::by_ref(&mut stream).take(length.unwrap_or(0)).read_to_string(&mut request)?;
+            }
+            self.seen.send((port, request)).map_err(io::Error::other)?;
             if answer == CLOSE {
                 return Ok(());
             }
-            stream.write_all(answer.as_bytes())?;
-            if answer.contains("Connection: close") {
+            stream.write_all(early.unwrap_or(&answer).as_bytes())?;
+            if early.is_some() || answer.contains("Connection: close") {
                 return Ok(());
             }
         }
     }
 
-    fn read(&self, port: u16, stream: &mut impl Read) -> io::Result<()> {
-        let mut request = String::new();
-        let mut byte = [0];
-        while !request.ends_with("\r\n\r\n") {
-            stream.read_exact(&mut byte)?;
-            request.push(byte[0].into());
-        }
-        let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        stream.take(length.unwrap_or(0)).read_to_string(&mut request)?;
-        self.seen.send((port, request)).map_err(io::Error::other)
+    fn next_answer(&self) -> String {
+        let mut answers = self.answers.lock().unwrap();
+        if answers.len() > 1 { answers.pop_front().unwrap() } else { answers[0].clone() }
     }
+}
+
+fn read_head(stream: &mut impl Read) -> io::Result<String> {
+    let mut head = String::new();
+    let mut byte = [0];
+    while !head.ends_with("\r\n\r\n") {
+        stream.read_exact(&mut byte)?;
+        head.push(byte[0].into());
+    }
+    Ok(head)
 }
 
 fn serve(answers: &[String]) -> Server {
@@ -341,19 +355,24 @@ fn closing_address() -> String {
     address
 }
 
-/// Writes directly and through a tunnel, to a server with this certificate.
 #[expect(deprecated, reason = "the provider with post-quantum algorithms is aws-lc-rs")]
+fn serve_with_tls(answers: &[String], own: &rcgen::Certificate, key: &KeyPair) -> Server {
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![own.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()));
+    Server::start(answers, Some(Arc::new(config.unwrap())))
+}
+
+/// Writes directly and through a tunnel, to a server with this certificate.
 fn write_with_tls(
     own: &rcgen::Certificate,
     key: &KeyPair,
     variable: &str,
     bundle: &str,
 ) -> anyhow::Result<()> {
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(vec![own.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()))?;
-    let server = Server::start(&[answer(200, "")], Some(Arc::new(config)));
+    let server = serve_with_tls(&[answer(200, "")], own, key);
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("ca");
     let endpoint = format!("https://{}", server.address);

@@ -1,7 +1,7 @@
 //! TLS to the store. As with curl, the CA bundle may contain the server's own certificate, which ureq's connector refuses.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -104,8 +104,17 @@ impl Transport for TlsTransport {
     }
 
     fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
-        self.stream.sock.set_timeout(timeout);
-        let count = self.stream.read(self.buffers.input_append_buf())?;
+        let StreamOwned { conn, sock } = &mut self.stream;
+        sock.set_timeout(timeout);
+        // The stream's own `read` first sends what a failed write has left, and so could not read an early refusal.
+        let count = loop {
+            match conn.reader().read(self.buffers.input_append_buf()) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                read => break read?,
+            }
+            conn.read_tls(sock)?;
+            conn.process_new_packets().map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+        };
         self.buffers.input_appended(count);
         Ok(count > 0)
     }
