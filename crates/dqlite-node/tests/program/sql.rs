@@ -10,6 +10,7 @@ use tempfile::TempDir;
 mod cancel;
 mod dump;
 mod import;
+mod notation;
 mod output;
 mod round_trip;
 mod scripts;

@@ -24,6 +24,7 @@ Statements end with a semicolon. Ctrl-C stops a statement or drops what is typed
     --no-header        the first row has values, not the names of columns
     --null TEXT        what stands for NULL, besides an empty field
     --decimal CHAR     the decimal mark: . or ,
+    --date-order ORDER dmy or mdy, for dates such as 3/4/2024
     --as-is            do not check or convert numbers, dates, booleans and blobs
 .format FORMAT         table, csv, spreadsheet or json
 .quit";

@@ -1,14 +1,22 @@
 //! `.import`: adds the rows of a CSV file to a table atomically. Ambiguous input is rejected with its line number.
+//!
+//! Most files are read once. After a value with two readings the import is rolled back, a `survey` finds each column's
+//! `notation`, and the import runs again.
 
 mod column;
 mod convert;
 mod csv;
 mod date;
 mod layout;
+mod notation;
 mod number;
 mod outliers;
+mod survey;
 
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -21,6 +29,7 @@ use column::{Column, is_number};
 use convert::Converter;
 use csv::{Reader, Row};
 use layout::Layout;
+use notation::{Ambiguous, Evidence, Notation};
 use outliers::Outliers;
 
 /// One statement inserts rows up to this size, to save round trips.
@@ -47,7 +56,9 @@ pub struct Options {
     #[arg(long, allow_hyphen_values = true)]
     null: Option<String>,
     #[arg(long, value_parser = decimal_mark)]
-    decimal: Option<char>,
+    decimal: Option<Notation>,
+    #[arg(long, value_parser = date_order)]
+    date_order: Option<Notation>,
     #[arg(long)]
     as_is: bool,
     file: PathBuf,
@@ -62,26 +73,71 @@ fn separator(text: &str) -> Result<u8, &'static str> {
     }
 }
 
-fn decimal_mark(text: &str) -> Result<char, &'static str> {
-    text.parse().ok().filter(|mark| ['.', ','].contains(mark)).ok_or("a point or a comma expected")
+fn decimal_mark(text: &str) -> Result<Notation, &'static str> {
+    match text {
+        "." => Ok(Notation::DecimalPoint),
+        "," => Ok(Notation::DecimalComma),
+        _ => Err("a point or a comma expected"),
+    }
+}
+
+fn date_order(text: &str) -> Result<Notation, &'static str> {
+    match &*text.to_ascii_lowercase() {
+        "dmy" => Ok(Notation::DayFirst),
+        "mdy" => Ok(Notation::MonthFirst),
+        _ => Err("dmy or mdy expected"),
+    }
 }
 
 pub fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
-    let mut reader = Reader::new(Source::open(&options.file, options.encoding)?, options.separator);
     let file = options.file.display();
-    let mut warnings = Vec::new();
-    let import = |session: &mut Session| import(session, &mut reader, options, &mut warnings);
-    session.atomically("BEGIN IMMEDIATE", import).with_context(|| file.to_string())?;
-    for warning in warnings {
+    for warning in import_file(session, options).with_context(|| file.to_string())? {
         warn(format_args!("{file}: {warning}"));
     }
     Ok(())
 }
 
+/// Returns the warnings.
+fn import_file(session: &mut Session, options: &Options) -> anyhow::Result<Vec<String>> {
+    let file = Arc::new(File::open(&options.file)?);
+    // A pipe or a terminal can be read only once.
+    let is_regular = file.metadata().is_ok_and(|it| it.is_file());
+    let start = is_regular.then(|| file.as_ref().stream_position().ok()).flatten();
+    let reader = || {
+        start.map(|start| file.as_ref().seek(SeekFrom::Start(start))).transpose()?;
+        let source = Source::new(Box::new(Arc::clone(&file)), options.encoding)?;
+        anyhow::Ok(Reader::new(source, options.separator))
+    };
+    let attempt = |session: &mut Session, evidence| {
+        let mut reader = reader()?;
+        let mut warnings = Vec::new();
+        session
+            .atomically("BEGIN IMMEDIATE", |it| import(it, &mut reader, options, evidence, &mut warnings))?;
+        anyhow::Ok(warnings)
+    };
+    // If the connection ends during the rollback, a second attempt would lack the user's transaction or PRAGMAs.
+    let state = |session: &Session| (session.in_transaction(), session.state().has_settings());
+    let before = state(session);
+    match attempt(session, Vec::new()) {
+        Err(error)
+            if error.is::<Ambiguous>()
+                && start.is_some()
+                && !error.is::<RolledBack>()
+                && state(session) == before =>
+        {
+            let evidence = survey::run(session, reader()?, options)?;
+            attempt(session, evidence)
+        }
+        outcome => outcome,
+    }
+}
+
+/// `evidence` has the result of a survey, or is empty.
 fn import(
     session: &mut Session,
     reader: &mut Reader,
     options: &Options,
+    mut evidence: Vec<Evidence>,
     warnings: &mut Vec<String>,
 ) -> anyhow::Result<()> {
     let Some(first) = first_row(reader, options)? else {
@@ -102,10 +158,12 @@ fn import(
     let mut empty_line = None;
     let mut skipped = None;
     let mut ambiguous = None;
+    let mut needs_empty_text = false;
     let mut labelled = None;
     let mut outliers = Outliers::default();
     let sqlite = rusqlite::Connection::open_in_memory()?;
     let mut converter = Converter::new(&sqlite, options, reader.separator(), layout.is_padded())?;
+    evidence.resize_with(layout.kinds().count(), Evidence::default);
     let mut read_ahead = [Ok(Some(first)), second].into_iter().skip(layout.has_header().into());
     while let Some(row) = read_ahead.next().unwrap_or_else(|| reader.next_row())? {
         let line = row.line;
@@ -123,24 +181,26 @@ fn import(
         if ambiguous.is_none() && options.null.is_none() && layout.is_ambiguous(&row) {
             ambiguous = Some(line);
         }
+        needs_empty_text |= layout.needs_empty_text(&row);
         if labelled.is_none() && layout.drops_label(&row) {
             labelled = Some(line);
         }
         outliers.handle_row(&row, options.null.as_deref());
         converter.begin_row(line);
-        let values = layout.values(row, &mut converter).with_context(|| format!("line {line}"))?;
+        let values =
+            layout.values(row, &mut converter, &mut evidence).with_context(|| format!("line {line}"))?;
         batch.push(session, line, values)?;
     }
     warnings
         .extend(skipped.map(|line| format!("line {line} and any later rows without values are left out")));
     warnings.extend(ambiguous.map(|line| {
-        format!(
-            "line {line}: all fields are quoted, and \"\" is taken for an empty text; --null '' makes it NULL"
-        )
+        // The option holds for all columns, so it would violate a NOT NULL constraint.
+        let advice = if needs_empty_text { "" } else { "; --null '' makes it NULL" };
+        format!("line {line}: all fields are quoted, and \"\" is taken for an empty text{advice}")
     }));
     warnings.extend(labelled.map(|line| {
         format!(
-            "line {line}: the first field has no name, and is left out as a row label; name it to import it"
+            "line {line}: the first field has no name, and is left out as a row label; to import it, give it the name of a column"
         )
     }));
     warnings.extend(converter.warnings());

@@ -40,6 +40,8 @@ pub struct Source {
     input: Box<dyn Read>,
     decoder: Option<Decoder>,
     takes_any_bytes: bool,
+    /// A byte-order mark has decided the encoding, whatever the user names.
+    has_mark: bool,
     text: Vec<u8>,
     /// The number of bytes of `text` that have been consumed.
     at: usize,
@@ -75,6 +77,7 @@ impl Source {
             input: Box::new(Cursor::new(start.split_off(mark)).chain(input)),
             decoder: (named != UTF_8).then(|| named.new_decoder_without_bom_handling()),
             takes_any_bytes: matches!(encoding, Some(Encoding::Bytes)),
+            has_mark: mark > 0,
             text: Vec::new(),
             at: 0,
             after_text: Rest::Unread,
@@ -109,10 +112,13 @@ impl Source {
         match str::from_utf8(text) {
             Err(error) if !self.takes_any_bytes => {
                 let (before, rest) = text.split_at(error.valid_up_to());
-                let error = anyhow!(
-                    "UTF-8 expected, found byte {:02X}: name the encoding, as in --encoding windows-1252",
-                    rest.first().unwrap_or(&0)
-                );
+                let advice = if self.has_mark {
+                    "correct it, since the file begins with the byte-order mark of UTF-8"
+                } else {
+                    "if the whole file has another encoding, name it, as in --encoding windows-1252"
+                };
+                let error =
+                    anyhow!("UTF-8 expected, found byte {:02X}: {advice}", rest.first().unwrap_or(&0));
                 Err((before.iter().filter(|byte| **byte == b'\n').count() as u64, error))
             }
             _ => Ok(()),

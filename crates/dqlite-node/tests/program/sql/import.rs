@@ -65,7 +65,7 @@ fn what_is_ambiguous_or_wrong_is_refused_with_its_line_and_nothing_is_kept() {
         (b"id;price\n1;5 kg\n", "a number without units"),
         (b"id;price\n1;1.234\n", "may separate thousands"),
         (b"id\n1.23457E+15\n", "with all its digits"),
-        (b"day\n01/02/2024\n", "a date like"),
+        (b"day\n01/02/2024\n", "the day or the month may come first"),
         (b"day\n45321\n", "a date like"),
         (b"sold\nmaybe\n", "true, false"),
         (format!("id,name\n{many}7,b\n").as_bytes(), "line 9001: UNIQUE constraint failed"),

@@ -3,6 +3,10 @@
 use anyhow::bail;
 use dqlite_wire::Value;
 
+/// The advice for a value that its column refuses. `--as-is` is no remedy: it stores text that SQL cannot compute
+/// with, in all columns.
+pub const CORRECT_IT: &str = "correct it, or name it with --null if it stands for no value";
+
 /// The kind of values that a column's declared type implies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

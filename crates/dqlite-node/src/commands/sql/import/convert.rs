@@ -2,7 +2,7 @@
 //! or date column, which breaks sums and comparisons, so such fields are rewritten or rejected.
 //!
 //! Invariant: a value that `--format csv` has printed without a warning returns unchanged to a column of the same type,
-//! or a message names that column.
+//! or a message names that column. The exception is a word such as `TRUE` in a boolean column, which becomes 1 or 0.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,10 @@ use anyhow::{Context, bail};
 use rusqlite::{Connection, Statement};
 
 use super::Options;
-use super::column::{Column, Kind, excerpt, is_number};
+use super::column::{CORRECT_IT, Column, Kind, excerpt, is_number};
 use super::csv::Field;
 use super::date::Dates;
+use super::notation::Evidence;
 use super::number::Numbers;
 use crate::commands::sql::float;
 use crate::commands::sql::literal::{self, sql};
@@ -28,7 +29,7 @@ enum Doubt {
 
 pub struct Converter<'a> {
     options: &'a Options,
-    /// The file has the layout of `--format csv`, so a field such as `yes` may have been stored as that text.
+    /// The file has the layout of `--format csv`, so a field such as `1,5` may have been stored as that text.
     may_be_export: bool,
     numbers: Numbers,
     dates: Dates<'a>,
@@ -49,7 +50,7 @@ impl<'a> Converter<'a> {
             options,
             may_be_export: matches!(separator, None | Some(b',')) && !is_padded,
             numbers: Numbers::new(options.decimal, separator),
-            dates: Dates::new(sqlite)?,
+            dates: Dates::new(sqlite, options.date_order)?,
             to_real: sqlite.prepare("SELECT CAST(?1 AS REAL)")?,
             line: 0,
             doubts: BTreeMap::new(),
@@ -71,7 +72,12 @@ impl<'a> Converter<'a> {
     }
 
     /// The field as SQL.
-    pub fn literal(&mut self, column: &Column, field: &Field) -> anyhow::Result<Vec<u8>> {
+    pub fn literal(
+        &mut self,
+        column: &Column,
+        field: &Field,
+        evidence: &mut Evidence,
+    ) -> anyhow::Result<Vec<u8>> {
         let text = if column.kind.takes_any_text() { &field.text } else { field.text.trim_ascii() };
         let is_empty_text = field.is_quoted || (column.is_required && column.kind.takes_any_text());
         let is_null = self.options.null.as_ref().is_some_and(|null| null.as_bytes() == text);
@@ -79,19 +85,22 @@ impl<'a> Converter<'a> {
             return Ok(sql!("NULL"));
         }
         let name = || excerpt(column.name());
+        let was_used = evidence.is_used();
         let (value, doubt) = self
-            .convert(column.kind, field)
+            .convert(column.kind, field, evidence)
             .with_context(|| format!("column {}, value {}", name(), excerpt(text)))?;
+        if !was_used && let Some(note) = evidence.note() {
+            // It replaces the warning for a single rewritten value.
+            self.doubts.insert((column.name().to_vec(), Doubt::Text), format!("column {}: {note}", name()));
+        }
         if let Some(doubt) = doubt {
             self.doubts.entry((column.name().to_vec(), doubt)).or_insert_with(|| {
                 let outcome = match doubt {
                     Doubt::Blob => "text, but may have been a blob".to_owned(),
                     Doubt::Number => "text, but may have been a number".to_owned(),
                     Doubt::LastBit => "SQLite reads it, which may differ in the last bit".to_owned(),
-                    Doubt::Text if text.is_empty() => "NULL; --null '' confirms that".to_owned(),
-                    Doubt::Text => {
-                        format!("{:.60}; --as-is keeps such text", String::from_utf8_lossy(&value))
-                    }
+                    Doubt::Text if text.is_empty() => "NULL".to_owned(),
+                    Doubt::Text => format!("{:.60}", String::from_utf8_lossy(&value)),
                 };
                 format!(
                     "line {}, column {}: {} is stored as {outcome}",
@@ -104,7 +113,12 @@ impl<'a> Converter<'a> {
         Ok(value)
     }
 
-    fn convert(&mut self, kind: Kind, field: &Field) -> anyhow::Result<(Vec<u8>, Option<Doubt>)> {
+    fn convert(
+        &mut self,
+        kind: Kind,
+        field: &Field,
+        evidence: &mut Evidence,
+    ) -> anyhow::Result<(Vec<u8>, Option<Doubt>)> {
         let unchanged = literal::text(&field.text);
         if literal::is_blob(&field.text) {
             let stays_text = self.options.as_is || kind == Kind::Text;
@@ -123,17 +137,20 @@ impl<'a> Converter<'a> {
                     self.may_be_export && (is_bare_number() || matches!(&*text, "inf" | "-inf"));
                 return Ok((unchanged, may_be_number.then_some(Doubt::Number)));
             }
-            Kind::Integer => (self.numbers.integer(trimmed)?.into(), None),
-            Kind::Number => self.numbers.real(trimmed).and_then(|number| self.exact(&number))?,
-            Kind::Date => match self.dates.check(trimmed)? {
+            Kind::Integer => (self.numbers.integer(trimmed, evidence)?.into(), None),
+            Kind::Number => self.numbers.real(trimmed, evidence).and_then(|number| self.exact(&number))?,
+            Kind::Date => match self.dates.check(trimmed, evidence)? {
                 number if is_number(number.as_bytes()) => self.exact(&number)?,
                 date => (literal::text(date.as_bytes()), None),
             },
-            Kind::Boolean => (boolean(trimmed)?, None),
+            Kind::Boolean => return Ok((boolean(trimmed)?, None)),
         };
         // These columns have numeric affinity, so they cannot have held a number as text.
         let is_rewritten = value != unchanged && !is_number(&field.text);
-        Ok((value, (is_rewritten && self.may_be_export).then_some(Doubt::Text).or(doubt)))
+        // A user who names the notation expects the values to be rewritten.
+        let named = if kind == Kind::Date { self.options.date_order } else { self.options.decimal };
+        let is_expected = named.is_some() && !trimmed.is_empty();
+        Ok((value, (is_rewritten && self.may_be_export && !is_expected).then_some(Doubt::Text).or(doubt)))
     }
 
     /// The number as SQL. SQLite reads some decimal fractions with an error in the last bit. That is corrected only
@@ -162,6 +179,6 @@ fn boolean(text: &str) -> anyhow::Result<Vec<u8>> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "t" | "yes" | "y" => Ok(sql!("1")),
         "0" | "false" | "f" | "no" | "n" => Ok(sql!("0")),
-        _ => bail!("1, 0, true, false, yes or no expected: see --null and --as-is"),
+        _ => bail!("1, 0, true, false, yes or no expected: {CORRECT_IT}"),
     }
 }

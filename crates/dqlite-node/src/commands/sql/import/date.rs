@@ -6,9 +6,11 @@ mod spelling;
 use anyhow::Context;
 use rusqlite::{Connection, Statement};
 
-use super::column::{excerpt, is_number};
+use super::column::{CORRECT_IT, excerpt, is_number};
+use super::notation::{Evidence, Notation};
+pub use spelling::required_order;
 
-const EXPECTED: &str = "a date like 2024-12-31 or 2024-12-31 23:59 expected: see --null and --as-is";
+const EXPECTED: &str = "a date like 2024-12-31 or 2024-12-31 23:59 expected";
 
 /// The second condition finds days such as 30 February, which SQLite moves to the next month.
 const IS_TEXT_DATE: &str =
@@ -21,6 +23,8 @@ const IS_NUMERIC_DATE: &str =
 pub struct Dates<'a> {
     text: Statement<'a>,
     number: Statement<'a>,
+    /// The order of day and month, if the user has named it.
+    order: Option<Notation>,
     /// The line of the row that is being checked.
     line: u64,
     invalid_count: u64,
@@ -28,10 +32,11 @@ pub struct Dates<'a> {
 }
 
 impl<'a> Dates<'a> {
-    pub fn new(sqlite: &'a Connection) -> rusqlite::Result<Self> {
+    pub fn new(sqlite: &'a Connection, order: Option<Notation>) -> rusqlite::Result<Self> {
         Ok(Self {
             text: sqlite.prepare(IS_TEXT_DATE)?,
             number: sqlite.prepare(IS_NUMERIC_DATE)?,
+            order,
             line: 0,
             invalid_count: 0,
             first_invalid: None,
@@ -43,13 +48,14 @@ impl<'a> Dates<'a> {
     }
 
     /// The value to store for the field.
-    pub fn check(&mut self, field: &str) -> anyhow::Result<String> {
+    pub fn check(&mut self, field: &str, column: &mut Evidence) -> anyhow::Result<String> {
         if let Some(date) = self.valid(field)? {
             return Ok(date);
         }
         if !looks_like_date(field) {
-            let iso = spelling::to_iso(field)?.context(EXPECTED)?;
-            return self.valid(&iso)?.context(EXPECTED);
+            let expected = || format!("{EXPECTED}: {CORRECT_IT}");
+            let iso = spelling::to_iso(field, self.order, column)?.with_context(expected)?;
+            return self.valid(&iso)?.with_context(expected);
         }
         self.invalid_count += 1;
         self.first_invalid.get_or_insert_with(|| (self.line, excerpt(field.as_bytes())));
@@ -110,19 +116,19 @@ fn with_known_zone(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Connection, Dates};
+    use super::{Connection, Dates, Evidence};
 
     #[test]
     fn only_what_sqlite_reads_as_that_date_is_accepted_without_a_warning() {
         let sqlite = Connection::open_in_memory().unwrap();
-        let mut dates = Dates::new(&sqlite).unwrap();
+        let mut dates = Dates::new(&sqlite, None).unwrap();
         let kept = "2024-02-29|2024-12-31T23:59|2024-12-31 23:59:59.123456789-05:30|2024-12-31 00:00Z|0|1735689599.5|2460676.5";
         for field in kept.split('|') {
-            assert_eq!(dates.check(field).unwrap(), field);
+            assert_eq!(dates.check(field, &mut Evidence::default()).unwrap(), field);
         }
         for (zone, expected) in [("+01", "+01:00"), (" -0530", " -05:30"), (" UTC", "Z")] {
             assert_eq!(
-                dates.check(&format!("2024-12-31 23:59{zone}")).unwrap(),
+                dates.check(&format!("2024-12-31 23:59{zone}"), &mut Evidence::default()).unwrap(),
                 format!("2024-12-31 23:59{expected}")
             );
         }
@@ -130,7 +136,7 @@ mod tests {
                       4 Mar 2026 9:00 CET|2026-03-04-05:00|now|23:59:59.000|45321|20241231|inf|NaN"
             .split('|')
         {
-            assert!(dates.check(field).is_err(), "{field}");
+            assert!(dates.check(field, &mut Evidence::default()).is_err(), "{field}");
         }
         assert_eq!(dates.warning(), None);
     }
@@ -143,8 +149,8 @@ mod tests {
                       2024-12-31T23:59+01:00[Europe/Paris]|9999-12-31 23:59-05:00|9999999|1735689599000|\
                       1735689599000000000|-1735689599000|1.7e12|+123456";
         for field in fields.split('|') {
-            let mut dates = Dates::new(&sqlite).unwrap();
-            assert_eq!(dates.check(field).unwrap(), field);
+            let mut dates = Dates::new(&sqlite, None).unwrap();
+            assert_eq!(dates.check(field, &mut Evidence::default()).unwrap(), field);
             assert!(dates.warning().unwrap().contains(field));
         }
     }
@@ -152,7 +158,7 @@ mod tests {
     #[test]
     fn a_date_with_one_reading_equals_its_clean_form() {
         let sqlite = Connection::open_in_memory().unwrap();
-        let mut dates = Dates::new(&sqlite).unwrap();
+        let mut dates = Dates::new(&sqlite, None).unwrap();
         for (clean, typed) in [
             ("2026-03-04", "2026/03/04|2026.3.4|2026-3-4|2026年3月4日|4 Mar 2026|04-MAR-2026"),
             ("2026-08-01", "August 1st, 2026|Saturday, 1 August 2026|2026-Aug-01"),
@@ -162,7 +168,7 @@ mod tests {
             ("2026-03-04 21:05:07Z", "Wed, 04 Mar 2026 21:05:07 GMT|Mar 4, 2026 at 9:05:07\u{202f}pm UTC"),
         ] {
             for field in typed.split('|') {
-                assert_eq!(dates.check(field).expect(field), clean, "{field}");
+                assert_eq!(dates.check(field, &mut Evidence::default()).expect(field), clean, "{field}");
             }
         }
     }

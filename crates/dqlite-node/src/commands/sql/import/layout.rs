@@ -8,6 +8,7 @@ use super::Options;
 use super::column::{Column, Kind, excerpt, is_number};
 use super::convert::Converter;
 use super::csv::{Field, Row};
+use super::notation::Evidence;
 use crate::commands::sql::literal::{self, sql};
 
 pub struct Layout {
@@ -70,7 +71,8 @@ impl Layout {
                     bail!("the table has no column {}: add it, or import into a new table", excerpt(name))
                 }
                 None if !name.is_empty() => bail!(
-                    "the table has no column {}: use --skip to leave out a title or header, or --no-header if these are values",
+                    "the table has no column {}: use --skip to leave out all lines of a title, or a header whose \
+                     columns are in the table's order; use --no-header if these are values",
                     excerpt(name)
                 ),
                 found => Ok(found.cloned()),
@@ -99,9 +101,14 @@ impl Layout {
         self.is_padded
     }
 
+    /// For each field, the kind of its column.
+    pub fn kinds(&self) -> impl Iterator<Item = Option<Kind>> {
+        self.columns.iter().map(|column| column.as_ref().map(|it| it.kind))
+    }
+
     /// For each field, whether its column accepts no text.
     pub fn numeric_fields(&self) -> impl Iterator<Item = bool> {
-        self.columns.iter().map(|it| matches!(it, Some(Column { kind: Kind::Integer | Kind::Number, .. })))
+        self.kinds().map(|kind| matches!(kind, Some(Kind::Integer | Kind::Number)))
     }
 
     pub fn has_one_field(&self) -> bool {
@@ -124,13 +131,27 @@ impl Layout {
             && self.columns.iter().zip(&row.fields).any(is_either)
     }
 
+    /// Whether the row has an empty field for a column that cannot hold NULL.
+    pub fn needs_empty_text(&self, row: &Row) -> bool {
+        let is_required = |column: &Option<Column>| column.as_ref().is_some_and(|it| it.is_required);
+        self.columns
+            .iter()
+            .zip(&row.fields)
+            .any(|(column, field)| field.text.is_empty() && is_required(column))
+    }
+
     /// Whether the row has a label for which the table has no column.
     pub fn drops_label(&self, row: &Row) -> bool {
         matches!(self.columns.first(), Some(None)) && starts_with_value(row)
     }
 
-    /// The row as SQL.
-    pub fn values(&self, mut row: Row, converter: &mut Converter<'_>) -> anyhow::Result<Vec<u8>> {
+    /// The row as SQL. `evidence` has an element for each field.
+    pub fn values(
+        &self,
+        mut row: Row,
+        converter: &mut Converter<'_>,
+        evidence: &mut [Evidence],
+    ) -> anyhow::Result<Vec<u8>> {
         let expected = self.columns.len();
         let found = row.fields.len();
         let first = self.first_line;
@@ -144,12 +165,14 @@ impl Layout {
             "values expected, found the header again: remove it"
         );
         let mut values = Vec::new();
-        for (number, (column, field)) in (1..).zip(self.columns.iter().zip(&mut row.fields)) {
+        for (number, ((column, field), evidence)) in
+            (1..).zip(self.columns.iter().zip(&mut row.fields).zip(evidence))
+        {
             if self.is_padded && !field.is_quoted {
                 field.text = field.text.trim_ascii().to_vec();
             }
             match column {
-                Some(column) => values.push(converter.literal(column, field)?),
+                Some(column) => values.push(converter.literal(column, field, evidence)?),
                 None => ensure!(
                     number == 1 || field.text.trim_ascii().is_empty(),
                     "field {number} has a value, but no name in line {first}: name it, or leave out a title with --skip"

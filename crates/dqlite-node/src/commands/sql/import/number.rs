@@ -1,16 +1,20 @@
-//! Reads numbers as people and spreadsheets write them. A field is tried with each decimal mark, and must have one value.
+//! Reads numbers as people and spreadsheets write them. A field is tried with each decimal mark, and must have one value,
+//! unless the user or the other values of its column decide the mark.
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 
-use super::column::is_number;
+use super::column::{CORRECT_IT, is_number};
+use super::notation::{Evidence, Notation};
 
 /// The signs between groups of digits.
 const GROUP_MARKS: [char; 8] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}'];
 
+const NAME_THE_MARK: &str = "name the decimal mark with --decimal . or --decimal ,";
+
 /// The numbers of one file.
 pub struct Numbers {
     /// The decimal mark, if the user has named it.
-    decimal: Option<char>,
+    decimal: Option<Notation>,
     /// Locales that separate fields with semicolons use the comma as the decimal mark.
     has_semicolons: bool,
     /// The first field that needs a decimal comma.
@@ -22,7 +26,7 @@ pub struct Numbers {
 }
 
 impl Numbers {
-    pub fn new(decimal: Option<char>, separator: Option<u8>) -> Self {
+    pub fn new(decimal: Option<Notation>, separator: Option<u8>) -> Self {
         Self {
             decimal,
             has_semicolons: separator == Some(b';'),
@@ -39,38 +43,54 @@ impl Numbers {
     }
 
     /// The field as an SQL number.
-    pub fn real(&mut self, field: &str) -> anyhow::Result<String> {
+    pub fn real(&mut self, field: &str, column: &mut Evidence) -> anyhow::Result<String> {
         if matches!(field, "inf" | "Inf" | "-inf" | "-Inf") {
             return Ok(if field.starts_with('-') { "-9e999" } else { "9e999" }.to_owned());
         }
-        let plain = self.plain(field, !self.has_semicolons)?;
+        let plain = self.plain(field, !self.has_semicolons, column)?;
         ensure!(plain.parse().is_ok_and(f64::is_finite), "a number below 1.8e308 expected");
         Ok(plain)
     }
 
-    pub fn integer(&mut self, field: &str) -> anyhow::Result<String> {
-        let plain = self.plain(field, false)?;
+    pub fn integer(&mut self, field: &str, column: &mut Evidence) -> anyhow::Result<String> {
+        let plain = self.plain(field, false, column)?;
         let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
         // Reject exponents: spreadsheets write long integers that way, and drop digits when they do.
         match whole.parse::<i64>() {
             Ok(integer) if fraction.bytes().all(|byte| byte == b'0') => Ok(integer.to_string()),
-            _ => bail!("an integer of at most 64 bits expected, with all its digits: see --as-is"),
+            _ => bail!(
+                "an integer of at most 64 bits expected, with all its digits: correct it, or give the column another type"
+            ),
         }
     }
 
     /// `trusts_point` says whether `1.234` is a fraction, as programs write it.
-    fn plain(&mut self, field: &str, trusts_point: bool) -> anyhow::Result<String> {
-        let text = field.trim().chars().map(ascii_form).collect::<String>();
-        let read = |mark| if self.decimal.is_none_or(|it| it == mark) { reading(&text, mark) } else { None };
-        let plain = match (read('.'), read(',')) {
-            (None, None) => bail!("a number without units expected: see --decimal, --null and --as-is"),
+    fn plain(&mut self, field: &str, trusts_point: bool, column: &mut Evidence) -> anyhow::Result<String> {
+        let text = in_ascii(field);
+        let readings = (reading(&text, '.'), reading(&text, ','));
+        if let Some(mark) = self.decimal
+            && readings != (None, None)
+        {
+            let plain = if mark == Notation::DecimalPoint { readings.0 } else { readings.1 };
+            return plain
+                .with_context(|| format!("{mark} expected, as --decimal says, found the other mark"));
+        }
+        let plain = match readings {
+            (None, None) => bail!("a number without units expected: {CORRECT_IT}"),
             (Some(point), Some(comma)) if point != comma => {
-                ensure!(
-                    trusts_point && point == text,
-                    "the mark may separate thousands or decimals: name the decimal mark with --decimal . or --decimal ,"
-                );
-                self.with_point.get_or_insert(text);
-                point
+                let is_usual = trusts_point && point == text;
+                match column.notation() {
+                    Some(Notation::DecimalPoint) if is_usual => point,
+                    Some(mark @ (Notation::DecimalPoint | Notation::DecimalComma)) => {
+                        column.handle_used();
+                        if mark == Notation::DecimalPoint { point } else { comma }
+                    }
+                    _ if is_usual => {
+                        self.with_point.get_or_insert(text);
+                        point
+                    }
+                    _ => bail!(column.refusal("the mark may separate thousands or decimals", NAME_THE_MARK)),
+                }
             }
             (Some(point), Some(_)) => point,
             (Some(point), None) => {
@@ -83,12 +103,26 @@ impl Numbers {
             }
         };
         if let (Some(point), Some(comma)) = (&self.with_point, &self.with_comma) {
-            bail!(
-                "the point in {point} may separate thousands, since the file also has {comma:.60}: confirm it with --decimal ,"
-            );
+            let cause =
+                format!("the point in {point} may separate thousands, since the file also has {comma:.60}");
+            bail!(column.refusal(&cause, NAME_THE_MARK));
         }
         Ok(plain)
     }
+}
+
+/// The decimal mark without which the field is no number.
+pub fn required_mark(field: &str) -> Option<Notation> {
+    let text = in_ascii(field);
+    match (reading(&text, '.'), reading(&text, ',')) {
+        (Some(_), None) => Some(Notation::DecimalPoint),
+        (None, Some(_)) => Some(Notation::DecimalComma),
+        (Some(_), Some(_)) | (None, None) => None,
+    }
+}
+
+fn in_ascii(field: &str) -> String {
+    field.trim().chars().map(ascii_form).collect()
 }
 
 /// Replaces typographic minus signs, and the full-width characters of East Asian keyboards.
@@ -125,7 +159,7 @@ fn is_grouped(digits: &str, mark: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Numbers;
+    use super::{Evidence, Notation, Numbers};
 
     #[test]
     fn a_number_with_one_reading_equals_its_clean_form() {
@@ -138,13 +172,17 @@ mod tests {
             ("1.234", "1.234"),
         ] {
             for field in typed.split('|') {
-                assert_eq!(Numbers::new(None, None).real(field).unwrap(), clean, "{field}");
+                assert_eq!(
+                    Numbers::new(None, None).real(field, &mut Evidence::default()).unwrap(),
+                    clean,
+                    "{field}"
+                );
             }
         }
         for field in
             "1,234|-12,345|1,2,3|12 34|1.2.3|1,23.4|1,234 567|1.234,5.6|5%|$5|,|--1|10.10.10.100".split('|')
         {
-            Numbers::new(None, None).real(field).expect_err(field);
+            Numbers::new(None, None).real(field, &mut Evidence::default()).expect_err(field);
         }
     }
 
@@ -153,26 +191,31 @@ mod tests {
         let mut numbers = Numbers::new(None, None);
         for field in ["7", "1,23", "1,234.5"] {
             assert_eq!(numbers.warning(), None);
-            numbers.real(field).unwrap();
+            numbers.real(field, &mut Evidence::default()).unwrap();
         }
         assert!(numbers.warning().unwrap().contains("1,23 with"));
     }
 
     #[test]
     fn the_decimal_mark_settles_the_others() {
-        for (mark, expected) in [('.', ["1234", "1.234"]), (',', ["1.234", "1234"])] {
+        for (mark, expected) in
+            [(Notation::DecimalPoint, ["1234", "1.234"]), (Notation::DecimalComma, ["1.234", "1234"])]
+        {
             let mut numbers = Numbers::new(Some(mark), Some(b';'));
-            assert_eq!(["1,234", "1.234"].map(|field| numbers.real(field).unwrap()), expected);
+            assert_eq!(
+                ["1,234", "1.234"].map(|field| numbers.real(field, &mut Evidence::default()).unwrap()),
+                expected
+            );
         }
-        Numbers::new(Some(','), None).real("1.5").unwrap_err();
+        Numbers::new(Some(Notation::DecimalComma), None).real("1.5", &mut Evidence::default()).unwrap_err();
     }
 
     #[test]
     fn a_decimal_comma_anywhere_in_the_file_makes_a_point_doubtful() {
         for [first, second] in [["1.234", "1,5"], ["1,5", "1.234"], ["1.234.567", "1.234"]] {
             let mut numbers = Numbers::new(None, Some(b'\t'));
-            numbers.real(first).unwrap();
-            numbers.real(second).unwrap_err();
+            numbers.real(first, &mut Evidence::default()).unwrap();
+            numbers.real(second, &mut Evidence::default()).unwrap_err();
         }
     }
 }

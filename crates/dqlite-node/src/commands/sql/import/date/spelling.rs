@@ -1,36 +1,68 @@
 //! Rewrites dates as people write them in the form of ISO 8601.
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use jiff::civil::{Date, Time};
 
-const YEAR_FIRST: &[&str] = &["%Y/%m/%d", "%Y/%b/%d", "%Y/%B/%d"];
-const YEAR_LAST: &[&str] = &["%d/%m/%Y", "%m/%d/%Y", "%d/%b/%Y", "%d/%B/%Y", "%b/%d/%Y", "%B/%d/%Y"];
+use crate::commands::sql::import::notation::{Evidence, Notation};
 
-/// Returns `None` if the field is no date, and fails if it can be two. All after the hour is left to the caller to check.
-pub fn to_iso(field: &str) -> anyhow::Result<Option<String>> {
+/// A format of a day, and the order of day and month that it assumes.
+type Format = (&'static str, Option<Notation>);
+
+const YEAR_FIRST: &[Format] = &[("%Y/%m/%d", None), ("%Y/%b/%d", None), ("%Y/%B/%d", None)];
+const YEAR_LAST: &[Format] = &[
+    ("%d/%m/%Y", Some(Notation::DayFirst)),
+    ("%m/%d/%Y", Some(Notation::MonthFirst)),
+    ("%d/%b/%Y", None),
+    ("%d/%B/%Y", None),
+    ("%b/%d/%Y", None),
+    ("%B/%d/%Y", None),
+];
+
+/// Returns `None` if the field is no date. Fails if it contradicts the `named` order, or can be two dates and the column
+/// does not show which. All after the hour is left to the caller to check.
+pub fn to_iso(field: &str, named: Option<Notation>, column: &mut Evidence) -> anyhow::Result<Option<String>> {
+    let (mut days, time) = split(field);
+    let Some(&(first, _)) = days.first() else { return Ok(None) };
+    let mut order = named;
+    if named.is_none() && days.iter().any(|(other, _)| *other != first) {
+        order = column.notation();
+        if order.is_none() {
+            let remedy = "name the order with --date-order mdy (month first) or --date-order dmy (day first)";
+            bail!(column.refusal("the day or the month may come first", remedy));
+        }
+        column.handle_used();
+    }
+    if let Some(order) = order {
+        days.retain(|(_, assumed)| assumed.is_none_or(|it| it == order));
+        ensure!(!days.is_empty(), "{order} expected, as --date-order says, found the other order");
+    }
+    let Some((day, _)) = days.first() else { return Ok(None) };
+    Ok(if time.is_empty() {
+        Some(day.to_string())
+    } else {
+        with_24_hours(&time).map(|time| format!("{day} {time}"))
+    })
+}
+
+/// The order of day and month without which the field is no date.
+pub fn required_order(field: &str) -> Option<Notation> {
+    if let [(_, order)] = *split(field).0 { order } else { None }
+}
+
+/// The readings of the field's day, and the text of its time.
+fn split(field: &str) -> (Vec<(Date, Option<Notation>)>, String) {
     let field = field.trim().replace(char::is_whitespace, " ");
     let before_hour =
         field.split_once(':').map(|(start, _)| start.trim_end_matches(|it: char| it.is_ascii_digit()));
     let (day, time) = field.split_at(before_hour.map_or(field.len(), str::len));
     // In `2026-03-04-05:00`, an offset from UTC follows the day.
-    if day.ends_with('-') {
-        return Ok(None);
-    }
-    let days = readings(day.strip_suffix('T').unwrap_or(day));
-    let Some(day) = days.first() else { return Ok(None) };
-    ensure!(
-        days.iter().all(|other| other == day),
-        "the day or the month may come first: write a date like 2024-12-31, or see --as-is"
-    );
-    Ok(if time.is_empty() {
-        Some(day.to_string())
-    } else {
-        with_24_hours(time).map(|time| format!("{day} {time}"))
-    })
+    let days = if day.ends_with('-') { Vec::new() } else { readings(day.strip_suffix('T').unwrap_or(day)) };
+    (days, time.to_owned())
 }
 
-/// The days that the text can mean. A year needs four digits, since its century would be a guess.
-fn readings(text: &str) -> Vec<Date> {
+/// The days that the text can mean, each with the order that it assumes. A year needs four digits, since its century
+/// would be a guess.
+fn readings(text: &str) -> Vec<(Date, Option<Notation>)> {
     let text = text.to_ascii_lowercase();
     let words = text.split([' ', ',', '.', '/', '-', '年', '月', '日']);
     let words: Vec<_> = words.filter(|word| !["", "of", "at"].contains(word)).map(plain_word).collect();
@@ -45,9 +77,12 @@ fn readings(text: &str) -> Vec<Date> {
         _ => &[],
     };
     let text = words.join("/");
-    let formats =
-        formats.iter().flat_map(|format| weekdays.iter().map(move |weekday| format!("{weekday}{format}")));
-    formats.filter_map(|format| Date::strptime(format, &text).ok()).collect()
+    let read = |(format, order): &Format| {
+        let day =
+            weekdays.iter().find_map(|weekday| Date::strptime(format!("{weekday}{format}"), &text).ok());
+        day.map(|day| (day, *order))
+    };
+    formats.iter().filter_map(read).collect()
 }
 
 /// A day without its ordinal ending, or a month as jiff abbreviates it.

@@ -1,0 +1,185 @@
+//! `.import` reads an ambiguous value as its column requires, and its advice gives the rows that were meant.
+
+use std::io::Write;
+use std::process::{Output, Stdio};
+
+use super::{Scene, quiet, refused, text, utf16, warned};
+
+const TABLE: &str =
+    "CREATE TABLE t(id INTEGER PRIMARY KEY, a DATE, b TIMESTAMP, x REAL, y REAL, n INTEGER, paid BOOLEAN)";
+
+fn scene() -> Scene {
+    let scene = Scene::new();
+    scene.csv(TABLE);
+    scene
+}
+
+/// Imports a file with this header, and with `|` between its rows. Prints the same columns.
+fn import(scene: &Scene, options: &str, header: &str, rows: &str) -> Output {
+    scene.write("a.csv", format!("{header}\n{}\n", rows.replace('|', "\n")));
+    let columns = header.replace([';', '\t'], ",");
+    scene.script("app", format!("DELETE FROM t;\n.import {options} a.csv t\nSELECT {columns} FROM t;"))
+}
+
+fn rows(output: &str) -> String {
+    output.lines().skip(1).collect::<Vec<_>>().join("|")
+}
+
+#[test]
+fn one_value_decides_for_its_column_wherever_it_stands_and_that_is_said_once() {
+    let scene = scene();
+    for (column, [ambiguous, clear], [read, clear_read], notation) in [
+        ("a", ["3/4/2023", "1/13/2023"], ["2023-03-04", "2023-01-13"], "the month before the day"),
+        ("a", ["03-04-2023", "13-01-2023"], ["2023-04-03", "2023-01-13"], "the day before the month"),
+        ("b", ["3.4.2023 9:30", "13.1.2023"], ["2023-04-03 09:30", "2023-01-13"], "the day before the month"),
+        (
+            "b",
+            ["3/4/2023", "1/13/2023 1:05 PM"],
+            ["2023-03-04", "2023-01-13 13:05"],
+            "the month before the day",
+        ),
+        ("x", ["\"1,234\"", "2.5"], ["1234.0", "2.5"], "a decimal point"),
+        ("x", ["\"1,234\"", "\"2,5\""], ["1.234", "2.5"], "a decimal comma"),
+        ("x", ["1.234", "\"2,5\""], ["1234.0", "2.5"], "a decimal comma"),
+        ("n", ["\"1,234\"", "\"1,234,567\""], ["1234", "1234567"], "a decimal point"),
+        ("n", ["1.234", "1.234.567"], ["1234", "1234567"], "a decimal comma"),
+    ] {
+        for (separator, at) in [",", ";", "\t"].into_iter().flat_map(|it| (0..3).map(move |at| (it, at))) {
+            let list = |separator: &str, one: &str, others: &str| {
+                let row = |id| format!("{id}{separator}{}", if id == at { one } else { others });
+                (0..3).map(row).collect::<Vec<_>>().join("|")
+            };
+            let output =
+                import(&scene, "", &format!("id{separator}{column}"), &list(separator, clear, ambiguous));
+            let note = format!("column \"{column}\": all values are read with {notation}, as ");
+            assert_eq!(rows(&warned(&output, &note)), list(",", clear_read, read));
+            let warnings = text(&output.stderr);
+            assert!(
+                warnings.lines().count() == 1 && warnings.contains(&format!("line {}", at + 2)),
+                "{warnings}"
+            );
+        }
+    }
+}
+
+#[test]
+fn each_column_has_its_own_notation() {
+    let output =
+        import(&scene(), "", "a,b,x,y", "3/4/2023,3/4/2023,1.234,1.234|1/13/2023,13/1/2023,2.5,\"2,5\"");
+    assert_eq!(
+        rows(&text(&output.stdout)),
+        "2023-03-04,2023-04-03,1.234,1234.0|2023-01-13,2023-01-13,2.5,2.5"
+    );
+    let warnings = text(&output.stderr);
+    let named = ["a", "b", "x", "y"].map(|name| warnings.contains(&format!("column \"{name}\"")));
+    assert_eq!(named, [true, true, false, true], "{warnings}");
+}
+
+#[test]
+fn a_column_that_shows_no_notation_or_both_is_refused() {
+    let scene = scene();
+    for (options, header, content, expected) in [
+        ("", "id;a", "1;3/4/2023|2;5/5/2023|3;13 Jan 2023|4;2023/1/13", "line 2: column \"a\""),
+        ("", "a;b", "3/4/2023;1/13/2023", "--date-order mdy"),
+        ("--null 12/31/9999", "id;a", "1;3/4/2023|2;12/31/9999", "--date-order mdy"),
+        (
+            "",
+            "id;a",
+            "1;1/13/2023|2;3/4/2023|3;13/1/2023",
+            "both \"1/13/2023\" in line 2 and \"13/1/2023\" in line 4",
+        ),
+        ("", "id;x", "1;1,234|2;7|3;1 234", "--decimal ,"),
+        ("", "x;y", "1,234;2,5", "--decimal ,"),
+        ("", "x\ty", "1.234\t2,5", "--decimal ,"),
+        ("", "id;x", "1;2.5|2;1,234|3;2,5", "both \"2.5\" in line 2 and \"2,5\" in line 4"),
+        ("", "id\tx", "1\t2.5|2\t1.234|3\t2,5", "both \"2.5\" in line 2 and \"2,5\" in line 4"),
+        ("--date-order dmy", "id;a", "1;3/4/2023|2;1/13/2023", "the day before the month expected"),
+        ("--decimal ,", "id;x", "1;1,234|2;2.5", "a decimal comma expected"),
+        ("--date-order ymd", "id;a", "1;3/4/2023", "dmy or mdy expected"),
+        ("", "id;a", "1;3/4/2023|2;1/13/2023|2;1/14/2023", "line 4: UNIQUE constraint failed"),
+    ] {
+        let error = refused(&import(&scene, options, header, content));
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+    }
+}
+
+#[test]
+fn values_with_one_reading_need_not_agree() {
+    let output = import(&scene(), "", "a;x", "1/13/2023;2.5|13/1/2023;2,5");
+    assert_eq!(rows(&warned(&output, "with a decimal comma")), "2023-01-13,2.5|2023-01-13,2.5");
+}
+
+#[test]
+fn the_second_reading_of_a_long_file_adds_each_row_once_and_keeps_the_transaction() {
+    let scene = scene();
+    let clear = "1.1.2023;TRUE\n".repeat(6000);
+    scene.write("a.csv", utf16(&format!("Title\nsep=;\na;paid\n{clear}3.4.2023;no\n{clear}13.4.2023;no\n")));
+    let script = "BEGIN; INSERT INTO t(a) VALUES('2000-01-01');\n.import --skip 1 a.csv t\n\
+                  SELECT a, count(*) FROM t GROUP BY a; ROLLBACK";
+    let found = rows(&warned(&scene.script("app", script), "in line 12005"));
+    assert_eq!(found, "2000-01-01,1|2023-01-01,12000|2023-04-03,1|2023-04-13,1");
+    assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+    scene.write("a.csv", "1,13.4.2023,,,,,\n2,3.4.2023,,,,,\n");
+    warned(&scene.print("csv", ".import --no-header a.csv t"), "in line 1");
+}
+
+#[test]
+fn a_pipe_needs_the_option() {
+    let scene = scene();
+    let piped = |options: &str| {
+        let sql = format!(".import {options} /dev/stdin t\nSELECT a FROM t");
+        let mut command = scene.command("sql", &["--format", "csv", "app", &sql]);
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(b"a\n3/4/2023\n1/13/2023\n").unwrap();
+        child.wait_with_output().unwrap()
+    };
+    assert!(refused(&piped("")).contains("--date-order mdy"));
+    assert_eq!(quiet(&piped("--date-order mdy")), "a\n2023-03-04\n2023-01-13\n");
+}
+
+#[test]
+fn the_words_of_a_boolean_column_get_no_warning() {
+    let output = import(&scene(), "", "id,paid", "1,TRUE|2,FALSE|3,Yes|4,no|5,t|6,F|7, y|8,N|9,1");
+    assert_eq!(rows(&quiet(&output)), "1,1|2,0|3,1|4,0|5,1|6,0|7,1|8,0|9,1");
+}
+
+#[test]
+fn an_advised_option_gives_the_rows_that_were_meant() {
+    let scene = scene();
+    for (header, content, advice, options, expected) in [
+        ("a,paid", "3/4/2023,TRUE", "--date-order mdy", "", "2023-03-04,1"),
+        ("a,paid", "3/4/2023,TRUE", "--date-order dmy", "", "2023-04-03,1"),
+        ("x,paid", "\"1,234\",TRUE", "--decimal .", "", "1234.0,1"),
+        ("x,y", "1.234,\"2,5\"", "--decimal ,", "", "1234.0,2.5"),
+        ("a,paid", "NA,TRUE", "--null", "NA", ",1"),
+        ("x,paid", "NA,TRUE", "--null", "NA", ",1"),
+        ("id,paid", "1,NA|2,TRUE", "--null", "NA", "1,|2,1"),
+    ] {
+        let error = refused(&import(&scene, "", header, content));
+        assert!(error.contains(advice) && !error.contains("--as-is"), "{error}");
+        assert_eq!(rows(&quiet(&import(&scene, &format!("{advice} {options}"), header, content))), expected);
+    }
+    scene.write("a.csv", "\nOrders\nid,paid\n9,TRUE\n");
+    assert!(refused(&scene.print("csv", ".import a.csv t")).contains("--skip to leave out all lines"));
+    assert_eq!(scene.csv(".import --skip 2 a.csv t\nSELECT paid FROM t WHERE id = 9"), "paid\n1\n");
+}
+
+#[test]
+fn no_option_is_advised_that_would_spoil_the_rows_or_fail() {
+    let scene = scene();
+    scene.csv("CREATE TABLE u(a TEXT, b TEXT NOT NULL)");
+    for (table, content, message) in [
+        ("t", &b"id,a\n1,4 Mar 2026\n"[..], "is stored as '2026-03-04'"),
+        ("t", b"id,x\n2,\"1,234.5\"\n", "is stored as 1234.5"),
+        ("t", b"id,x\n3,\"\"\n", "is stored as NULL"),
+        ("t", b"id,n\n4,1.23457E+15\n", "with all its digits"),
+        ("u", b"\"a\",\"b\"\n\"\",\"x\"\n\"x\",\"\"\n", "taken for an empty text"),
+        ("u", b"\xef\xbb\xbfa,b\ncaf\xe9,x\n", "byte-order mark"),
+    ] {
+        scene.write("a.csv", content);
+        let found = text(&scene.print("csv", &format!(".import a.csv {table}")).stderr);
+        assert!(found.contains(message) && !found.contains("--"), "{found}");
+    }
+}
