@@ -30,7 +30,7 @@ pub use ids::{CommitId, History, Index, Lineage, NodeId, PageNo, Term};
 pub use invariant::BrokenInvariant;
 pub use page_address::{PageAddress, SLOT_BYTES, bytes_of_slots, slot_offset};
 pub use prng::Prng;
-pub use space::{FileUsage, Resource, SpaceRequest};
+pub use space::{FileUsage, Resource, SnapshotFailure, SpaceRequest};
 pub use time::Time;
 
 // Only codecs give roles numbers, because those differ between the client protocol (0 voter, 1 stand-by, 2 spare) and

@@ -116,7 +116,9 @@ fn begin_with_table<D: SharedDisk>(
     file.adopt(disk, None)?;
     let pages = SnapshotPages::for_table(file);
     let found = sources.iter().map(|source| source.import(&pages)).collect::<Result<Vec<_>, _>>()?;
-    let snapshot = file.write_snapshot(disk, header, committed(&pages.databases(&found)?))?;
+    let snapshot = file
+        .write_snapshot(disk, header, committed(&pages.databases(&found)?))
+        .map_err(|failure| failure.text)?;
     loader::begin_with(disk, &snapshot).map_err(|error| error.to_string())
 }
 

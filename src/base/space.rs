@@ -8,6 +8,21 @@ pub enum Resource {
     FileDescriptors,
 }
 
+/// Why a snapshot was not written or received.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotFailure {
+    pub text: String,
+    /// The disk or a quota has refused a write.
+    pub lacks_space: bool,
+}
+
+/// A failure for another reason than disk space.
+impl From<String> for SnapshotFailure {
+    fn from(text: String) -> Self {
+        Self { text, lacks_space: false }
+    }
+}
+
 /// What the log writer should free before it measures disk usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceRequest {
@@ -33,7 +48,7 @@ pub struct FileUsage {
     pub straddling: u64,
     /// The newest snapshot, unless it is a page table.
     pub snapshot: u64,
-    /// That snapshot is uncompressed, and another of its size does not fit.
+    /// That snapshot is uncompressed, and another of its size does not fit, or the request has asked for all space.
     pub needs_compression: bool,
     /// The size of a whole segment.
     pub segment: u64,

@@ -56,6 +56,8 @@ struct State {
     faults: Vec<(u64, Fault)>,
     off: bool,
     capacity: Option<u64>,
+    /// A limit like `capacity`, which the free space does not show.
+    quota: Option<u64>,
     ignored: Option<String>,
     classes: BTreeSet<String>,
     trace: Vec<String>,
@@ -81,6 +83,7 @@ impl SimulatedDisk {
             faults: Vec::new(),
             off: false,
             capacity: None,
+            quota: None,
             ignored: None,
             classes: BTreeSet::new(),
             trace: Vec::new(),
@@ -113,6 +116,11 @@ impl SimulatedDisk {
     /// Sets the size of the disk: the files may have this many bytes in all.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity = bytes;
+    }
+
+    /// Like [`Self::set_capacity`], but the reported free space stays as it is.
+    pub fn set_quota(&self, bytes: Option<u64>) {
+        self.state().quota = bytes;
     }
 
     /// The size of all files together.
@@ -215,7 +223,8 @@ impl State {
         let now = self.model.len(inode);
         let grown = bytes.end.saturating_sub(now);
         let holes = self.model.hole_bytes(inode, bytes.clone());
-        let free = self.capacity.map_or(u64::MAX, |all| all.saturating_sub(self.model.used_bytes()));
+        let limit = self.capacity.into_iter().chain(self.quota).min();
+        let free = limit.map_or(u64::MAX, |all| all.saturating_sub(self.model.used_bytes()));
         let free = free.checked_sub(holes).ok_or(bytes.start)?;
         if grown > free { Err(now + free) } else { Ok(()) }
     }

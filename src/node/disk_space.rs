@@ -13,7 +13,7 @@
 //! A snapshot needs space before it frees any. So it begins while it still fits, and writers wait for a round
 //! or a snapshot once they have used their share of the rest. After a refused write a snapshot is tried
 //! whatever the estimate says: the size after compression is unknown, and a quota does not show in the free
-//! space.
+//! space. For the same reason, a snapshot that seemed to fit and was refused is tried again at once.
 
 mod snapshot_cost;
 #[cfg(test)]
@@ -126,6 +126,10 @@ pub struct DiskSpace {
     writing: Option<Writing>,
     /// The last snapshot, if it failed.
     failed: Option<Writing>,
+    /// The forms in which a snapshot was refused since the last success, although it seemed to fit.
+    refused: Vec<SnapshotForm>,
+    /// A snapshot in this form begins as soon as it may, before the log takes the space that a refusal has freed.
+    urgent: Option<SnapshotForm>,
     /// The last round found too little space.
     is_short: bool,
     /// A write was refused, no step could help, and nothing was applied since.
@@ -227,7 +231,8 @@ impl DiskSpace {
     /// A snapshot of this node's databases begins.
     pub fn handle_snapshot_started(&mut self, form: SnapshotForm, data: DataSize) {
         let disk_usage = self.disk_usage(data);
-        self.growth.allowance = disk_usage.allowance(form);
+        // The free space is known to be wrong, so writers get no share of it.
+        self.growth.allowance = if self.urgent.take().is_some() { 0 } else { disk_usage.allowance(form) };
         self.last.pages = None;
         self.writing = Some(Writing {
             form,
@@ -243,9 +248,23 @@ impl DiskSpace {
         self.failed = (!is_installed).then_some(writing);
         if is_installed {
             self.is_exhausted = false;
+            self.refused.clear();
             self.growth.uncovered = self.growth.uncovered.saturating_sub(writing.covers);
         }
         self.want_round(Cause::Growth);
+    }
+
+    /// This node's own snapshot has run out of space. If it seemed to fit, the next attempt does not wait: it has the
+    /// space of the obsolete files, and it is compressed.
+    pub fn handle_snapshot_refused(&mut self) {
+        if let Some(Writing { form, cost, usable, .. }) = self.writing
+            && cost <= usable
+            && !self.refused.contains(&form)
+        {
+            self.refused.push(form);
+            self.urgent = Some(form);
+        }
+        self.handle_snapshot_ended(false);
     }
 
     /// A leader's snapshot of this size begins to arrive. Returns the form in which to store it.
@@ -257,14 +276,16 @@ impl DiskSpace {
     }
 
     /// The leader's snapshot could not be stored.
-    pub fn handle_intake_failed(&mut self) {
-        self.want_round(if self.is_short { Cause::Refusal } else { Cause::Growth });
+    pub fn handle_intake_failed(&mut self, lacks_space: bool) {
+        self.want_round(if lacks_space || self.is_short { Cause::Refusal } else { Cause::Growth });
     }
 
     /// The leader's snapshot has replaced the log.
     pub fn handle_restored(&mut self) {
         self.growth.uncovered = 0;
         self.failed = None;
+        self.refused.clear();
+        self.urgent = None;
         if let Some(writing) = &mut self.writing {
             writing.covers = 0;
         }
@@ -279,7 +300,13 @@ impl DiskSpace {
         self.last.data_bytes = situation.data.bytes;
         let wanted = self.disk_usage(situation.data).wanted().saturating_add(self.incoming);
         let is_enough = files.free >= wanted;
-        round.is_unexplained |= round.stage == Stage::Measuring && round.cause == Cause::Refusal && is_enough;
+        let follows_refusal = round.cause == Cause::Refusal || self.urgent.is_some();
+        round.is_unexplained |= round.stage == Stage::Measuring && follows_refusal && is_enough;
+        // The uncompressed snapshot may have left no space for its successor.
+        if round.is_unexplained && files.needs_compression && self.failed.is_none() && self.writing.is_none()
+        {
+            self.urgent = self.urgent.or(Some(self.form(situation.data)));
+        }
         let delete = SpaceRequest {
             wanted: if round.is_unexplained { u64::MAX } else { wanted },
             ..SpaceRequest::default()
@@ -309,6 +336,10 @@ impl DiskSpace {
     fn choose_snapshot(&mut self, round: Round, situation: Situation) {
         self.is_short = true;
         let disk_usage = self.disk_usage(situation.data);
+        self.urgent = self.urgent.filter(|_| situation.has_new_entries);
+        if self.urgent.is_some() && situation.may_snapshot {
+            return self.prepare_snapshot(round, self.urgent, situation);
+        }
         let failed = self.failed;
         let form = match round.cause {
             Cause::Growth => Some(disk_usage.form()).filter(|form| {
@@ -327,7 +358,13 @@ impl DiskSpace {
         let form = form.filter(is_useful);
         self.is_exhausted |= round.cause == Cause::Refusal && (form.is_none() || failed.is_some());
         self.ends_readers |= self.is_exhausted;
-        match form.filter(|form| situation.may_snapshot && is_allowed(*form)) {
+        self.prepare_snapshot(round, form.filter(|form| is_allowed(*form)), situation);
+    }
+
+    /// Ends the round with this snapshot, if it may begin. Where space is tight, the log first releases its reserve.
+    fn prepare_snapshot(&mut self, round: Round, form: Option<SnapshotForm>, situation: Situation) {
+        let disk_usage = self.disk_usage(situation.data);
+        match form.filter(|_| situation.may_snapshot) {
             Some(form) if round.is_unexplained || disk_usage.allowance(form) == 0 => {
                 let request = SpaceRequest { unreserves: true, ..SpaceRequest::default() };
                 self.take(round, Stage::Unreserving(form), SpaceStep::Files(request));

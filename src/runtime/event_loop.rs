@@ -46,7 +46,7 @@ use super::sql::cost::{Expected, StatementCosts};
 use super::sql::overruns::Overruns;
 use super::sql::pool::SqlPool;
 use super::sql::work::{SqlDone, SqlWork};
-use crate::base::{Entry, Event, Index, LogReadError, NodeId, PageNo, Time};
+use crate::base::{Entry, Event, Index, LogReadError, NodeId, PageNo, SnapshotFailure, Time};
 use crate::consensus::Probed;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
@@ -109,7 +109,7 @@ pub enum Message {
     /// From the thread of the page file.
     PageFile(PageEvent),
     /// From a snapshot thread: the finished files.
-    Snapshot(Result<FinishedSnapshot, String>),
+    Snapshot(Result<FinishedSnapshot, SnapshotFailure>),
     /// From a thread that connects to a peer.
     Dialed {
         to: NodeId,
@@ -153,7 +153,7 @@ pub enum Message {
     Arrived {
         attempt: u64,
         /// The snapshot, or the reason why there is none.
-        result: Result<Arrived, String>,
+        result: Result<Arrived, SnapshotFailure>,
     },
     /// From a thread that sends a snapshot: the peer has all of its bytes.
     SnapshotWritten {
@@ -384,9 +384,9 @@ impl EventLoop {
                 let trailing = self.core.choose_trailing();
                 self.submit(DiskWork::Install { snapshot, trailing });
             }
-            Message::Snapshot(Err(text)) => {
+            Message::Snapshot(Err(failure)) => {
                 self.snapshots_running = self.snapshots_running.saturating_sub(1);
-                self.core.handle_snapshot(Err(text), now);
+                self.core.handle_snapshot(Err(failure), now);
             }
             Message::Dialed { to, attempt, result } => self.handle_dialed((to, attempt), result, now),
             Message::Probed { probe, found } => self.core.handle_probed(probe, found, now),
@@ -524,7 +524,7 @@ impl EventLoop {
                 self.meters.snapshot_latency.record(now.since(self.snapshot_began));
                 self.core.handle_snapshot(Ok(()), now);
             }
-            DiskDone::NotInstalled { text } => self.core.handle_snapshot(Err(text), now),
+            DiskDone::NotInstalled { text } => self.core.handle_snapshot(Err(text.into()), now),
             DiskDone::Restored => self.handle_restored(now),
             DiskDone::NotRestored { next, no_space, text } => {
                 self.handle_not_restored(next, no_space, &text, now);

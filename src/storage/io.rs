@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, Read};
 
-use crate::base::Resource;
+use crate::base::{Resource, SnapshotFailure};
 use crate::disk::{Disk, lacking_resource};
 
 /// The reason why data was not stored.
@@ -36,6 +36,19 @@ impl fmt::Display for StorageError {
 }
 
 impl std::error::Error for StorageError {}
+
+impl StorageError {
+    /// Whether the disk or a quota is full.
+    pub fn lacks_space(&self) -> bool {
+        matches!(self, Self::NoSpace { lacks: Resource::DiskSpace, .. })
+    }
+}
+
+impl From<StorageError> for SnapshotFailure {
+    fn from(error: StorageError) -> Self {
+        Self { text: error.to_string(), lacks_space: error.lacks_space() }
+    }
+}
 
 /// Reads a file from its beginning on.
 pub(super) struct FileReader<D: Disk> {

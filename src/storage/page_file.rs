@@ -17,8 +17,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use super::snapshots::{self, FinishedSnapshot, SnapshotHeader, complete_snapshots, data_form};
 use crate::base::counters::PageCounters;
-use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock};
-use crate::disk::{Disk, SharedDisk, open_or_create};
+use crate::base::{PageAddress, PageNo, SLOT_BYTES, SnapshotFailure, lock};
+use crate::disk::{Disk, SharedDisk, is_full, open_or_create};
 use crate::format::names::{self, PAGES, SnapshotName};
 use crate::format::page_file::{self, HEADER_BYTES, PageFileHeader};
 use crate::format::page_table::{PageTable, TableDatabase};
@@ -140,26 +140,27 @@ impl PageFile {
     /// Writes a snapshot with a page table to temporary files. The databases are attached to the store.
     ///
     /// # Errors
-    /// The reason as text; the temporary files are gone then.
+    /// The temporary files are gone then.
     pub fn write_snapshot<D: Disk>(
         &self,
         disk: &mut D,
         header: &SnapshotHeader,
         mut databases: Vec<(Vec<u8>, Version)>,
-    ) -> Result<FinishedSnapshot, String> {
+    ) -> Result<FinishedSnapshot, SnapshotFailure> {
+        let failure = |error| SnapshotFailure { lacks_space: is_full(&error), text: describe_error(error) };
         let mut tables = lock(&self.tables);
         self.release_deleted(disk, &mut tables);
         let slots =
-            self.store.write_out(databases.iter_mut().map(|(_, version)| version)).map_err(describe_error)?;
+            self.store.write_out(databases.iter_mut().map(|(_, version)| version)).map_err(failure)?;
         let generation = tables.header.generations.end;
         tables.header.generations.end = generation.saturating_add(1);
-        self.access.write(0, &tables.header.encode()).map_err(describe_error)?;
+        self.access.write(0, &tables.header.encode()).map_err(failure)?;
         // Sync before the table exists. Otherwise a crash can leave it with slots that have other pages.
         self.sync(&tables)?;
         let databases = databases.iter().map(|(name, version)| table_of(name, version));
         let databases = databases.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         let table = PageTable { file_id: tables.header.id, generation, databases };
-        let files = snapshots::write_table(disk, header, table).map_err(|error| error.to_string())?;
+        let files = snapshots::write_table(disk, header, table)?;
         tables.kept.push(Table { name: files.name, generation, slots });
         Ok(files)
     }

@@ -83,6 +83,7 @@ pub struct Node {
     /// The size of the page file when it was last reported as full, and the time for the next report.
     reported_full: Option<(u64, Time)>,
     pub compress: bool,
+    compression: Compression,
     /// The log writer does no work.
     pub is_log_stalled: bool,
     /// The databases that clients have opened.
@@ -116,7 +117,7 @@ impl Node {
         prng: &mut Prng,
         change: impl FnOnce(&mut CoreConfig),
     ) -> Result<Self, String> {
-        Self::launch((id, now), disk, prng, memory, change)
+        Self::launch((id, now), disk, prng, |prng| (prng.below(2) == 0, memory(prng)), change)
     }
 
     /// Starts the only node of a cluster with this memory setting. Its writers wait for each other.
@@ -130,16 +131,32 @@ impl Node {
             (ID, now),
             disk,
             prng,
-            |_| memory,
+            |prng| (prng.below(2) == 0, memory),
             |config| config.timeouts.wait = Duration::from_secs(10),
         )
     }
 
+    /// The same, with these settings for its snapshots.
+    pub fn start_with_snapshots(
+        now: Time,
+        disk: &SimulatedDisk,
+        memory: MemorySetting,
+        (compress, policy): (bool, SnapshotPolicy),
+        prng: &mut Prng,
+    ) -> Result<Self, String> {
+        let change = |config: &mut CoreConfig| {
+            config.timeouts.wait = Duration::from_secs(10);
+            config.snapshots = policy;
+        };
+        Self::launch((ID, now), disk, prng, |_| (compress, memory), change)
+    }
+
+    /// `storage` says whether snapshots are compressed, and gives the memory setting.
     fn launch(
         (id, now): (NodeId, Time),
         disk: &SimulatedDisk,
         prng: &mut Prng,
-        memory: impl FnOnce(&mut Prng) -> MemorySetting,
+        storage: impl FnOnce(&mut Prng) -> (bool, MemorySetting),
         change: impl FnOnce(&mut CoreConfig),
     ) -> Result<Self, String> {
         let mut directory = disk.clone();
@@ -148,8 +165,8 @@ impl Node {
         let bootstrapped =
             loader::bootstrap(&mut directory, id, &address).map_err(|error| error.to_string())?;
         let options = LoadOptions { auto_recovery: true, id, wall_ns: 1_700_000_000_000_000_000 };
-        let compress = prng.below(2) == 0;
-        let options = StartOptions { load: options, bootstrapped, memory: memory(prng), compress };
+        let (compress, memory) = storage(prng);
+        let options = StartOptions { load: options, bootstrapped, memory, compress };
         let new_id = prng.next_u64();
         let LoadedNode { restored, writer: state, snapshot_time, page_file, .. } =
             load(&mut directory, &options, |budget| PageFileOptions { new_id, ..offline(budget) })?;
@@ -174,6 +191,7 @@ impl Node {
             snapshot_time,
             reported_full: None,
             compress,
+            compression: Compression::new(compress),
             is_log_stalled: false,
             opened: BTreeMap::new(),
             page_file,
@@ -397,7 +415,7 @@ impl Node {
             }
             Some(DiskDone::Measured(usage)) => self.core.handle_file_usage(usage, self.now),
             Some(DiskDone::Installed) => self.core.handle_snapshot(Ok(()), self.now),
-            Some(DiskDone::NotInstalled { text }) => self.core.handle_snapshot(Err(text), self.now),
+            Some(DiskDone::NotInstalled { text }) => self.core.handle_snapshot(Err(text.into()), self.now),
             Some(DiskDone::Restored) => {
                 let databases = std::mem::take(&mut self.placing);
                 drop(self.core.handle_restored(databases, self.now));
@@ -423,7 +441,7 @@ impl Node {
             header,
             data_bytes,
             form,
-            compression: Compression::new(self.compress),
+            compression: self.compression.clone(),
             page_file: self.page_file.clone(),
             damage: Default::default(),
         };
@@ -441,7 +459,7 @@ impl Node {
                     DiskWork::Discard { snapshot: files }
                 });
             }
-            Err(text) => self.core.handle_intake_failed(&text, self.now),
+            Err(failure) => self.core.handle_intake_failed(&failure, self.now),
         }
         self.collect();
     }
@@ -483,7 +501,7 @@ impl Node {
             self.disk.clone(),
             self.page_file.as_deref(),
             job,
-            &Compression::new(self.compress),
+            &self.compression,
             self.snapshot_time,
             &running,
         ) {
@@ -491,7 +509,7 @@ impl Node {
                 let trailing = self.core.choose_trailing();
                 self.work.push_back(DiskWork::Install { snapshot, trailing });
             }
-            Err(text) => self.core.handle_snapshot(Err(text), self.now),
+            Err(failure) => self.core.handle_snapshot(Err(failure), self.now),
         }
         self.collect();
     }

@@ -5,6 +5,8 @@
 //!   reader keeps pages, and no snapshot that would cut the log fits. Its size is found by writing it to another disk.
 //! - Unless the other program has interfered, the data is really too large for the disk.
 
+mod quota;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -276,7 +278,8 @@ impl<'a> SmallDisk<'a> {
         let job = SnapshotJob { meta: SnapshotMeta::default(), form: SnapshotForm::Pages, databases };
         let running = AtomicBool::new(false);
         let pages =
-            write(SimulatedDisk::new(0), None, job, &Compression::new(self.node.compress), 1, &running)?
+            write(SimulatedDisk::new(0), None, job, &Compression::new(self.node.compress), 1, &running)
+                .map_err(|failure| failure.text)?
                 .bytes;
         // Above the size that C accepts, each snapshot is a page table, however well the pages would compress.
         let needs_table =

@@ -127,7 +127,8 @@ impl Node {
             &Compression::new(true),
             1,
             &AtomicBool::new(false),
-        )?;
+        )
+        .map_err(|failure| failure.text)?;
         self.spill()?;
         self.writer.install_snapshot_files(files, 0)?;
         self.commit().and_then(|()| self.spill()).map(|()| index)
@@ -146,8 +147,9 @@ impl Node {
             n_pages: PAGES,
             pages,
         }])?;
-        let files =
-            file.write_snapshot(&mut self.disk, &SnapshotHeader::new(meta(index), 1), committed(&fresh))?;
+        let files = file
+            .write_snapshot(&mut self.disk, &SnapshotHeader::new(meta(index), 1), committed(&fresh))
+            .map_err(|failure| failure.text)?;
         self.writer.restore_snapshot(files)?;
         self.database.restore_from(&fresh[0])?;
         self.spill().map(|()| index)
@@ -259,7 +261,8 @@ fn after_a_failed_sync_there_is_no_further_table_and_the_node_is_told() {
     assert_eq!(text, "sync pages: the medium is broken");
     assert_eq!(
         write(disk.clone(), Some(&file), node.pin(), &Compression::new(true), 1, &AtomicBool::new(false))
-            .unwrap_err(),
+            .unwrap_err()
+            .text,
         text
     );
     assert_eq!(file.maintain(&mut node.disk), [PageEvent::Failed(text)]);

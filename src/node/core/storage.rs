@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::Core;
 use crate::base::{
-    BrokenInvariant, Entry, Event, FileUsage, Index, LogReadError, NodeId, Resource, Term, Time,
+    BrokenInvariant, Entry, Event, FileUsage, Index, LogReadError, NodeId, Resource, SnapshotFailure, Term,
+    Time,
 };
 use crate::codec::client::{Failure, failure};
 use crate::codec::peer::Message;
@@ -129,7 +130,7 @@ impl Core {
     }
 
     /// The requested snapshot is installed, or failed.
-    pub fn handle_snapshot(&mut self, result: Result<(), String>, now: Time) {
+    pub fn handle_snapshot(&mut self, result: Result<(), SnapshotFailure>, now: Time) {
         self.snapshots.handle_ended(result, &mut self.consensus, &self.outbox, now);
         self.run_until_idle(now);
     }
@@ -218,9 +219,9 @@ impl Core {
     }
 
     /// A leader's snapshot could not be stored, or is damaged. Log and databases are unchanged.
-    pub fn handle_intake_failed(&mut self, text: &str, now: Time) {
-        self.snapshots.space_mut().handle_intake_failed();
-        self.intake.handle_failed(text, &mut self.consensus);
+    pub fn handle_intake_failed(&mut self, failure: &SnapshotFailure, now: Time) {
+        self.snapshots.space_mut().handle_intake_failed(failure.lacks_space);
+        self.intake.handle_failed(&failure.text, &mut self.consensus);
         self.run_until_idle(now);
     }
 

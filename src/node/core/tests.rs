@@ -906,7 +906,7 @@ fn a_snapshot_that_cannot_be_read_is_made_again_and_not_again_and_again() {
     assert!(world.snapshots.is_empty(), "the peer's fault");
     assert_eq!(unread(&mut world), 1);
     assert_eq!(unread(&mut world), 0, "it is being made");
-    world.core.handle_snapshot(Err("planned".to_owned()), world.now);
+    world.core.handle_snapshot(Err("planned".to_owned().into()), world.now);
     assert_eq!(unread(&mut world), 0, "it has just failed");
     world.now = world.now.after(consensus::snapshot_pause(1));
     assert_eq!(unread(&mut world), 1);

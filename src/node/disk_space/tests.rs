@@ -233,3 +233,50 @@ fn an_uncompressed_snapshot_without_space_for_a_second_gets_one_early_attempt() 
     node.space.handle_snapshot_ended(false);
     assert_eq!((node.run(), node.apply(8 * MIB)), (None, None));
 }
+
+#[test]
+fn a_snapshot_that_exceeds_a_quota_is_repeated_once_without_a_pause_while_writers_wait() {
+    for (form, has_budget) in [(Pages, false), (Pages, true), (Table, true)] {
+        let mut node = Fixed::new(100, 10_000, has_budget);
+        for _ in 0..2 {
+            node.space.handle_snapshot_started(form, node.data);
+            node.space.handle_snapshot_refused();
+            node.is_backing_off = true;
+            assert_eq!((node.run(), node.space.holds_writers()), (Some(form), true));
+            assert!(node.requests.iter().any(|request| request.wanted == u64::MAX));
+            node.space.handle_snapshot_refused();
+            assert_eq!((node.run(), node.space.holds_writers()), (None, false));
+            assert!(node.requests.iter().all(|request| request.wanted == 0));
+            node.space.handle_snapshot_started(form, node.data);
+            node.space.handle_snapshot_ended(true);
+            assert_eq!(node.run(), None);
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_that_did_not_seem_to_fit_is_not_repeated_at_once() {
+    let mut node = Fixed::new(100, 0, false);
+    assert_eq!((node.apply(50 * MIB), node.refuse()), (None, Some(Pages)));
+    node.space.handle_snapshot_refused();
+    assert_eq!(node.run(), None);
+}
+
+#[test]
+fn an_uncompressed_snapshot_is_replaced_as_soon_as_a_quota_shows() {
+    let mut node = Fixed::new(100, 10_000, false);
+    node.files.snapshot = 100 * MIB;
+    assert_eq!((node.apply(MIB), node.refuse()), (None, None));
+    node.files.needs_compression = true;
+    assert_eq!(node.refuse(), Some(Pages));
+}
+
+#[test]
+fn a_leaders_snapshot_that_exceeds_a_quota_gets_the_space_of_obsolete_files() {
+    for lacks_space in [false, true] {
+        let mut node = Fixed::new(100, 10_000, false);
+        node.space.handle_intake_failed(lacks_space);
+        node.run();
+        assert_eq!(node.requests.iter().any(|request| request.wanted == u64::MAX), lacks_space);
+    }
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::policy::{SnapshotPolicy, SnapshotSchedule};
 use super::retention::{Compaction, KeepLog, Retention};
-use crate::base::{Entry, Event, FileUsage, Index, SpaceRequest, Term, Time};
+use crate::base::{Entry, Event, FileUsage, Index, SnapshotFailure, SpaceRequest, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::Consensus;
 use crate::consensus::membership::Placed;
@@ -221,7 +221,7 @@ impl Snapshotter {
         self.lacks_applied = consensus.may_lack_applied();
         if self.lacks_applied && self.waiting.take().is_some() {
             self.handle_ended(
-                Err("its last entries could not be written".to_owned()),
+                Err("its last entries could not be written".to_owned().into()),
                 consensus,
                 outbox,
                 now,
@@ -259,7 +259,7 @@ impl Snapshotter {
     /// The snapshot is installed, so that the log can be compacted, or has failed.
     pub fn handle_ended(
         &mut self,
-        result: Result<(), String>,
+        result: Result<(), SnapshotFailure>,
         consensus: &mut Consensus,
         outbox: &Outbox,
         now: Time,
@@ -268,7 +268,11 @@ impl Snapshotter {
         let index = meta.index;
         let term = meta.term;
         outbox.note(now, Event::SnapshotEnded, [index.0, u64::from(result.is_ok())]);
-        self.space.handle_snapshot_ended(result.is_ok());
+        if result.as_ref().is_err_and(|failure| failure.lacks_space) {
+            self.space.handle_snapshot_refused();
+        } else {
+            self.space.handle_snapshot_ended(result.is_ok());
+        }
         match result {
             Ok(()) => {
                 consensus.compact(meta, Index(index.0.saturating_sub(trailing).saturating_add(1)));
@@ -281,7 +285,7 @@ impl Snapshotter {
                 log::info!("the snapshot at {index} is not needed: one of the leader covers more");
                 self.schedule.handle_overtaken();
             }
-            Err(text) => {
+            Err(SnapshotFailure { text, .. }) => {
                 log::warn!("no snapshot at {index}, the log is not compacted: {text}");
                 self.schedule.handle_ended(None, now);
                 self.counts.failed += 1;

@@ -10,7 +10,7 @@ use crossbeam_channel::{Sender, unbounded};
 
 use super::{EventLoop, Message};
 use crate::base::limits::SNAPSHOT_TIMEOUT;
-use crate::base::{Event, Index, LogReadError, NodeId, Term, Time};
+use crate::base::{Event, Index, LogReadError, NodeId, SnapshotFailure, Term, Time};
 use crate::codec::peer::InstallSnapshot;
 use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::{Database, Version};
@@ -138,7 +138,7 @@ impl EventLoop {
         self.snapshots_running += 1;
         if let Err(error) = started {
             self.snapshots_running -= 1;
-            self.core.handle_snapshot(Err(format!("no thread for the snapshot: {error}")), now);
+            self.core.handle_snapshot(Err(format!("no thread for the snapshot: {error}").into()), now);
         }
     }
 
@@ -215,7 +215,7 @@ impl EventLoop {
             }
             Err(error) => {
                 self.transfers.intake = None;
-                self.core.handle_intake_failed(&format!("no thread for the snapshot: {error}"), now);
+                self.core.handle_intake_failed(&format!("no thread for the snapshot: {error}").into(), now);
             }
         }
     }
@@ -234,7 +234,12 @@ impl EventLoop {
     }
 
     /// The thread that receives a snapshot has ended.
-    pub(super) fn handle_arrived(&mut self, attempt: u64, result: Result<Arrived, String>, now: Time) {
+    pub(super) fn handle_arrived(
+        &mut self,
+        attempt: u64,
+        result: Result<Arrived, SnapshotFailure>,
+        now: Time,
+    ) {
         // Run pending effects first: the core may have accepted entries that must be written before the
         // snapshot, or begun to receive another snapshot.
         self.execute_all(now);
@@ -252,11 +257,11 @@ impl EventLoop {
                     self.submit(DiskWork::Discard { snapshot: files });
                 }
             }
-            Err(text) if current => {
-                log::error!("a snapshot of the leader was not received: {text}");
-                self.core.handle_intake_failed(&text, now);
+            Err(failure) if current => {
+                log::error!("a snapshot of the leader was not received: {}", failure.text);
+                self.core.handle_intake_failed(&failure, now);
             }
-            Err(text) => log::debug!("a cancelled snapshot transfer ended: {text}"),
+            Err(failure) => log::debug!("a cancelled snapshot transfer ended: {}", failure.text),
         }
     }
 

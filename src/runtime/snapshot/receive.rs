@@ -14,8 +14,8 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::check::ReceivedDamage;
 use super::pages::{SnapshotPages, committed};
-use crate::base::Part;
 use crate::base::limits::INTAKE_BYTES_MAX;
+use crate::base::{Part, SnapshotFailure};
 use crate::disk::Disk;
 use crate::format::snapshot::decode_data_with;
 use crate::node::effect::SnapshotForm;
@@ -78,7 +78,7 @@ impl SnapshotReceiver {
         disk: D,
         job: IntakeJob,
         wake: impl Fn() + Send + 'static,
-        report: impl FnOnce(Result<Arrived, String>) + Send + 'static,
+        report: impl FnOnce(Result<Arrived, SnapshotFailure>) + Send + 'static,
     ) -> io::Result<Self> {
         let (chunks, arriving) = unbounded();
         let queued = Arc::new(QueuedBytes::default());
@@ -87,7 +87,7 @@ impl SnapshotReceiver {
         let shared = Arc::clone(&queued);
         spare.run("dqlite-intake", move || {
             let received = catch_unwind(AssertUnwindSafe(|| receive(disk, &job, source, &shared.cancelled)));
-            report(received.unwrap_or_else(|_| Err("the thread panicked".to_owned())));
+            report(received.unwrap_or_else(|_| Err("the thread panicked".to_owned().into())));
         })?;
         Ok(Self { chunks, queued })
     }
@@ -127,7 +127,7 @@ fn receive<D: Disk>(
     job: &IntakeJob,
     source: impl Read,
     cancelled: &AtomicBool,
-) -> Result<Arrived, String> {
+) -> Result<Arrived, SnapshotFailure> {
     let file = job.page_file.as_deref();
     let len = job.data_bytes;
     // Measure the free space now. A node that applies no entries does not measure it, so `job.form` may
@@ -156,8 +156,7 @@ fn receive<D: Disk>(
             &job.compression,
             |image| pages.add(image),
             judge,
-        )
-        .map_err(|error| error.to_string())?
+        )?
     };
     Ok(Arrived { files, databases: DroppedAside::new(databases) })
 }
@@ -237,7 +236,7 @@ mod tests {
         [encode_payload_header(1), encode_database_header(b"test", 4096), page].concat()
     }
 
-    type Outcome = Receiver<Result<Arrived, String>>;
+    type Outcome = Receiver<Result<Arrived, super::SnapshotFailure>>;
 
     fn start(disk: &SimulatedDisk, data_bytes: u64) -> (SnapshotReceiver, Outcome) {
         let meta = SnapshotMeta { index: Index(9), term: Term(2), ..SnapshotMeta::default() };
@@ -278,13 +277,13 @@ mod tests {
         let bytes = payload(false);
         let (intake, reported) = start(&disk, bytes.len() as u64);
         intake.push(bytes.clone());
-        let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err();
+        let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err().text;
         assert!(text.contains("database 'test': page 1: a b-tree page expected"), "{text}");
 
         let (intake, reported) = start(&disk, bytes.len() as u64);
         intake.push(bytes[..100].to_vec());
         drop(intake);
-        let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err();
+        let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err().text;
         assert!(text.contains("more bytes expected, none arrived"), "{text}");
         assert_eq!(disk.clone().list().unwrap(), []);
     }

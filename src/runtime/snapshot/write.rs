@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::pages::committed;
 use super::replay::rebuild;
-use crate::base::PageNo;
+use crate::base::{PageNo, SnapshotFailure};
 use crate::disk::Disk;
 use crate::node::effect::{SnapshotForm, SnapshotJob};
 use crate::pages::Version;
@@ -74,7 +74,7 @@ pub fn write<D: Disk>(
     compression: &Compression,
     time: u64,
     cancelled: &AtomicBool,
-) -> Result<FinishedSnapshot, String> {
+) -> Result<FinishedSnapshot, SnapshotFailure> {
     let header = SnapshotHeader::new(job.meta, time);
     let databases = job.databases.into_iter().map(|(name, version)| (name, Arc::unwrap_or_clone(version)));
     let mut writer = SnapshotWriter { disk: &mut disk, header, compression, cancelled, is_damaged: false };
@@ -86,7 +86,7 @@ pub fn write<D: Disk>(
         Some(file) => writer.with_page_file(file, databases.collect()),
         None => writer.with_pages(databases.collect()),
     }));
-    written.unwrap_or_else(|_| Err("the thread panicked".to_owned()))
+    written.unwrap_or_else(|_| Err("the thread panicked".to_owned().into()))
 }
 
 struct SnapshotWriter<'a, D> {
@@ -100,7 +100,10 @@ struct SnapshotWriter<'a, D> {
 
 impl<D: Disk> SnapshotWriter<'_, D> {
     /// Writes a snapshot as the C library does.
-    fn with_pages(&mut self, databases: Vec<(Vec<u8>, Version)>) -> Result<FinishedSnapshot, String> {
+    fn with_pages(
+        &mut self,
+        databases: Vec<(Vec<u8>, Version)>,
+    ) -> Result<FinishedSnapshot, SnapshotFailure> {
         let cancelled = self.cancelled;
         let pinned = |(name, version)| Pinned {
             name,
@@ -112,17 +115,17 @@ impl<D: Disk> SnapshotWriter<'_, D> {
         let databases: Vec<Pinned<'_>> = databases.into_iter().map(pinned).collect();
         let written = self.compression.write_snapshot(self.disk, &self.header, &databases);
         self.is_damaged = databases.iter().any(|database| database.is_damaged.get());
-        written.map_err(|error| error.to_string())
+        Ok(written?)
     }
 
     fn with_page_file(
         &mut self,
         file: &PageFile,
         databases: Vec<(Vec<u8>, Version)>,
-    ) -> Result<FinishedSnapshot, String> {
+    ) -> Result<FinishedSnapshot, SnapshotFailure> {
         let kept = file.has_tables().then(|| databases.clone());
         let text = match self.with_pages(databases) {
-            Err(text) if self.is_damaged => text,
+            Err(failure) if self.is_damaged => failure.text,
             written => return written,
         };
         // One damaged page must not let the log grow forever.
@@ -201,9 +204,12 @@ mod tests {
         for (fault, falls_back) in [(Fault::NoSpace, true), (Fault::Broken, false)] {
             let compression = Compression::new(false);
             let attempt = |disk| write(disk, None, job.clone(), &compression, 7, &AtomicBool::new(false));
+            let whole = SimulatedDisk::new(1);
+            attempt(whole.clone()).unwrap();
+            let first_write = whole.take_trace().iter().position(|line| line.starts_with("write")).unwrap();
             let failing = SimulatedDisk::new(1);
-            failing.fail_at(2, fault);
-            attempt(failing).unwrap_err();
+            failing.fail_at(first_write as u64, fault);
+            assert_eq!(attempt(failing).unwrap_err().lacks_space, falls_back);
             for is_compressed in [falls_back, false] {
                 let disk = SimulatedDisk::new(1);
                 assert_eq!(attempt(disk.clone()).unwrap().bytes < 300 * 4096, is_compressed);
@@ -225,7 +231,7 @@ mod tests {
         let mut disk = SimulatedDisk::new(1);
         let stopped =
             write(disk.clone(), None, job.clone(), &Compression::new(true), 7, &AtomicBool::new(true));
-        assert!(stopped.is_err_and(|text| text.contains("not needed any more")));
+        assert!(stopped.is_err_and(|failure| failure.text.contains("not needed any more")));
         assert_eq!(disk.list().unwrap(), []);
         assert!(write(disk, None, job, &Compression::new(true), 7, &AtomicBool::new(false)).is_ok());
     }

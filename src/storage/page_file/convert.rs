@@ -24,7 +24,8 @@ impl PageFile {
         // Do the long sync first. If the process is killed after the header has listed a table, the next start has to
         // keep these pages.
         self.flush()?;
-        self.write_snapshot(disk, header, databases)?
+        self.write_snapshot(disk, header, databases)
+            .map_err(|failure| failure.text)?
             .place(&mut Io::new(disk))
             .map_err(|error| error.to_string())
     }

@@ -2,15 +2,21 @@
 //!
 //! An uncompressed snapshot that merely fits is a trap: it is deleted only after the next one is complete, and without
 //! space for that one the log fills the disk.
+//!
+//! A quota does not show in the free space. So the first uncompressed snapshot, and each return from a compressed one,
+//! needs a successful preallocation. That needs no memory of earlier failures, and notices a quota that was raised.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{FinishedSnapshot, PageSource, PayloadReader, SnapshotHeader, StorageError, write_snapshot};
-use crate::base::Resource;
+use super::{
+    FinishedSnapshot, PageSource, PayloadReader, SnapshotHeader, StorageError, complete_snapshots,
+    is_uncompressed, write_snapshot,
+};
+use crate::base::Index;
 use crate::base::limits::SEGMENT_BYTES;
-use crate::disk::Disk;
-use crate::format::names::FileName;
+use crate::disk::{Disk, is_full};
+use crate::format::names::{FileName, temporary_name};
 
 /// Decides for each snapshot of a node whether it is compressed. Clones share their state.
 #[derive(Clone, Debug)]
@@ -54,9 +60,9 @@ impl Compression {
         len: u64,
         write: impl FnOnce(&mut D, bool) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let falls_back = self.must_fall_back() || (!self.is_wanted && !fits_uncompressed(disk, len));
+        let falls_back = self.must_fall_back() || (!self.is_wanted && !fits_uncompressed(disk, header, len));
         let written = write(disk, self.is_wanted || falls_back);
-        let is_refused = matches!(written, Err(StorageError::NoSpace { lacks: Resource::DiskSpace, .. }));
+        let is_refused = written.as_ref().is_err_and(StorageError::lacks_space);
         if is_refused || written.is_ok() {
             self.was_refused.store(is_refused, Ordering::Relaxed);
         }
@@ -68,20 +74,57 @@ impl Compression {
 }
 
 /// Whether an uncompressed snapshot of `len` bytes fits, and leaves space for its successor.
-fn fits_uncompressed<D: Disk>(disk: &mut D, len: u64) -> bool {
-    if fits_now(disk, len) {
-        return true;
-    }
-    disk.finish_deletions();
-    fits_now(disk, len)
-}
-
-fn fits_now<D: Disk>(disk: &mut D, len: u64) -> bool {
+fn fits_uncompressed<D: Disk>(disk: &mut D, header: &SnapshotHeader, len: u64) -> bool {
     // The log may reserve two segments meanwhile.
     let needed = len.saturating_mul(2).saturating_add(len.min(2 * SEGMENT_BYTES));
+    if !seems_to_fit(disk, len, needed) {
+        disk.finish_deletions();
+        if !seems_to_fit(disk, len, needed) {
+            return false;
+        }
+    }
+    let listing = disk.list().unwrap_or_default();
+    let newest = complete_snapshots(&listing).pop();
+    // No early snapshot keeps the log within a quota. It grows as much as last time, or as large as the snapshot.
+    let next_log = len.max(log_bytes_after(&listing, newest.map_or(Index(0), |name| name.index)));
+    let wanted = needed.saturating_sub(replaced_bytes(&listing).saturating_sub(next_log));
+    // The write itself shows whether `len` bytes fit. It is worth the risk if the last such write has succeeded.
+    if wanted <= len && newest.is_some_and(|name| is_uncompressed(disk, name)) {
+        return true;
+    }
+    // Other programs keep half of the free space.
+    let wanted = wanted.max(len).min(disk.free_bytes().unwrap_or(u64::MAX) / 2);
+    !is_over_quota(disk, header, wanted, len)
+}
+
+fn seems_to_fit<D: Disk>(disk: &mut D, len: u64, needed: u64) -> bool {
     let free = disk.free_bytes().unwrap_or(u64::MAX);
     free >= needed
         || (free >= len && disk.list().is_ok_and(|listing| needed - free <= replaced_bytes(&listing)))
+}
+
+/// Whether the disk refuses to preallocate `bytes`. No file exceeds `file_bytes_max`, since a limit on the size of a
+/// file would end the process with SIGXFSZ.
+fn is_over_quota<D: Disk>(disk: &mut D, header: &SnapshotHeader, bytes: u64, file_bytes_max: u64) -> bool {
+    let mut files = Vec::new();
+    let mut left = bytes;
+    let mut reserved = Ok(());
+    while left > 0 && reserved.is_ok() {
+        let name = temporary_name(&format!("space-{}-{}", header.time, files.len()));
+        let len = left.min(file_bytes_max);
+        left -= len;
+        reserved = disk.create(&name).and_then(|mut file| {
+            let reserved = disk.preallocate(&mut file, len);
+            files.push((name, file));
+            reserved
+        });
+    }
+    for (name, mut file) in files {
+        // Truncate first, since a deleted file's space is freed later. After an error, the next start deletes the file.
+        let _ = disk.set_len(&mut file, 0);
+        let _ = disk.unlink(&name);
+    }
+    reserved.is_err_and(|error| is_full(&error))
 }
 
 /// The size of the files whose space can be used again after a new snapshot: the earlier ones, and the log.
@@ -90,6 +133,12 @@ fn replaced_bytes(listing: &[(String, u64)]) -> u64 {
         matches!(FileName::parse(name), FileName::SnapshotData(_) | FileName::Closed(..) | FileName::Open(_))
     };
     listing.iter().filter(|(name, _)| is_replaced(name)).map(|(_, size)| *size).fold(0, u64::saturating_add)
+}
+
+/// The size of the closed segments that have entries after `index`.
+fn log_bytes_after(listing: &[(String, u64)], index: Index) -> u64 {
+    let is_after = |name: &str| matches!(FileName::parse(name), FileName::Closed(_, last) if last > index);
+    listing.iter().filter(|(name, _)| is_after(name)).map(|(_, size)| *size).fold(0, u64::saturating_add)
 }
 
 fn report(header: &SnapshotHeader) {
@@ -110,8 +159,9 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let deletions = Deletions { close: drop, finish: || HAS_WAITED.store(true, Ordering::Relaxed) };
         let mut disk = RealDisk::open(place.path()).unwrap().deleting_by(deletions);
+        let header = SnapshotHeader::new(Default::default(), 1);
         for (len, is_short) in [(1, false), (u64::MAX / 4, true)] {
-            assert_eq!(fits_uncompressed(&mut &mut disk, len), !is_short);
+            assert_eq!(fits_uncompressed(&mut &mut disk, &header, len), !is_short);
             assert_eq!(HAS_WAITED.load(Ordering::Relaxed), is_short);
         }
     }

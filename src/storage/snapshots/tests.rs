@@ -228,6 +228,38 @@ fn a_snapshot_is_compressed_if_it_would_leave_no_space_for_the_next() {
 }
 
 #[test]
+fn a_quota_decides_the_form_before_the_snapshot_is_written_also_after_a_restart() {
+    let raw = written(false);
+    let compressed = written(true);
+    let len = raw.len() as u64;
+    // The quota's free space, in halves of the snapshot.
+    for (free, newest, log, is_raw) in [
+        (3, None, 0, false),
+        (5, None, 0, false),
+        (7, None, 0, true),
+        (3, Some(&raw), 1, false),
+        (5, Some(&raw), 1, true),
+        (3, Some(&raw), 2, true),
+        (1, Some(&compressed), 4, false),
+        (3, Some(&compressed), 4, true),
+    ] {
+        let mut disk = SimulatedDisk::new(1);
+        if let Some(data) = newest {
+            disk.put("snapshot-1-1-1", data);
+            disk.put("snapshot-1-1-1.meta", b"meta");
+        }
+        disk.put("open-1", &raw.repeat(log));
+        disk.set_quota(Some(disk.used_bytes() + len * free / 2));
+        let before = disk.list().unwrap().len();
+        Compression::new(false)
+            .write_snapshot(&mut disk, &header(), &[Pages(1), Pages(300), Pages(70)])
+            .unwrap();
+        assert_eq!(disk.content("tmp-snapshot-2-9-1").unwrap() == raw, is_raw, "{free} {log}");
+        assert_eq!(disk.list().unwrap().len(), before + 2, "only the snapshot's files are new");
+    }
+}
+
+#[test]
 fn a_search_for_pages_reads_no_snapshot_after_the_one_that_has_them() {
     let mut image = Vec::new();
     Pages(3).page(2, &mut image).unwrap();

@@ -103,7 +103,15 @@ impl<D: Disk> DirectoryWriter<D> {
             return Err(failed);
         }
         let usage = self.usage()?;
-        Ok(FileUsage { free: usage.free.max(counted), ..usage })
+        // A request for all space follows a refusal that the free space does not explain.
+        let may_not_fit = usage.free < usage.snapshot || request.wanted == u64::MAX;
+        let needs_compression = may_not_fit && self.has_uncompressed_snapshot()?;
+        Ok(FileUsage { free: usage.free.max(counted), needs_compression, ..usage })
+    }
+
+    fn has_uncompressed_snapshot(&mut self) -> Result<bool, StorageError> {
+        let snapshots = complete_snapshots(&self.io.list()?);
+        Ok(self.newest_of(&snapshots).is_some_and(|name| is_uncompressed(self.io.disk(), name)))
     }
 
     fn usage(&mut self) -> Result<FileUsage, StorageError> {
@@ -135,8 +143,6 @@ impl<D: Disk> DirectoryWriter<D> {
                 _ => {}
             }
         }
-        usage.needs_compression =
-            usage.free < usage.snapshot && newest.is_some_and(|name| is_uncompressed(self.io.disk(), name));
         Ok(usage)
     }
 

@@ -33,7 +33,7 @@ fn a_node_that_stops_has_no_warning_for_its_snapshots() {
         let mut world = World::with(policy, Duration::from_secs(10));
         assert!(!world.snapshots.is_empty());
         world.core.end_snapshots();
-        world.core.handle_snapshot(Err("the snapshot is not needed any more".to_owned()), world.now);
+        world.core.handle_snapshot(Err("the snapshot is not needed any more".to_owned().into()), world.now);
 
         let mut world = World::following(Role::Voter);
         world.begin_intake();

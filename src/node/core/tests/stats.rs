@@ -83,7 +83,7 @@ fn a_snapshot_that_a_leaders_one_has_overtaken_is_no_failure() {
     assert!(world.core.handle_intake_stored(world.now));
     world.core.handle_restored(Vec::new(), world.now);
     assert!(!wanted(&mut world), "the thread still writes the old one");
-    world.core.handle_snapshot(Err("an index from 50 on expected, 2 found".to_owned()), world.now);
+    world.core.handle_snapshot(Err("an index from 50 on expected, 2 found".to_owned().into()), world.now);
     assert_eq!(world.core.stats().snapshots, Snapshots { received: 1, ..Snapshots::default() });
     assert!(wanted(&mut world), "there is no pause, as after a failure");
 }

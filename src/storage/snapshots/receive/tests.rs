@@ -117,14 +117,44 @@ fn what_the_judge_refuses_leaves_nothing() {
     assert_eq!(disk.clone().list().unwrap(), []);
 }
 
+/// The number of the first such operation, when these bytes are received without compression.
+fn position_of(operation: &str, bytes: &[u8]) -> u64 {
+    let disk = SimulatedDisk::new(1);
+    receive(&disk, bytes, bytes.len(), false).unwrap();
+    disk.take_trace().iter().position(|line| line.starts_with(operation)).unwrap() as u64
+}
+
+#[test]
+fn a_failure_in_the_search_for_a_quota_leaves_only_temporary_files() {
+    let bytes = payload(3, &[5, 300]);
+    let (_, expected) = receive(&SimulatedDisk::new(1), &bytes, bytes.len(), false).unwrap();
+    let count = position_of("create tmp-snapshot", &bytes);
+    assert!(count > 0);
+    for (fault, at) in [Fault::NoSpace, Fault::Broken, Fault::PowerOff]
+        .into_iter()
+        .flat_map(|it| (0..count).map(move |at| (it, at)))
+    {
+        let mut disk = SimulatedDisk::new(1);
+        disk.fail_at(at, fault);
+        let found = receive(&disk, &bytes, bytes.len(), false).ok();
+        assert_eq!(
+            found.is_some_and(|(_, found)| found[1].pages == expected[1].pages),
+            fault != Fault::PowerOff
+        );
+        disk.crash(Survival::Everything);
+        assert!(disk.list().unwrap().iter().all(|(name, _)| name.starts_with("tmp-")));
+    }
+}
+
 #[test]
 fn any_failing_operation_is_reported_as_what_it_is_and_touches_nothing_else() {
     let bytes = payload(3, &[5, 300]);
+    let first = position_of("create tmp-snapshot", &bytes);
     for fault in [Fault::NoSpace, Fault::Broken, Fault::PowerOff] {
         for at in 0.. {
             let disk = SimulatedDisk::new(1);
             disk.put("0000000000000001-0000000000000001", b"precious");
-            disk.fail_at(at, fault);
+            disk.fail_at(first + at, fault);
             let Err(failed) = receive(&disk, &bytes, bytes.len(), false) else {
                 assert!(at > 4, "{at}");
                 break;
@@ -152,8 +182,7 @@ fn a_snapshot_that_exceeds_a_quota_is_compressed_when_it_is_sent_again() {
         let attempt =
             |mut disk| receive_snapshot(&mut disk, &header(), &bytes[..], len, &compression, Ok, Ok);
         let failing = SimulatedDisk::new(1);
-        // The first write of the data.
-        failing.fail_at(1, fault);
+        failing.fail_at(position_of("write", &bytes), fault);
         attempt(failing).unwrap_err();
         // A transfer that breaks off says nothing about disk space.
         receive_snapshot(&mut SimulatedDisk::new(1), &header(), &bytes[..99], len, &compression, Ok, Ok)
