@@ -184,7 +184,7 @@ impl SegmentFile {
     }
 
     /// Whether no entry was ever written to it: it is blank, or was prepared for the first one.
-    fn unused(&self) -> bool {
+    pub fn unused(&self) -> bool {
         self.blank || (self.format_good && self.entries.is_empty() && self.tail_zero)
     }
 

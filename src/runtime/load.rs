@@ -113,25 +113,32 @@ fn load_with<D: SharedDisk>(
     Ok(LoadedNode { restored, writer, snapshot_time, loaded_checksum, page_file })
 }
 
-/// Runs the loader. If the page file has no space for the snapshot's pages, deletes obsolete files and runs it again.
+/// Runs the loader. If there is no space for the snapshot's pages or for a repair, frees some and runs it again.
 fn load_pages<'a, D: SharedDisk>(
     disk: &mut D,
     options: &StartOptions,
     page_file: Option<&PageFile>,
 ) -> Result<(SnapshotPages<'a>, Loaded<StoredPage>), String> {
     let mut may_delete = true;
+    let mut may_repeat = true;
     loop {
         let pages = SnapshotPages::for_start(page_file);
         let loaded =
             loader::load_with(disk, &options.load, &|image| pages.add(image), &|found| pages.check(found));
         let (error, file) = match (loaded, page_file) {
             (Ok(loaded), _) => return Ok((pages, loaded)),
+            (Err(error), _) if error.lacks_space() && std::mem::take(&mut may_repeat) => {
+                drop(pages);
+                // Under a quota, the page file cannot know how much space to leave.
+                if let Some(file) = page_file {
+                    repair_without_pages(disk, options, file);
+                }
+                continue;
+            }
             (Err(error), Some(file)) if pages.has_overflowed() => (error, file),
             (Err(error), _) => return Err(error.to_string()),
         };
         drop(pages);
-        file.store().request_release();
-        file.store().release();
         if !std::mem::take(&mut may_delete) || !delete_obsolete(disk, options, file) {
             return Err(format!(
                 "io: {error}; the databases fit neither the disk nor the memory budget: free disk space, or raise \
@@ -141,11 +148,24 @@ fn load_pages<'a, D: SharedDisk>(
     }
 }
 
+/// Empties the page file of what a failed attempt has loaded, and repairs the directory in that space. The next attempt
+/// or the caller reports an error.
+fn repair_without_pages<D: SharedDisk>(
+    disk: &mut D,
+    options: &StartOptions,
+    file: &PageFile,
+) -> Option<Loaded<()>> {
+    file.store().request_release();
+    file.store().release();
+    let loaded = loader::load_offline(disk, &options.load).ok()?;
+    loaded.notes.iter().for_each(|note| log::warn!("{note}"));
+    Some(loaded)
+}
+
 /// Deletes the files that precede the newest snapshot, if that snapshot has a valid checksum and the freed
 /// space lets its pages fit. Returns whether it did.
 fn delete_obsolete<D: SharedDisk>(disk: &mut D, options: &StartOptions, file: &PageFile) -> bool {
-    let Ok(loaded) = loader::load_offline(disk, &options.load) else { return false };
-    loaded.notes.iter().for_each(|note| log::warn!("{note}"));
+    let Some(loaded) = repair_without_pages(disk, options, file) else { return false };
     let Some(snapshot) = loaded.snapshot.as_ref().filter(|it| it.has_checksum()) else { return false };
     let bytes: u64 =
         snapshot.databases.iter().map(|it| u64::from(it.n_pages) * u64::from(it.page_size)).sum();

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use super::records::{FoundLog, History, RecoveryEntry};
 use crate::base::{Entry, EntryKind, Index, NodeId, PageAddress, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
-use crate::disk::Disk;
+use crate::disk::{Disk, is_full};
 use crate::format::metadata::Metadata;
 use crate::format::names::SnapshotName;
 use crate::format::recovery::{Listing, LogPlan, RecoverySettings, SnapshotFiles};
@@ -175,15 +175,22 @@ fn highest_term<P>(entries: &[Entry], snapshot: Option<&LoadedSnapshot<P>>) -> T
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadError {
     text: String,
+    lacks_space: bool,
 }
 
 impl LoadError {
     fn new(text: impl fmt::Display) -> Self {
-        Self { text: format!("io: {text}") }
+        Self { text: format!("io: {text}"), lacks_space: false }
+    }
+
+    /// Whether the disk or a quota has refused an operation. Another attempt may succeed, since a start deletes
+    /// obsolete files if a repair is refused.
+    pub fn lacks_space(&self) -> bool {
+        self.lacks_space
     }
 
     fn disk(operation: &str, name: &str, error: &std::io::Error) -> Self {
-        Self::new(format_args!("{operation} {name}: {error}"))
+        Self { lacks_space: is_full(error), ..Self::new(format_args!("{operation} {name}: {error}")) }
     }
 }
 
@@ -356,7 +363,15 @@ fn load_for<D: Disk, P: LoadedPage>(
         loss::record(disk, &listing, lack)?;
     }
     repair::put_snapshots_aside(&damaged, settings, &mut plan);
-    plan.notes.extend(repair::carry_out(disk, &listing, &files, &plan.steps)?);
+    let is_sound = lack.is_none() && damaged.is_empty() && history.recovery().is_none();
+    let notes = repair::carry_out(disk, &listing, &files, &plan.steps).inspect_err(|error| {
+        if error.lacks_space && purpose.is_start() && is_sound {
+            let checked = snapshot.as_ref().filter(|it| it.has_checksum()).map(|it| it.meta.index);
+            // The first error is the one to report.
+            let _ = repair::free_space(disk, &listing, &log, checked);
+        }
+    });
+    plan.notes.extend(notes?);
     let mut current = stored;
     if purpose.is_start() {
         current = vote::store(disk, &files, stored, highest_term, &mut plan.notes)?;

@@ -11,6 +11,7 @@ use dqlite::base::{Entry, EntryKind, Index, NodeId, PageNo, Payload, Role, Term}
 use dqlite::codec::membership::{Configuration, Server, SnapshotMeta};
 use dqlite::disk::simulated::{Fault, Survival};
 use dqlite::disk::{Disk, SimulatedDisk};
+use dqlite::format::names::closed_name;
 use dqlite::format::snapshot::{SnapshotDatabase, decode_data};
 use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::pages::{Database, MemoryBudget, Page, PageEvent, View};
@@ -421,4 +422,50 @@ fn starts_that_are_killed_while_they_fill_the_page_file_do_not_make_it_grow() {
         disk.crash(Survival::Everything);
     }
     assert!((2 * 4096..10 * 4096).contains(&disk.content("pages").unwrap().len()));
+}
+
+/// Under a quota, Btrfs refuses even a truncation or a rename.
+#[test]
+fn a_start_whose_repair_is_refused_deletes_obsolete_files_and_loses_nothing() {
+    let before = SimulatedDisk::new(1);
+    let mut node = Node::start(&before, MemorySetting::Unset).unwrap();
+    for _ in 0..2 {
+        (0..100).for_each(|_| node.commit().unwrap());
+        let files =
+            write(before.clone(), None, node.pin(), &Compression::new(true), 1, &AtomicBool::new(false));
+        node.writer.install_snapshot_files(files.unwrap(), 1000).unwrap();
+    }
+    node.commit().unwrap();
+    before.put("open-99", &[0; 4096]);
+    let budget = MemorySetting::Budget(MemoryBudget::new(0));
+    for memory in [MemorySetting::Unset, budget] {
+        let assert_complete = |disk: &SimulatedDisk| {
+            let mut started = Node::start(disk, memory).unwrap();
+            assert_eq!((started.from, started.index()), (node.index() - 1, node.index()));
+            started.check().unwrap();
+        };
+        let whole = before.fork(1);
+        Node::start(&whole, memory).unwrap();
+        let is_repair = |line: &str| line.starts_with("set_len open-") || line.starts_with("rename open-");
+        let repairs: Vec<u64> =
+            (0..).zip(whole.take_trace()).filter(|(_, it)| is_repair(it)).map(|it| it.0).collect();
+        assert_eq!(repairs.len(), 2);
+        for refused in repairs {
+            let mut disk = before.fork(1);
+            disk.fail_at(refused, Fault::NoSpace);
+            Node::start(&disk, memory).unwrap();
+            let operations = disk.operations();
+            assert_eq!(complete_snapshots(&disk.list().unwrap()).len(), 1);
+            assert!(disk.content(&closed_name(Index(1), Index(1))).is_none());
+            assert_complete(&disk);
+            for number in refused + 1..operations {
+                let disk = before.fork(number);
+                disk.fail_at(refused, Fault::NoSpace);
+                disk.fail_at(number, Fault::PowerOff);
+                let _failed = Node::start(&disk, memory);
+                disk.crash(Survival::Torn);
+                assert_complete(&disk);
+            }
+        }
+    }
 }

@@ -5,12 +5,12 @@ use std::io;
 
 use super::LoadError;
 use super::read::{is_short_metadata, whole};
-use crate::base::Part;
+use crate::base::{Index, Part};
 use crate::disk::{Disk, is_full, is_no_space};
 use crate::format::FormatError;
 use crate::format::metadata::Metadata;
 use crate::format::names::{self, FileName};
-use crate::format::recovery::{Listing, LogPlan, RecoverySettings, RecoveryStep, SnapshotFiles};
+use crate::format::recovery::{Listing, Log, LogPlan, RecoverySettings, RecoveryStep, SnapshotFiles};
 use crate::format::segment::content_end;
 
 /// Bytes that are rewritten at a time.
@@ -73,6 +73,30 @@ pub(super) fn carry_out<D: Disk>(
     // a crash can bring the old ones back.
     sync_dir(disk)?;
     Ok(notes)
+}
+
+/// Deletes what a running node deletes after a refused write: unused open segments, and what precedes the newest
+/// snapshot. `checked` is that snapshot's index, if it has a valid checksum. Under a quota, Btrfs needs space even for a
+/// truncation or a rename.
+pub(super) fn free_space<D: Disk>(
+    disk: &mut D,
+    listing: &Listing,
+    log: &Log,
+    checked: Option<Index>,
+) -> Result<(), LoadError> {
+    let unused: Vec<&str> =
+        log.open.iter().filter(|file| file.unused()).map(|file| file.name.as_str()).collect();
+    unlink(disk, &unused)?;
+    // Sync before anything is deleted that the snapshot replaces: an earlier process may not have synced its name.
+    sync_dir(disk)?;
+    let Some(index) = checked else { return Ok(()) };
+    for older in listing.snapshots.iter().filter(|it| it.name.index < index) {
+        delete(disk, &[&names::meta_name(&older.data), &older.data])?;
+    }
+    // The last closed segment determines the first index of the open ones.
+    let earlier = listing.closed.split_last().map_or(&[][..], |(_, earlier)| earlier);
+    // One at a time and oldest first, so that a crash leaves no gap.
+    earlier.iter().take_while(|(_, _, last)| *last <= index).try_for_each(|(name, ..)| delete(disk, &[name]))
 }
 
 /// Makes the metadata durable as it was read: a process of C may have been killed between write and sync.

@@ -59,6 +59,11 @@ class Disk:
         """The other program gives its space back."""
         (self.path / "filler").unlink()
 
+    def set_quota(self, mib: int) -> None:
+        """Limits the files on Btrfs. The free space does not show that."""
+        for command in ["quota", "enable"], ["quota", "rescan", "-w"], ["qgroup", "limit", f"{mib}M"]:
+            subprocess.run(["btrfs", *command, self.path], check=True, capture_output=True)
+
     def can_lose_power(self) -> bool:
         return self._kind in ("ext4", "xfs")
 

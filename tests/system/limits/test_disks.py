@@ -1,6 +1,6 @@
-"""File systems that report no size, and full ones."""
+"""File systems that report no size, full ones, and quotas."""
 
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 from harness import Failure, retry, until
@@ -51,3 +51,36 @@ def test_node_starts_on_full_disk(cluster, kind, options):
                 rows += 1
             else:
                 node.stop()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("environment", [{}, {"LIBDQLITE_MEMORY_MIB": "16"}], ids=["in_memory", "with_a_budget"])
+@pytest.mark.parametrize("snapshots", [2, 2.6, 3.4, 8])
+def test_a_node_without_compression_lives_within_a_quota(cluster, c_host, snapshots, environment):
+    """The quota is given in uncompressed snapshots. The database is written three times, with a kill after each."""
+    mib, node = 40, cluster.new(host=c_host, environment={"LIBDQLITE_TRACE": "3", **environment})
+    disk = cluster.mount_disk(node, 1000, "btrfs")
+    # Btrfs frees an extent only as a whole, so a page file counts up to twice.
+    disk.set_quota(int(mib * (snapshots + (2 if environment else 0))) + 16)
+    fill = """WITH n(i) AS (SELECT ? UNION ALL SELECT i + 1 FROM n LIMIT 32)
+        INSERT INTO t SELECT i, printf('%d%-3900s', ?, hex(randomblob(300))) FROM n WHERE 1 ON CONFLICT DO UPDATE SET a = excluded.a"""
+
+    def write(sql, *parameters):
+        def attempt():
+            with suppress(Failure), closing(node.open("app")) as client:
+                client.execute(sql, parameters)
+                return True
+            return False
+
+        until("a write", attempt)
+
+    for life in range(3):
+        with cluster.start(node, "compress=0"):
+            write("CREATE TABLE IF NOT EXISTS t(id INTEGER PRIMARY KEY, a)")
+            for first in range(0, mib * 256, 32):
+                write(fill, first, life)
+            assert cluster.query(f"SELECT count(*) FROM t WHERE a LIKE '{life}%'") == [[mib * 256]]
+    newest = max(node.directory.glob("snapshot-*[0-9]"), key=lambda it: int(it.name.split("-")[2]))
+    is_compressed = newest.read_bytes().startswith(bytes.fromhex("04224d18"))
+    assert not is_compressed or "without LZ4 cannot read" in node.log()
+    assert snapshots < 8 or not is_compressed
