@@ -19,6 +19,9 @@ class Relay(socketserver.BaseRequestHandler):
     def handle(self):
         self.loses_response = False
         with socket.create_connection(STORE) as store:
+            # Large buffers would take the whole upload, so that the client's writes never fail.
+            self.request.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
+            store.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)
             responses = threading.Thread(target=self.pass_responses, args=[store])
             responses.start()
             with suppress(OSError):
