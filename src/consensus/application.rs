@@ -60,6 +60,10 @@ impl Application {
         self.may_run_ahead = allows;
     }
 
+    pub(super) fn may_rewind(&self) -> bool {
+        self.may_rewind
+    }
+
     pub(super) fn allow_rewinding(&mut self, allows: bool) {
         self.may_rewind = allows;
     }

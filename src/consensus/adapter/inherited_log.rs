@@ -19,6 +19,10 @@ impl Consensus {
         self.inheritance.is_disposable()
     }
 
+    pub fn is_erasing(&self) -> bool {
+        self.inheritance == Inheritance::Erasing
+    }
+
     /// A leader has sent an append or a snapshot. Takes the next step if the log may be erased; the leader calls again.
     pub(super) fn dispose_of_log(&mut self, leader: NodeId) {
         let Inheritance::Inherited { from, may_erase: true } = self.inheritance else { return };
@@ -30,6 +34,8 @@ impl Consensus {
         };
         match self.follower.lineage_mut().keep_all(&self.replica, reason, self.clock.now()) {
             Some(Verdict::Wait(effect) | Verdict::Take(effect)) => self.emit(effect),
+            // A snapshot that is being written could end after the erasure, and be installed into the new log.
+            None if !self.application.may_rewind() => {}
             None => {
                 log::info!("this node starts over with an empty log: {}", reason());
                 self.inheritance = Inheritance::Erasing;

@@ -178,6 +178,7 @@ impl Core {
         now: Time,
     ) {
         self.leader_monitor.handle_received(from, now);
+        self.consensus.allow_rewinding(!self.snapshots.is_running());
         match incoming {
             Incoming::Message(Message::InstallSnapshot(head)) => {
                 self.handle_snapshot_head(conn, (from, address), head, now);
@@ -185,7 +186,6 @@ impl Core {
             Incoming::Message(message) if self.has_no_space_for(&message) => {}
             Incoming::Message(message) => {
                 let acknowledges = matches!(message, Message::AppendResult(result) if result.rejected == 0);
-                self.consensus.allow_rewinding(!self.snapshots.is_running());
                 self.consensus.handle_peer(from, address, message, now);
                 self.with_peers(now, |peers, node, outbox| {
                     peers.learn_identity(conn, acknowledges, node, outbox)

@@ -33,7 +33,7 @@ pub(in crate::node) struct Snapshotter {
     data_bytes: u64,
     /// The job of that snapshot, until its last entry is durable here.
     waiting: Option<SnapshotJob>,
-    /// The databases hold entries whose write has failed, so a snapshot would be ahead of the log.
+    /// The databases hold entries whose write has failed, or that are being erased, so a snapshot would be ahead of the log.
     lacks_applied: bool,
     /// The node stops, and begins no snapshot any more.
     stops: bool,
@@ -218,7 +218,7 @@ impl Snapshotter {
     /// has failed.
     pub fn follow_log(&mut self, consensus: &mut Consensus, outbox: &mut Outbox, now: Time) {
         self.write_if_durable(consensus, outbox);
-        self.lacks_applied = consensus.may_lack_applied();
+        self.lacks_applied = consensus.may_lack_applied() || consensus.is_erasing();
         if self.lacks_applied && self.waiting.take().is_some() {
             self.handle_ended(
                 Err("its last entries could not be written".to_owned().into()),

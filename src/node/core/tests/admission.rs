@@ -70,7 +70,8 @@ pub(super) fn start(log: consensus::Restored, identity: Option<ClusterIdentity>)
         sqlite_extensions: None,
         sqlite_version: 3_040_001,
     };
-    let restored = RestoredNode { consensus: log, snapshot: (Index(0), Term(0)), databases: Vec::new() };
+    let snapshot = log.snapshot.as_ref().map_or((Index(0), Term(0)), |it| (it.index, it.term));
+    let restored = RestoredNode { consensus: log, snapshot, databases: Vec::new() };
     let mut core = Core::new(config, restored, NOW).unwrap();
     core.set_cluster_files(
         ClusterFiles { identity, moves: Moves::default(), expected_archives: None },

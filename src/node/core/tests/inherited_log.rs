@@ -119,6 +119,30 @@ fn an_inherited_log_is_copied_and_erased_before_the_node_answers_like_an_empty_o
 }
 
 #[test]
+fn no_snapshot_of_an_inherited_log_is_written_during_its_erasure() {
+    let snapshot = SnapshotMeta {
+        index: Index(1),
+        term: Term(1),
+        configuration: members(&[LONE]),
+        configuration_index: Index(1),
+    };
+    let mut compacted = Restored { snapshot: Some(snapshot), first_index: Index(2), ..log(&[&[LONE]]) };
+    compacted.entries.remove(0);
+    let mut core = start(compacted, Some(own()));
+    let renews = |core: &mut Core| {
+        core.renew_snapshot(NOW);
+        effects(core).iter().any(|it| matches!(it, Effect::Snapshot(_)))
+    };
+    lead(&mut core, 2, &other());
+    core.handle_copied(Ok(()), NOW);
+    assert!(renews(&mut core));
+    assert_eq!(steps(&heartbeat(&mut core, 2, NOW)), [""; 0], "the snapshot is being written");
+    core.handle_snapshot(Ok(()), NOW);
+    assert_eq!(steps(&heartbeat(&mut core, 2, NOW)), ["erase"]);
+    assert!(!renews(&mut core));
+}
+
+#[test]
 fn an_inherited_log_whose_copy_does_not_fit_stays_as_it_is() {
     let mut core = called();
     let mut now = NOW;
