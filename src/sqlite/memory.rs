@@ -28,6 +28,9 @@ use crate::platform::{
 /// The reserve is for small requests only: callers check in advance whether a large one is possible.
 const FROM_RESERVE_MAX: usize = 8 << 20;
 
+/// The room that a first reserve leaves for the node's threads and the program's.
+const HEADROOM_BYTES: usize = 64 << 20;
+
 /// The global allocator, except in a program that uses `dqlite-embed`, which has its own, and no reserve.
 pub struct Allocator;
 
@@ -208,17 +211,29 @@ pub fn keep_reserve() {
     if cfg!(all(feature = "embedded", not(feature = "allocator"))) || memory::has_reserve() {
         return;
     }
-    // Both or neither, so that the last resort takes nothing from a process that can barely start.
-    let own_bytes = if LAST_RESORT.has_memory() { 0 } else { LAST_RESORT_BYTES };
-    let Some(place) = map(MEMORY_RESERVE_BYTES + own_bytes) else { return do_without_reserve() };
-    // SAFETY: both parts were mapped right here. Each is unmapped only if another thread was faster.
+    // A process that can barely start does without.
+    if !LAST_RESORT.has_memory() && can_map(MEMORY_RESERVE_BYTES + LAST_RESORT_BYTES) {
+        keep_last_resort();
+    }
+    // Without a shortage, the reserve must not take the last room from the program.
+    let is_affordable = memory::is_spent()
+        || address_space_limit().is_none()
+        || can_map(MEMORY_RESERVE_BYTES + HEADROOM_BYTES);
+    let Some(place) = is_affordable.then(|| map(MEMORY_RESERVE_BYTES)).flatten() else {
+        return do_without_reserve();
+    };
+    if !memory::keep_reserve(place.addr()) {
+        // SAFETY: mapped right here; another thread was faster.
+        unsafe { unmap(place, MEMORY_RESERVE_BYTES) };
+    }
+}
+
+fn keep_last_resort() {
+    let Some(place) = map(LAST_RESORT_BYTES) else { return };
+    // SAFETY: mapped right here, and unmapped only if another thread was faster.
     unsafe {
-        let own = place.add(MEMORY_RESERVE_BYTES);
-        if own_bytes > 0 && !LAST_RESORT.adopt(own) {
-            libc::munmap(own.cast(), own_bytes);
-        }
-        if !memory::keep_reserve(place.addr()) {
-            libc::munmap(place.cast(), MEMORY_RESERVE_BYTES);
+        if !LAST_RESORT.adopt(place) {
+            unmap(place, LAST_RESORT_BYTES);
         }
     }
 }
@@ -255,8 +270,19 @@ pub fn has_room_for_thread(stack_bytes: usize) -> bool {
     }
     // Usually the stack of an earlier thread is reused, and no statement is about to take the margin.
     let bytes = if memory::is_short() { stack_bytes + 4 * MARGIN_BYTES } else { MARGIN_BYTES };
+    can_map(bytes)
+}
+
+fn can_map(bytes: usize) -> bool {
     // SAFETY: mapped right here, and never used.
-    map(bytes).map(|place| unsafe { libc::munmap(place.cast(), bytes) }).is_some()
+    map(bytes).map(|place| unsafe { unmap(place, bytes) }).is_some()
+}
+
+/// # Safety
+/// [`map`] has returned these bytes, and nothing uses them.
+unsafe fn unmap(place: *mut u8, bytes: usize) {
+    // SAFETY: the caller's contract.
+    unsafe { libc::munmap(place.cast(), bytes) };
 }
 
 /// Writable address space, which takes no memory until it is touched.

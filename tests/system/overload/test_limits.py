@@ -95,4 +95,5 @@ def test_a_host_survives_wherever_it_does_on_c(c_host, c_library, go_host, folde
     hosts = {"ours": c_host, "c": c_library} if language == "c" else {"ours": go_host, "c": GoApp("sid")}
     found = {side: survive(host, folder / side, limit, load, count, size("seconds", 3)) for side, host in hosts.items()}
     print(f"\n{name(limit)} {load} {language} {count} | {describe(*found['ours'])} | C: {describe(*found['c'])}")
-    assert found["ours"][0] == "recovers" or found["c"][0] != "recovers"
+    order = ["does not start", "dies", "stays refused", "recovers"]
+    assert order.index(found["ours"][0]) >= order.index(found["c"][0]) or found["c"][0] == "dies"
