@@ -163,6 +163,7 @@ fn import(
     let mut outliers = Outliers::default();
     let sqlite = rusqlite::Connection::open_in_memory()?;
     let mut converter = Converter::new(&sqlite, options, reader.separator(), layout.is_padded())?;
+    converter.handle_survey(&evidence);
     evidence.resize_with(layout.kinds().count(), Evidence::default);
     let mut read_ahead = [Ok(Some(first)), second].into_iter().skip(layout.has_header().into());
     while let Some(row) = read_ahead.next().unwrap_or_else(|| reader.next_row())? {

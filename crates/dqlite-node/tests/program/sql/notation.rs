@@ -40,7 +40,6 @@ fn one_value_decides_for_its_column_wherever_it_stands_and_that_is_said_once() {
         ),
         ("x", ["\"1,234\"", "2.5"], ["1234.0", "2.5"], "a decimal point"),
         ("x", ["\"1,234\"", "\"2,5\""], ["1.234", "2.5"], "a decimal comma"),
-        ("x", ["1.234", "\"2,5\""], ["1234.0", "2.5"], "a decimal comma"),
         ("n", ["\"1,234\"", "\"1,234,567\""], ["1234", "1234567"], "a decimal point"),
         ("n", ["1.234", "1.234.567"], ["1234", "1234567"], "a decimal comma"),
     ] {
@@ -65,10 +64,10 @@ fn one_value_decides_for_its_column_wherever_it_stands_and_that_is_said_once() {
 #[test]
 fn each_column_has_its_own_notation() {
     let output =
-        import(&scene(), "", "a,b,x,y", "3/4/2023,3/4/2023,1.234,1.234|1/13/2023,13/1/2023,2.5,\"2,5\"");
+        import(&scene(), "", "a,b,x,y", "3/4/2023,3/4/2023,1.234,\"1,234\"|1/13/2023,13/1/2023,2.5,\"2,5\"");
     assert_eq!(
         rows(&text(&output.stdout)),
-        "2023-03-04,2023-04-03,1.234,1234.0|2023-01-13,2023-01-13,2.5,2.5"
+        "2023-03-04,2023-04-03,1.234,1.234|2023-01-13,2023-01-13,2.5,2.5"
     );
     let warnings = text(&output.stderr);
     let named = ["a", "b", "x", "y"].map(|name| warnings.contains(&format!("column \"{name}\"")));
@@ -101,6 +100,80 @@ fn a_column_that_shows_no_notation_or_both_is_refused() {
         let error = refused(&import(&scene, options, header, content));
         assert!(error.contains(expected), "{error}");
         assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+    }
+}
+
+#[test]
+fn a_decimal_comma_does_not_overturn_a_point_that_is_otherwise_accepted() {
+    let scene = scene();
+    for separator in [",", "\t"] {
+        for content in ["1;1.100|2;1.100|3;\"2,5\"", "1;\"2,5\"|2;1.100", "1;1.100|2;1.234.567"] {
+            let [header, content] = ["id;x", content].map(|it| it.replace(';', separator));
+            let error = refused(&import(&scene, "", &header, &content));
+            assert!(error.contains("the point in 1.100 may separate thousands"), "{error}");
+            assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+        }
+    }
+    // With semicolons, the point is never accepted without evidence.
+    let output = import(&scene, "", "id;x", "1;1.100|2;2,5");
+    assert_eq!(rows(&warned(&output, "\"1.100\" is stored as 1100")), "1,1100.0|2,2.5");
+}
+
+#[test]
+fn the_note_shows_a_value_that_the_notation_has_decided() {
+    let scene = scene();
+    for (header, content, example) in [
+        ("id;x", "1;7|2;1,200|3;3,400|4;1,50", "\"1,200\" is stored as 1.2\n"),
+        ("id;n", "1;1,200|2;1,234,567", "\"1,200\" is stored as 1200\n"),
+        ("id;a", "1;1/13/2023|2;3/4/2023", "\"3/4/2023\" is stored as '2023-03-04'\n"),
+    ] {
+        warned(&import(&scene, "", header, content), example);
+    }
+}
+
+#[test]
+fn no_decimal_mark_is_offered_that_another_column_contradicts() {
+    let scene = scene();
+    for (header, content, offered, other) in [
+        ("x,y", "1.234,\"2,5\"", "--decimal ,", "--decimal ."),
+        ("x;y", "1,234;7|8;2,5", "--decimal ,", "--decimal ."),
+        ("x;y", "1,234;7|8;2.5", "--decimal .", "--decimal ,"),
+    ] {
+        let error = refused(&import(&scene, "", header, content));
+        assert!(error.contains(offered) && !error.contains(other), "{error}");
+        quiet(&import(&scene, offered, header, content));
+    }
+    let error = refused(&import(&scene, "", "x;y;n", "1,234;7;7|8;2,5;5.0"));
+    assert!(error.contains("one decimal mark, unlike \"5.0\" in line 3 and \"2,5\" in line 3"), "{error}");
+}
+
+#[test]
+fn a_refused_integer_names_the_value_that_made_it_a_fraction() {
+    let scene = scene();
+    for (content, cause) in [
+        ("1;1.234|2;2.000|3;5.0", "a decimal point, as \"5.0\" in line 4 requires"),
+        ("1;2,000|2;1,234|3;5,0", "a decimal comma, as \"5,0\" in line 4 requires"),
+        ("1;2.000|2;5.5", "an integer of at most 64 bits expected"),
+    ] {
+        let error = refused(&import(&scene, "", "id;n", content));
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_year_of_two_digits_is_named_as_the_fault() {
+    let scene = scene();
+    for options in ["", "--date-order mdy"] {
+        for (date, is_short) in [
+            ("3/4/23", true),
+            ("3/13/23 9:30 PM", true),
+            ("4 Mar 26", true),
+            ("2026/13/04", false),
+            ("33/44/23", false),
+        ] {
+            let error = refused(&import(&scene, options, "id;a", &format!("1;{date}")));
+            assert_eq!(error.contains("a year of four digits expected"), is_short, "{error}");
+        }
     }
 }
 

@@ -57,6 +57,10 @@ impl<'a> Converter<'a> {
         })
     }
 
+    pub fn handle_survey(&mut self, columns: &[Evidence]) {
+        self.numbers.handle_survey(columns);
+    }
+
     pub fn begin_row(&mut self, line: u64) {
         self.line = line;
         self.dates.begin_row(line);
@@ -90,8 +94,13 @@ impl<'a> Converter<'a> {
             .convert(column.kind, field, evidence)
             .with_context(|| format!("column {}, value {}", name(), excerpt(text)))?;
         if !was_used && let Some(note) = evidence.note() {
+            let stored = String::from_utf8_lossy(&value);
+            // `1.200` would be as ambiguous as the field, so print `1.2`.
+            let stored = stored.parse().map_or_else(|_| stored.to_string(), |number: f64| number.to_string());
+            let warning =
+                format!("column {}: {note}, so {} is stored as {stored:.60}", name(), excerpt(text));
             // It replaces the warning for a single rewritten value.
-            self.doubts.insert((column.name().to_vec(), Doubt::Text), format!("column {}: {note}", name()));
+            self.doubts.insert((column.name().to_vec(), Doubt::Text), warning);
         }
         if let Some(doubt) = doubt {
             self.doubts.entry((column.name().to_vec(), doubt)).or_insert_with(|| {

@@ -3,7 +3,7 @@
 
 mod spelling;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use rusqlite::{Connection, Statement};
 
 use super::column::{CORRECT_IT, excerpt, is_number};
@@ -53,6 +53,10 @@ impl<'a> Dates<'a> {
             return Ok(date);
         }
         if !looks_like_date(field) {
+            ensure!(
+                !spelling::has_short_year(field),
+                "a year of four digits expected, found one of two: add the century"
+            );
             let expected = || format!("{EXPECTED}: {CORRECT_IT}");
             let iso = spelling::to_iso(field, self.order, column)?.with_context(expected)?;
             return self.valid(&iso)?.with_context(expected);

@@ -71,6 +71,15 @@ impl Evidence {
         self.first.as_ref().filter(|_| self.contrary.is_none()).map(|first| first.notation)
     }
 
+    /// The first value that requires this notation, with its line.
+    pub fn example(&self, notation: Notation) -> Option<&str> {
+        self.first.iter().chain(&self.contrary).find(|it| it.notation == notation).map(|it| it.text.as_str())
+    }
+
+    pub fn is_contradictory(&self) -> bool {
+        self.contrary.is_some()
+    }
+
     /// Records that the notation has decided how a value is read.
     pub fn handle_used(&mut self) {
         self.is_used = true;

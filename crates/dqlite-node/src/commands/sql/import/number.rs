@@ -3,8 +3,8 @@
 
 use anyhow::{Context, bail, ensure};
 
-use super::column::{CORRECT_IT, is_number};
-use super::notation::{Evidence, Notation};
+use super::column::{CORRECT_IT, excerpt, is_number};
+use super::notation::{Ambiguous, Evidence, Notation};
 
 /// The signs between groups of digits.
 const GROUP_MARKS: [char; 8] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}'];
@@ -23,6 +23,8 @@ pub struct Numbers {
     with_point: Option<String>,
     /// The first field that needs a decimal point.
     needs_point: Option<String>,
+    /// A value of any column that needs a decimal point, and one that needs a comma, if a survey has found them.
+    surveyed: [Option<String>; 2],
 }
 
 impl Numbers {
@@ -33,7 +35,13 @@ impl Numbers {
             with_comma: None,
             with_point: None,
             needs_point: None,
+            surveyed: [None, None],
         }
+    }
+
+    pub fn handle_survey(&mut self, columns: &[Evidence]) {
+        self.surveyed = [Notation::DecimalPoint, Notation::DecimalComma]
+            .map(|mark| columns.iter().find_map(|column| column.example(mark)).map(str::to_owned));
     }
 
     /// A file with both decimal marks may have a typing error, such as `1,23` for `1,230`.
@@ -55,9 +63,19 @@ impl Numbers {
     pub fn integer(&mut self, field: &str, column: &mut Evidence) -> anyhow::Result<String> {
         let plain = self.plain(field, false, column)?;
         let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
+        let is_whole = fraction.bytes().all(|byte| byte == b'0');
+        if !is_whole
+            && required_mark(field).is_none()
+            && let Some(note) = column.note()
+        {
+            bail!(
+                "an integer expected, found a fraction, since {note}: correct the value that is wrong, or give the \
+                 column another type if it has fractions"
+            );
+        }
         // Reject exponents: spreadsheets write long integers that way, and drop digits when they do.
         match whole.parse::<i64>() {
-            Ok(integer) if fraction.bytes().all(|byte| byte == b'0') => Ok(integer.to_string()),
+            Ok(integer) if is_whole => Ok(integer.to_string()),
             _ => bail!(
                 "an integer of at most 64 bits expected, with all its digits: correct it, or give the column another type"
             ),
@@ -81,7 +99,8 @@ impl Numbers {
                 let is_usual = trusts_point && point == text;
                 match column.notation() {
                     Some(Notation::DecimalPoint) if is_usual => point,
-                    Some(mark @ (Notation::DecimalPoint | Notation::DecimalComma)) => {
+                    // A comma never overturns the usual reading: one typing error would multiply a column by 1,000.
+                    Some(mark @ (Notation::DecimalPoint | Notation::DecimalComma)) if !is_usual => {
                         column.handle_used();
                         if mark == Notation::DecimalPoint { point } else { comma }
                     }
@@ -89,7 +108,7 @@ impl Numbers {
                         self.with_point.get_or_insert(text);
                         point
                     }
-                    _ => bail!(column.refusal("the mark may separate thousands or decimals", NAME_THE_MARK)),
+                    _ => bail!(self.refusal("the mark may separate thousands or decimals", column)),
                 }
             }
             (Some(point), Some(_)) => point,
@@ -105,9 +124,37 @@ impl Numbers {
         if let (Some(point), Some(comma)) = (&self.with_point, &self.with_comma) {
             let cause =
                 format!("the point in {point} may separate thousands, since the file also has {comma:.60}");
-            bail!(column.refusal(&cause, NAME_THE_MARK));
+            bail!(self.refusal(&cause, column));
         }
         Ok(plain)
+    }
+
+    /// The error for a value with two readings. `--decimal` holds for all columns, so it offers no mark that a value of
+    /// the file contradicts.
+    fn refusal(&self, cause: &str, column: &Evidence) -> Ambiguous {
+        let known = |surveyed: &Option<String>, seen: &Option<String>| {
+            surveyed.clone().or_else(|| seen.as_ref().map(|text| excerpt(text.as_bytes())))
+        };
+        let [point, comma] = &self.surveyed;
+        let remedy = match (known(point, &self.needs_point), known(comma, &self.with_comma)) {
+            (Some(point), None) => {
+                format!(
+                    "correct {point} if it is a typing error, or else name the decimal mark with --decimal ."
+                )
+            }
+            (None, Some(comma)) => {
+                format!(
+                    "correct {comma} if it is a typing error, or else name the decimal mark with --decimal ,"
+                )
+            }
+            (Some(point), Some(comma)) if !column.is_contradictory() => {
+                format!(
+                    "write all numbers with one decimal mark, unlike {point} and {comma}, then {NAME_THE_MARK}"
+                )
+            }
+            (Some(_), Some(_)) | (None, None) => NAME_THE_MARK.to_owned(),
+        };
+        column.refusal(cause, &remedy)
     }
 }
 

@@ -49,15 +49,28 @@ pub fn required_order(field: &str) -> Option<Notation> {
     if let [(_, order)] = *split(field).0 { order } else { None }
 }
 
+/// Whether the field's day is valid only with a century before its last two digits.
+pub fn has_short_year(field: &str) -> bool {
+    let (day, _) = day_and_time(field);
+    let day = day.trim_end_matches([' ', ',']);
+    let (start, year) = day.split_at(day.trim_end_matches(|it: char| it.is_ascii_digit()).len());
+    year.len() == 2 && readings(day).is_empty() && !readings(&format!("{start}20{year}")).is_empty()
+}
+
 /// The readings of the field's day, and the text of its time.
 fn split(field: &str) -> (Vec<(Date, Option<Notation>)>, String) {
+    let (day, time) = day_and_time(field);
+    (readings(&day), time)
+}
+
+fn day_and_time(field: &str) -> (String, String) {
     let field = field.trim().replace(char::is_whitespace, " ");
     let before_hour =
         field.split_once(':').map(|(start, _)| start.trim_end_matches(|it: char| it.is_ascii_digit()));
     let (day, time) = field.split_at(before_hour.map_or(field.len(), str::len));
     // In `2026-03-04-05:00`, an offset from UTC follows the day.
-    let days = if day.ends_with('-') { Vec::new() } else { readings(day.strip_suffix('T').unwrap_or(day)) };
-    (days, time.to_owned())
+    let day = if day.ends_with('-') { "" } else { day.strip_suffix('T').unwrap_or(day) };
+    (day.to_owned(), time.to_owned())
 }
 
 /// The days that the text can mean, each with the order that it assumes. A year needs four digits, since its century
