@@ -4,10 +4,10 @@
 //! space for that one the log fills the disk.
 //!
 //! A quota does not show in the free space. So the first uncompressed snapshot, and each return from a compressed one,
-//! needs a successful preallocation. That needs no memory of earlier failures, and notices a quota that was raised.
+//! needs a successful preallocation. That holds after a restart too, and notices a quota that was raised.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{
     FinishedSnapshot, PageSource, PayloadReader, SnapshotHeader, StorageError, complete_snapshots,
@@ -18,6 +18,10 @@ use crate::base::limits::SEGMENT_BYTES;
 use crate::disk::{Disk, is_full};
 use crate::format::names::{FileName, temporary_name};
 
+/// The pause after a refused preallocation. While one runs into a quota it holds the space that is left, so a client's
+/// write may be refused too.
+const PROBE_PAUSE_MILLIS: u64 = 60 * 60 * 1000;
+
 /// Decides for each snapshot of a node whether it is compressed. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Compression {
@@ -25,12 +29,14 @@ pub struct Compression {
     /// An attempt since the last success ran out of space, which under a quota still seems free. Pages can be read
     /// only once, so it is the next snapshot that falls back.
     was_refused: Arc<AtomicBool>,
+    /// The earliest [`SnapshotHeader::time`] for the next preallocation. Until then, the last refusal stands.
+    next_probe: Arc<AtomicU64>,
 }
 
 impl Compression {
     /// `is_wanted` is the node's setting.
     pub fn new(is_wanted: bool) -> Self {
-        Self { is_wanted, was_refused: Arc::default() }
+        Self { is_wanted, was_refused: Arc::default(), next_probe: Arc::default() }
     }
 
     /// Calls [`write_snapshot`], with compression also if disk space is short.
@@ -44,7 +50,10 @@ impl Compression {
         databases: &[S],
     ) -> Result<FinishedSnapshot, StorageError> {
         let len = PayloadReader::new(databases).len();
-        self.store(disk, header, len, |disk, compress| write_snapshot(disk, header, databases, compress))
+        let is_cancelled = || databases.iter().any(PageSource::is_cancelled);
+        self.store(disk, header, len, &is_cancelled, |disk, compress| {
+            write_snapshot(disk, header, databases, compress)
+        })
     }
 
     /// Whether an attempt has run out of space, although compression is off. The next one then falls back.
@@ -58,9 +67,11 @@ impl Compression {
         disk: &mut D,
         header: &SnapshotHeader,
         len: u64,
+        is_cancelled: &dyn Fn() -> bool,
         write: impl FnOnce(&mut D, bool) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let falls_back = self.must_fall_back() || (!self.is_wanted && !fits_uncompressed(disk, header, len));
+        let falls_back = self.must_fall_back()
+            || (!self.is_wanted && !fits_uncompressed(disk, header, len, &self.next_probe, is_cancelled));
         let written = write(disk, self.is_wanted || falls_back);
         let is_refused = written.as_ref().is_err_and(StorageError::lacks_space);
         if is_refused || written.is_ok() {
@@ -74,7 +85,13 @@ impl Compression {
 }
 
 /// Whether an uncompressed snapshot of `len` bytes fits, and leaves space for its successor.
-fn fits_uncompressed<D: Disk>(disk: &mut D, header: &SnapshotHeader, len: u64) -> bool {
+fn fits_uncompressed<D: Disk>(
+    disk: &mut D,
+    header: &SnapshotHeader,
+    len: u64,
+    next_probe: &AtomicU64,
+    is_cancelled: &dyn Fn() -> bool,
+) -> bool {
     // The log may reserve two segments meanwhile.
     let needed = len.saturating_mul(2).saturating_add(len.min(2 * SEGMENT_BYTES));
     if !seems_to_fit(disk, len, needed) {
@@ -92,9 +109,16 @@ fn fits_uncompressed<D: Disk>(disk: &mut D, header: &SnapshotHeader, len: u64) -
     if wanted <= len && newest.is_some_and(|name| is_uncompressed(disk, name)) {
         return true;
     }
+    if header.time < next_probe.load(Ordering::Relaxed) {
+        return false;
+    }
     // Other programs keep half of the free space.
     let wanted = wanted.max(len).min(disk.free_bytes().unwrap_or(u64::MAX) / 2);
-    !is_over_quota(disk, header, wanted, len)
+    let is_refused = is_over_quota(disk, header, wanted, len, is_cancelled);
+    if is_refused {
+        next_probe.store(header.time.saturating_add(PROBE_PAUSE_MILLIS), Ordering::Relaxed);
+    }
+    !is_refused && !is_cancelled()
 }
 
 fn seems_to_fit<D: Disk>(disk: &mut D, len: u64, needed: u64) -> bool {
@@ -105,11 +129,18 @@ fn seems_to_fit<D: Disk>(disk: &mut D, len: u64, needed: u64) -> bool {
 
 /// Whether the disk refuses to preallocate `bytes`. No file exceeds `file_bytes_max`, since a limit on the size of a
 /// file would end the process with SIGXFSZ.
-fn is_over_quota<D: Disk>(disk: &mut D, header: &SnapshotHeader, bytes: u64, file_bytes_max: u64) -> bool {
+fn is_over_quota<D: Disk>(
+    disk: &mut D,
+    header: &SnapshotHeader,
+    bytes: u64,
+    file_bytes_max: u64,
+    is_cancelled: &dyn Fn() -> bool,
+) -> bool {
     let mut files = Vec::new();
     let mut left = bytes;
     let mut reserved = Ok(());
-    while left > 0 && reserved.is_ok() {
+    // A file system without `fallocate` is filled with zeros, which takes as long as a snapshot for each file.
+    while left > 0 && reserved.is_ok() && !is_cancelled() {
         let name = temporary_name(&format!("space-{}-{}", header.time, files.len()));
         let len = left.min(file_bytes_max);
         left -= len;
@@ -151,7 +182,42 @@ fn report(header: &SnapshotHeader) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::SimulatedDisk;
     use crate::disk::real::{Deletions, RealDisk};
+
+    /// Whether a snapshot of 1,000 bytes is compressed, and how many files were created to decide that.
+    fn decide(
+        compression: &Compression,
+        disk: &mut SimulatedDisk,
+        time: u64,
+        is_cancelled: bool,
+    ) -> (bool, usize) {
+        let header = SnapshotHeader::new(Default::default(), time);
+        let compress = compression.store(disk, &header, 1000, &|| is_cancelled, |_, compress| Ok(compress));
+        (compress.unwrap(), disk.take_trace().iter().filter(|line| line.starts_with("create")).count())
+    }
+
+    #[test]
+    fn a_refused_preallocation_is_repeated_only_after_a_pause_or_a_restart() {
+        let mut disk = SimulatedDisk::new(1);
+        disk.set_quota(Some(1500));
+        let compression = Compression::new(false);
+        assert_eq!(decide(&compression, &mut disk, 5, false), (true, 2));
+        assert_eq!(decide(&compression.clone(), &mut disk, 4 + PROBE_PAUSE_MILLIS, false), (true, 0));
+        assert_eq!(decide(&compression, &mut disk, 5 + PROBE_PAUSE_MILLIS, false), (true, 2));
+        disk.set_quota(None);
+        assert_eq!(decide(&compression, &mut disk, 6 + PROBE_PAUSE_MILLIS, false), (true, 0));
+        assert_eq!(decide(&Compression::new(false), &mut disk, 6 + PROBE_PAUSE_MILLIS, false), (false, 3));
+        assert_eq!(decide(&compression, &mut disk, 5 + 2 * PROBE_PAUSE_MILLIS, false), (false, 3));
+    }
+
+    #[test]
+    fn a_cancelled_snapshot_preallocates_nothing_and_starts_no_pause() {
+        let mut disk = SimulatedDisk::new(1);
+        let compression = Compression::new(false);
+        assert_eq!(decide(&compression, &mut disk, 1, true), (true, 0));
+        assert_eq!(decide(&compression, &mut disk, 2, false), (false, 3));
+    }
 
     #[test]
     fn space_is_short_only_after_deleted_files_are_freed() {
@@ -161,7 +227,10 @@ mod tests {
         let mut disk = RealDisk::open(place.path()).unwrap().deleting_by(deletions);
         let header = SnapshotHeader::new(Default::default(), 1);
         for (len, is_short) in [(1, false), (u64::MAX / 4, true)] {
-            assert_eq!(fits_uncompressed(&mut &mut disk, &header, len), !is_short);
+            assert_eq!(
+                fits_uncompressed(&mut &mut disk, &header, len, &AtomicU64::new(0), &|| false),
+                !is_short
+            );
             assert_eq!(HAS_WAITED.load(Ordering::Relaxed), is_short);
         }
     }

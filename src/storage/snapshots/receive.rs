@@ -32,7 +32,7 @@ pub fn receive_snapshot<D: Disk, R: Read, P, T>(
             .map_err(|error| io::Error::other(error.to_string()))?;
         judge(databases).map_err(io::Error::other)
     };
-    compression.store(disk, header, data_bytes, |disk, compress| {
+    compression.store(disk, header, data_bytes, &|| false, |disk, compress| {
         let stream = |out: &mut DataWriter<'_, &mut D>| {
             if compress { lz4::compress(exact, data_bytes, out) } else { copy(exact, out) }
         };
