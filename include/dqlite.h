@@ -368,7 +368,9 @@ DQLITE_API int dqlite_node_set_target_standbys(struct dqlite_node *n, int standb
  * Set how many long statements of a similar cost usually run at once; further ones wait. 0, the default, means one for each
  * processor. More run if some block or do not end. A call after the start has no effect.
  */
-DQLITE_API int dqlite_node_set_pool_thread_count(struct dqlite_node *n, unsigned int thread_count);
+DQLITE_API
+int dqlite_node_set_pool_thread_count(struct dqlite_node *n,
+                                      unsigned int thread_count);
 
 /**
  * Set whether a damaged end of the log is quarantined when it is loaded, instead of failing. On by default.

@@ -60,6 +60,7 @@ const INDIRECT: &[(&str, &[&str])] = &[
     ("src/node/core/storage.rs", &["the writes that a recovery"]),
     // The rate limiter behind `.warn(`, whose callers are checked.
     ("src/node/logged.rs", &[]),
+    ("src/runtime/event_loop/standby.rs", &["no thread for a takeover"]),
     ("src/runtime/metrics/dropped.rs", &["this node .... The cause"]),
     ("src/runtime/load.rs", NOTES),
     ("src/runtime/load.rs", NOTES),

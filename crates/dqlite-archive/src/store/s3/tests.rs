@@ -72,6 +72,8 @@ struct Script {
 
 impl Script {
     fn accept(&self, mut socket: TcpStream) -> io::Result<()> {
+        // Closing a socket with unread bytes discards what it has not sent yet, such as an early answer.
+        socket.set_nodelay(true)?;
         let port = socket.peer_addr()?.port();
         let mut first = [0];
         let Some(tls) = self.tls.clone() else { return self.serve(port, socket) };
