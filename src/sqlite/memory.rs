@@ -84,8 +84,8 @@ unsafe impl GlobalAlloc for Allocator {
         }
         // SAFETY: as above.
         let resized = unsafe { Heap.realloc(place, layout, size) };
-        // SAFETY: a call that fails leaves the old block as it was.
         if resized.is_null() && size <= FROM_RESERVE_MAX {
+            // SAFETY: a call that fails leaves the old block as it was.
             unsafe { self.move_block(place, layout, size) }
         } else {
             resized
