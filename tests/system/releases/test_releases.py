@@ -20,7 +20,9 @@ OPENINGS = [
 
 
 def of_kind(kind):
-    return [name for name, description in SAMPLES.items() if description["kind"] == kind]
+    """The oldest release first."""
+    names = [name for name, description in SAMPLES.items() if description["kind"] == kind]
+    return sorted(names, key=lambda name: int(name.split("-")[1]))
 
 
 @pytest.fixture(scope="session")
@@ -86,7 +88,9 @@ def test_a_sample_replicates_to_new_nodes(sample):
 @pytest.mark.parametrize("name", [of_kind(kind)[0] for kind in ("library", "archive", "feed", "feed-buffer", "embedded")])
 def test_files_lost_from_a_sample_are_noticed(sample):
     directory = sample.unpack()
-    for path in directory.glob(sample.LOSABLE):
+    paths = list(directory.glob(sample.LOSABLE))
+    assert paths, "the sample has no such file"
+    for path in paths:
         path.unlink()
     with pytest.raises(Failure):
         sample.check_opens(directory, {})
