@@ -8,6 +8,7 @@
 //! Invariants: no thread starts beyond the limit. Reads never have all threads, unless there is only one. Under the limit, a crowd
 //! leaves some threads to statements of other shapes and costs.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,18 +29,18 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// parameters.
 const QUIET: Duration = Duration::from_millis(256);
 
-/// A lane whose statements have used this much processor time between two checks is busy.
-const BUSY: Duration = Duration::from_micros(500);
-
 /// The statements that can work in a lane beyond its places for that reason.
 const QUIET_STARTS_MAX: usize = 14;
 
-/// That bound is lifted if nothing has ended in a lane for this long, and a statement like the waiting ones is overdue. A finite one
+/// That bound is lifted if nothing has ended in a lane for this long, and a statement like the waiting ones may be endless. A finite one
 /// may then be anywhere in a queue of endless ones. Lanes for statements that take longer than this keep the bound.
 const STUCK: Duration = Duration::from_secs(2);
 
 /// The bound returns at this many statements, or a crowd of merely long ones would never see its first end.
 const STUCK_THREADS_MAX: usize = 56;
+
+/// A lane whose statements have used this much processor time between two checks is busy.
+const BUSY: Duration = Duration::from_micros(500);
 
 /// The blocked statements of a lane beyond which further ones keep their places. More would only queue at the disk.
 const BLOCKED_MAX: usize = 64;
@@ -206,19 +207,27 @@ impl<W> Scheduler<W> {
         now: Time,
     ) {
         let mut worked = PerLane::<Duration>::default();
+        let mut silent = Vec::new();
         let samples = Vec::from_iter(self.running.iter().map(|(thread, running)| {
             let used = used(*thread)?;
-            worked[running.lane()] += running.work_since_sample(used);
+            let work = running.work_since_sample(used);
+            worked[running.lane()] += work;
+            if work.is_zero() && !running.is_waiting() {
+                silent.push(*thread);
+            }
             Some(used)
         }));
         for lane in Lane::all().filter(|lane| worked[*lane] >= BUSY) {
             self.lanes[lane].busy_at = now;
         }
+        // A statement that waits for a processor may have one of SQLite's mutexes, for which the others sleep.
+        let is_any_starved = LazyCell::new(|| silent.iter().any(|thread| is_asleep(*thread) == Some(false)));
         for ((thread, running), used) in self.running.iter_mut().zip(samples) {
             let Some(used) = used else { continue };
             let before = *running;
             let state = &mut self.lanes[running.lane()];
-            let is_asleep = || if self.config.takes_turns { Some(false) } else { is_asleep(*thread) };
+            let is_asleep =
+                || if self.config.takes_turns || *is_any_starved { Some(false) } else { is_asleep(*thread) };
             running.handle_sample(used, is_asleep, state.busy_at, now);
             if before.activity() == Activity::Working && running.activity() != Activity::Working {
                 state.note_forced_start();
@@ -249,13 +258,12 @@ impl<W> Scheduler<W> {
     fn patience(&self, lane: Lane, loads: &PerLane<Load>, now: Time) -> Option<Duration> {
         let times =
             |time: Duration, count: usize| time.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
-        let is_overdue =
-            |shape| self.running.values().any(|it| it.shape() == shape && it.activity() == Activity::Overdue);
+        let is_suspect = |shape| self.running.values().any(|it| it.shape() == shape && it.may_be_endless());
         let busy = self.busy(lane.side(), loads);
         let may_be_endless = busy < STUCK_THREADS_MAX
             && lane.class().time() < STUCK
             && now.since(self.lanes[lane].ended_at) >= STUCK
-            && self.queues.has_shape(lane, is_overdue);
+            && self.queues.has_shape(lane, is_suspect);
         let extra = loads[lane].working.saturating_sub(self.places(lane));
         if may_be_endless {
             Some(QUIET / 2 + times(QUIET / 32, busy))

@@ -18,6 +18,9 @@ const SILENCE_UNPROVEN: Duration = Duration::from_millis(500);
 /// A statement that is blocked for this long may never end.
 const HUNG: Duration = Duration::from_secs(1);
 
+/// So may an overdue statement that has used this much processor time. Elapsed time would say that of any statement on a busy machine.
+const SUSPECT: Duration = Duration::from_millis(256);
+
 /// Each overdue statement gives new ones on its side half of their lane's time more, up to this total. Otherwise a crowd that takes a
 /// hundred times the expected time would have a hundred threads for each place.
 const EXTENDED_TIME_MAX: Duration = Duration::from_secs(1);
@@ -76,6 +79,15 @@ impl Running {
 
     pub(super) fn activity(&self) -> Activity {
         if self.waits_for_disk && self.seen == Activity::Working { Activity::Blocked } else { self.seen }
+    }
+
+    /// Whether it is blocked, however long for.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.activity() != Activity::Working && self.used <= self.time
+    }
+
+    pub(super) fn may_be_endless(&self) -> bool {
+        self.seen == Activity::Overdue && (self.is_waiting() || self.used >= SUSPECT)
     }
 
     pub(super) fn was_seen_blocked(&self) -> bool {

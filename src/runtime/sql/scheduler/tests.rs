@@ -214,15 +214,14 @@ fn threads_follow_the_processors_and_not_the_clients() {
     for (cost, expected) in
         [(35, None), (35, Some(ms(35))), (35, Some(Duration::ZERO)), (3, None), (700, None)]
     {
-        for (clients, slowdown) in [(8, 1), (512, 1), (512, 10)] {
+        for (clients, slowdown) in [(8, 1), (512, 1), (512, 10), (512, 30)] {
             let mut machine = Machine { slowdown, ..Machine::new(2, 512) };
             machine.add_many(clients, read(1, ms(cost)).expected(expected).repeated());
             machine.run_for(ms(30_000));
             let case =
                 format!("{clients} clients, {cost} ms, expected {expected:?}, {slowdown} times slower");
             // In the slowest cases nothing ends for seconds, as in a crowd of endless statements.
-            let most =
-                if cost * u64::from(slowdown) < 500 { 40 } else { STUCK_THREADS_MAX + 2 + QUIET_STARTS_MAX };
+            let most = if cost < 500 { 40 } else { STUCK_THREADS_MAX + 2 + QUIET_STARTS_MAX };
             assert!(machine.most_threads <= most, "{} threads: {case}", machine.most_threads);
             let possible = 2 * 30_000 / u32::try_from(cost).unwrap() / slowdown;
             assert!(
@@ -369,6 +368,15 @@ fn statements_that_sleep_briefly_in_a_busy_lane_keep_their_places() {
     machine.add_many(400, Statement { blocks: ms(100), ..read(2, ms(1)).expected(None) });
     machine.run_for(ms(5_000));
     assert!(machine.most_threads <= 8, "{}", machine.most_threads);
+}
+
+#[test]
+fn no_sleeping_statement_counts_as_blocked_while_another_waits_for_a_processor() {
+    let mut machine = Machine { slowdown: u32::MAX, ..Machine::new(2, 512) };
+    machine.add(read(1, ms(100)));
+    machine.add_many(400, Statement { blocks: ENDLESS, ..read(2, ms(1)) });
+    machine.run_for(ms(200));
+    assert_eq!(machine.runs.len(), 3);
 }
 
 #[test]
