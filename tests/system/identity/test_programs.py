@@ -206,7 +206,10 @@ def test_members_are_upgraded_while_the_only_one_with_the_identity_is_away(clust
 
 def test_a_recovered_cluster_takes_nodes_without_identity_only_as_members(cluster, c_host, other):
     one, *old = nodes = voters(cluster, c_host, other, other)
-    insert(cluster, nodes, "old")
+    # Two followers would be a majority without the first node's disk, and the recovery could then lack the row.
+    old[1].pause()
+    insert(cluster, [one], "old")
+    old[1].resume()
     cluster.transfer(old[0], nodes)
     for node in nodes:
         node.kill()
