@@ -16,6 +16,9 @@ from harness.membership import ROLES
 from harness.tools import wire_client
 from harness.waiting import TIMEOUT
 
+# A snapshot can be lost without an answer: a C node ignores it while it takes its own. Leaders of both libraries repeat it after 30 s.
+CATCH_UP_SECONDS = 30 + 20
+
 Append = namedtuple("Append", "term end commit time")
 Answer = namedtuple("Answer", "term rejected end time")
 
@@ -218,7 +221,7 @@ class TappedCluster(Cluster):
 
     # Replication
 
-    def settle(self, seconds=30):
+    def settle(self, seconds=CATCH_UP_SECONDS):
         """Waits until all voters and stand-bys have all entries, and know that they are committed."""
 
         def is_quiet(followers):
@@ -228,7 +231,7 @@ class TappedCluster(Cluster):
 
         self._wait_for_followers(is_quiet, seconds)
 
-    def settle_live(self, seconds):
+    def settle_live(self, seconds=CATCH_UP_SECONDS):
         """While writers go on: waits until they are near the end of the leader's log."""
         self._wait_for_followers(lambda followers: all(answer.end >= sent.end - 50 for sent, answer in followers), seconds)
 

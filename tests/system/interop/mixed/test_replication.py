@@ -154,7 +154,7 @@ def test_row_15_rolling(tapped, hosts):
                 cluster.stop(number)
                 load.more(5)
                 cluster.start(number, host=host)
-                cluster.settle_live(30)
+                cluster.settle_live()
                 load.more(10)
     load.finish()
 
@@ -236,5 +236,5 @@ def test_row_19_junk(tapped):
             cluster.kill(other)
             load.more(60)
             cluster.start(other)
-            cluster.settle_live(20)
+            cluster.settle_live()
     load.finish()
