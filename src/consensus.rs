@@ -164,6 +164,8 @@ pub struct Restored {
     pub ends_with_recovery: bool,
     /// The reason of an earlier [`Effect::Diverged`]. The node is then unavailable from its start, and writes nothing.
     pub divergence: Option<String>,
+    /// Whether an [`Effect::EraseLog`] was interrupted.
+    pub is_being_erased: bool,
     /// The value of the last [`Effect::StoreLineage`].
     pub lineage: Lineage,
 }

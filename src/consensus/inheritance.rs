@@ -4,11 +4,15 @@
 //! cluster counts on this log for the new ID. So when a leader calls, the node keeps a copy of the log, erases it, and
 //! starts over like an empty one.
 //!
-//! The log counts as inherited only on proof. All its configurations have the same single member, and the stored vote is
-//! for that member. A follower that has just begun to catch up can have the same log, but a sole voter asks nobody for a
-//! vote. The C library's sole voter stores no vote, so its log never counts.
+//! A follower that has just begun to catch up can have the same log, so the log counts as inherited only on proof:
 //!
-//! The proof holds for each part of the log, and the vote is erased last. So after a crash, the next append resumes the work.
+//! - All its configurations have the same single member, and the stored vote is for that member.
+//! - The log has an entry of the vote's term. So that member was alone when it won the term, and asked nobody for a vote.
+//!
+//! The C library's sole voter stores no vote, so its log never counts.
+//!
+//! An erasure removes the newest entries first, so a record on disk stands in for the second condition. The vote is erased
+//! last. After a crash, the next append resumes the work.
 
 use super::Restored;
 use crate::base::{EntryKind, NodeId};
@@ -31,8 +35,11 @@ impl Inheritance {
         let is_alone =
             |members: &Configuration| matches!(members.servers.as_slice(), [only] if only.id == from);
         let mut changes = restored.entries.iter().filter(|entry| entry.kind == EntryKind::Change);
+        let snapshot_term = restored.snapshot.as_ref().map(|snapshot| snapshot.term);
+        let last_term = restored.entries.last().map(|entry| entry.term).or(snapshot_term);
         // Lost entries may have listed this node.
         let is_inherited = from != id
+            && (last_term == Some(restored.term) || restored.is_being_erased)
             && restored.lacks.is_none()
             && is_alone(&restored.configuration)
             && restored.snapshot.as_ref().is_none_or(|snapshot| is_alone(&snapshot.configuration))

@@ -93,6 +93,8 @@ fn load_with<D: SharedDisk>(
         records::settle_divergence(disk, loaded.last_index).map_err(|error| format!("io: {error}"))?;
     let mut restored = restored(loaded, options.bootstrapped)?;
     restored.consensus.divergence = divergence;
+    restored.consensus.is_being_erased =
+        records::is_being_erased(disk).map_err(|error| format!("io: {error}"))?;
     // A newly bootstrapped log ignores the records of the previous one.
     if !options.bootstrapped {
         restored.consensus.lineage = records::read_lineage(disk).map_err(|error| format!("io: {error}"))?;
@@ -227,6 +229,7 @@ pub fn restored<P: Clone + Into<StoredPage>>(
         lacks: loaded.lacks,
         ends_with_recovery: loaded.ends_with_recovery,
         divergence: None,
+        is_being_erased: false,
         lineage: Lineage::default(),
     };
     Ok(RestoredNode { consensus, snapshot: place, databases })

@@ -49,8 +49,12 @@ const OUTVOTED: &str = "outvoted";
 /// The file that names the history which the log belongs to. A cluster that was never recovered has none.
 pub(super) const LINEAGE: &str = "log-history";
 
+/// The file that says that the erasure of an inherited log has begun. It repeats the identity of that log, so it never
+/// counts for a later one.
+const ERASING: &str = "erasing";
+
 /// The files of this module that have fixed names.
-pub const FILES: [&str; 9] = [
+pub const FILES: [&str; 10] = [
     CLUSTER_ID,
     CLUSTER_ID_AFTER_RECOVER,
     MOVED_MEMBERS,
@@ -60,6 +64,7 @@ pub const FILES: [&str; 9] = [
     DIVERGED,
     OUTVOTED,
     LINEAGE,
+    ERASING,
 ];
 
 /// Limit for what is read of a record: more than two of the longest identities, or the longest verdict.
@@ -258,6 +263,18 @@ pub fn settle_divergence<D: Disk>(disk: &mut D, last_index: Index) -> io::Result
         Some(_) if last_index <= Index(1) => disk.unlink(DIVERGED).map(|()| None),
         text => Ok(text.map(|text| text.replace(char::is_control, ""))),
     }
+}
+
+/// Records durably that the log is about to be erased.
+pub(super) fn begin_erasure<D: Disk>(disk: &mut D) -> io::Result<()> {
+    let identity = read(disk, CLUSTER_ID)?.unwrap_or_default();
+    write(disk, ERASING, &identity)
+}
+
+/// Whether an erasure of this log has begun and not ended.
+pub fn is_being_erased<D: Disk>(disk: &mut D) -> io::Result<bool> {
+    let Some(identity) = read(disk, ERASING)? else { return Ok(false) };
+    Ok(read(disk, CLUSTER_ID)? == Some(identity))
 }
 
 pub(super) fn encode_lineage(lineage: Lineage) -> String {

@@ -94,6 +94,7 @@ impl Stored {
             lacks: None,
             ends_with_recovery: false,
             divergence: None,
+            is_being_erased: false,
             lineage: Default::default(),
         }
     }

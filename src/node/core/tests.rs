@@ -119,6 +119,7 @@ fn fresh() -> RestoredNode {
             bootstrapped_now: true,
             lacks: None,
             divergence: None,
+            is_being_erased: false,
             ..consensus::Restored::default()
         },
         snapshot: (Index(0), Term(0)),

@@ -10,7 +10,7 @@ use crate::storage::snapshots::complete_snapshots;
 
 impl<D: Disk> DirectoryWriter<D> {
     /// Deletes the log, its snapshots and its records, and stores term 1 without a vote. A crash leaves no log, or a
-    /// beginning of the log with its vote and its cluster identity, by which the next start knows to go on.
+    /// beginning of the log with its vote, its cluster identity and a record, by which the next start knows to go on.
     ///
     /// # Errors
     /// The directory is as after a crash, and the writer must not be used any more.
@@ -20,6 +20,7 @@ impl<D: Disk> DirectoryWriter<D> {
         self.finish_current()?;
         // Sync before the first deletion. Otherwise a crash can bring an open segment back after a shorter log.
         self.io.sync_changed_names()?;
+        records::begin_erasure(self.io.disk()).map_err(|error| self.io.fail(error.to_string()))?;
         while let Some((first, last)) = self.closed.pop_back() {
             self.io.unlink(&names::closed_name(first, last))?;
             // Sync before the files in front of it are deleted. Otherwise a crash can leave a gap in the log.

@@ -112,6 +112,8 @@ pub(in crate::consensus::tests) struct Disk {
     pub(in crate::consensus::tests) lineage: Lineage,
     /// The log has the binding identity of another cluster than the simulated one.
     pub(super) is_foreign: bool,
+    /// A power cut has interrupted the erasure of the log.
+    pub(super) is_being_erased: bool,
     /// The copies that the node has kept for the operator.
     pub(super) kept: Vec<Writes>,
     /// What the disk had before and after each truncation or installation, until that is checked.
@@ -197,6 +199,7 @@ impl Disk {
                 self.image = 0;
                 self.lineage = Lineage::default();
                 self.is_foreign = false;
+                self.is_being_erased = false;
             }
             Job::StoreLineage(lineage) => self.lineage = *lineage,
             Job::Snapshot { meta, image, keep_from } => {
@@ -226,6 +229,7 @@ impl Disk {
             }
         }
         if matches!(self.jobs.front(), Some(Job::Erase)) {
+            self.is_being_erased = true;
             let left = prng.below(self.stored.entries.len() as u64 + 1);
             self.stored.entries.truncate(usize::try_from(left).unwrap());
             let covered = self.stored.snapshot.as_ref().map_or(Index(0), |it| it.index);

@@ -65,6 +65,7 @@ impl Ours {
             disk.recovery.is_some() && disk.recovery.as_ref() == disk.stored.entries.last();
         let restored = Restored {
             divergence: disk.divergence.clone(),
+            is_being_erased: disk.is_being_erased,
             ends_with_recovery,
             lineage: disk.lineage,
             ..disk.stored.restored()

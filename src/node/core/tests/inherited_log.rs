@@ -31,12 +31,12 @@ fn members(ids: &[u64]) -> Configuration {
     Configuration { servers: ids.iter().map(server).collect() }
 }
 
-/// A log of term 3 with these configurations and a write, and a vote for [`LONE`].
+/// A log with these configurations, a write of term 3, and a vote for [`LONE`] in that term.
 fn log(configurations: &[&[u64]]) -> Restored {
     let changes = configurations.iter().map(|ids| (EntryKind::Change, members(ids).encode()));
     let entry = |(index, (kind, bytes)): (u64, (EntryKind, Vec<u8>))| Entry {
         index: Index(index),
-        term: Term(1),
+        term: Term(if kind == EntryKind::Command { 3 } else { 1 }),
         kind,
         payload: Payload::from_bytes(&bytes),
     };
@@ -119,6 +119,15 @@ fn an_inherited_log_is_copied_and_erased_before_the_node_answers_like_an_empty_o
 }
 
 #[test]
+fn an_interrupted_erasure_goes_on_although_the_entries_of_the_last_term_are_gone() {
+    let mut core = start(Restored { term: Term(4), is_being_erased: true, ..log(&[&[LONE]]) }, Some(own()));
+    lead(&mut core, 2, &other());
+    core.handle_copied(Ok(()), NOW);
+    assert_eq!(steps(&effects(&mut core)), ["copy"]);
+    assert_eq!(steps(&heartbeat(&mut core, 2, NOW)), ["erase"]);
+}
+
+#[test]
 fn no_snapshot_of_an_inherited_log_is_written_during_its_erasure() {
     let snapshot = SnapshotMeta {
         index: Index(1),
@@ -198,10 +207,11 @@ fn another_cluster_is_refused_unless_the_log_is_proven_to_be_inherited() {
         ("its snapshot lists this node", compacted),
         ("it had a second member", log(&[&[LONE], &[LONE, 5], &[LONE]])),
         ("this node is catching up", Restored { voted_for: NodeId(0), ..log(&[&[LONE]]) }),
+        ("it was emptied, and has then elected the founder", Restored { term: Term(4), ..log(&[&[LONE]]) }),
         ("it has lost entries", Restored { lacks: Some((Term(1), Index(9))), ..log(&[&[LONE]]) }),
     ] {
         let mut core = start(log, Some(own()));
-        lead(&mut core, 4, &other());
+        lead(&mut core, 5, &other());
         assert_eq!(steps(&effects(&mut core)), ["close"], "{what}");
     }
 }

@@ -31,10 +31,14 @@ fn find_flaw(snapshots: &[u64], ignored: Option<&str>) -> Option<String> {
             after.crash(survival);
             let found = names(&after);
             let has_identity = found.iter().any(|name| name == CLUSTER_ID);
+            let is_marked = records::is_being_erased(&mut after).unwrap();
             let is_right = load(&mut after, false).is_ok_and(|loaded| {
                 let is_empty = loaded.last_index == Index(0);
-                let is_inherited =
-                    has_identity && loaded.voted_for == NodeId(1) && loaded.configuration.servers.len() == 1;
+                let is_whole = loaded.last_index == Index(30);
+                let is_inherited = has_identity
+                    && (is_whole || is_marked)
+                    && loaded.voted_for == NodeId(1)
+                    && loaded.configuration.servers.len() == 1;
                 let is_new =
                     is_empty && !has_identity && (loaded.term, loaded.voted_for) == (Term(1), NodeId(0));
                 if is_done { is_new } else { is_empty || is_inherited }
@@ -68,6 +72,16 @@ fn each_sync_of_an_erasure_is_needed() {
     for class in classes {
         assert!(find_flaw(&[12, 25], Some(&class)).is_some(), "{class}");
     }
+}
+
+#[test]
+fn the_record_of_an_erasure_does_not_count_for_another_clusters_log() {
+    let (mut disk, _writer) = lone_directory(&[]);
+    assert!(!records::is_being_erased(&mut disk).unwrap());
+    records::begin_erasure(&mut disk).unwrap();
+    assert!(records::is_being_erased(&mut disk).unwrap());
+    records::write(&mut disk, CLUSTER_ID, "another identity\n").unwrap();
+    assert!(!records::is_being_erased(&mut disk).unwrap());
 }
 
 #[test]

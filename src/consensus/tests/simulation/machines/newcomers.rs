@@ -18,6 +18,14 @@ impl Simulation {
             self.wait(time)?;
             self.switch_off(1, None);
         }
+        // The log counts as inherited only with an entry of the last term.
+        self.switch_on(1);
+        while self.place(1).server.disk().stored.terms().last()
+            != Some(&self.place(1).server.disk().stored.term.0)
+        {
+            self.wait(100)?;
+        }
+        self.switch_off(1, None);
         Ok(Disk { is_foreign: true, ..self.place(1).server.disk().clone() })
     }
 
