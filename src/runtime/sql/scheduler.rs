@@ -226,8 +226,10 @@ impl<W> Scheduler<W> {
             let Some(used) = used else { continue };
             let before = *running;
             let state = &mut self.lanes[running.lane()];
-            let is_asleep =
-                || if self.config.takes_turns || *is_any_starved { Some(false) } else { is_asleep(*thread) };
+            let is_asleep = || {
+                let may_queue = self.config.takes_turns || !before.stands_still(used, now) && *is_any_starved;
+                if may_queue { Some(false) } else { is_asleep(*thread) }
+            };
             running.handle_sample(used, is_asleep, state.busy_at, now);
             if before.activity() == Activity::Working && running.activity() != Activity::Working {
                 state.note_forced_start();

@@ -45,6 +45,8 @@ pub(super) struct Running {
     sampled_at: Time,
     /// It may have used no processor time since then.
     silent_since: Time,
+    /// It has used none at all since then.
+    still_since: Time,
     /// What the last sample showed, or else what is presumed.
     seen: Activity,
     is_sampled: bool,
@@ -63,6 +65,7 @@ impl Running {
             used: Duration::ZERO,
             sampled_at: now,
             silent_since: now,
+            still_since: now,
             seen: presumed,
             is_sampled: false,
             waits_for_disk: false,
@@ -107,6 +110,11 @@ impl Running {
         used.saturating_sub(self.used)
     }
 
+    /// Whether it has not run at all for so long that no queue for a mutex explains it.
+    pub(super) fn stands_still(&self, used: Duration, now: Time) -> bool {
+        used == self.used && now.since(self.still_since) >= HUNG
+    }
+
     /// It has `used` this much processor time so far, and its lane was last busy at `busy_at`. `is_asleep` is costly, so it is called
     /// only to confirm a silence.
     pub(super) fn handle_sample(
@@ -119,6 +127,9 @@ impl Running {
         let has_worked = self.work_since_sample(used) >= WORK_MIN;
         if has_worked {
             self.silent_since = self.sampled_at.after(used - self.used);
+        }
+        if used != self.used {
+            self.still_since = now;
         }
         let was_blocked = self.is_sampled && self.seen != Activity::Working && !has_worked;
         self.used = used;

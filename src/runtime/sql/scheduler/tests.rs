@@ -275,6 +275,22 @@ fn statements_that_never_end_starve_no_finite_one() {
 }
 
 #[test]
+fn blocked_statements_starve_no_finite_one_while_endless_ones_take_the_processors() {
+    for (expected, is_write) in
+        [None, Some(Duration::ZERO), Some(ms(500))].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let side =
+            |statement: Statement| if is_write { statement.writing() } else { statement }.expected(expected);
+        let mut machine = Machine::new(2, 512);
+        machine.add_many(20, read(1, ENDLESS).expected(None));
+        machine.run_for(ms(10_000));
+        machine.add_many(20, side(Statement { blocks: ENDLESS, ..read(2, ENDLESS) }));
+        machine.run_for(ms(20_000));
+        assert!(machine.answers_within(side(read(3, ms(10))), ms(3_000)), "{expected:?}, write: {is_write}");
+    }
+}
+
+#[test]
 fn a_finite_statement_in_the_middle_of_endless_ones_of_its_text_is_reached() {
     let mut machine = Machine::new(2, 512);
     let endless = read(1, ENDLESS).expected(None);
