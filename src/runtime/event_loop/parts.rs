@@ -12,7 +12,7 @@ use super::{
     SingleWriterDetector, SnapshotTransfers, Sockets, SqlPool, StatementCosts,
 };
 use crate::node::DamageEvent;
-use crate::runtime::os::threads;
+use crate::runtime::os::{clock, threads};
 use crate::runtime::settings::Settings;
 use crate::runtime::sql::overruns::{self, Overruns};
 use crate::storage::records;
@@ -70,7 +70,7 @@ impl EventLoop {
             inbox: parts.inbox,
             handle: parts.handle,
             directory: parts.directory,
-            compression: Compression::new(parts.compress),
+            compression: Compression::with_clock(parts.compress, clock::boot_ms),
             settings: parts.settings,
             page_file: parts.page_file,
             snapshot_time: parts.snapshot_time,

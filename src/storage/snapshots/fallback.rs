@@ -29,14 +29,37 @@ pub struct Compression {
     /// An attempt since the last success ran out of space, which under a quota still seems free. Pages can be read
     /// only once, so it is the next snapshot that falls back.
     was_refused: Arc<AtomicBool>,
-    /// The earliest [`SnapshotHeader::time`] for the next preallocation. Until then, the last refusal stands.
-    next_probe: Arc<AtomicU64>,
+    probes: Probes,
+}
+
+/// The pace of preallocations.
+#[derive(Clone, Debug)]
+struct Probes {
+    /// Returns milliseconds. The times in the names of snapshots are no clock: they stand still after a reboot.
+    clock: fn() -> u64,
+    /// The earliest time for the next one. Until then, the last refusal stands.
+    next: Arc<AtomicU64>,
+}
+
+impl Probes {
+    fn is_paused(&self) -> bool {
+        (self.clock)() < self.next.load(Ordering::Relaxed)
+    }
+
+    fn pause(&self) {
+        self.next.store((self.clock)().saturating_add(PROBE_PAUSE_MILLIS), Ordering::Relaxed);
+    }
 }
 
 impl Compression {
-    /// `is_wanted` is the node's setting.
+    /// `is_wanted` is the node's setting. Without a clock, a refused preallocation is never repeated.
     pub fn new(is_wanted: bool) -> Self {
-        Self { is_wanted, was_refused: Arc::default(), next_probe: Arc::default() }
+        Self::with_clock(is_wanted, || 0)
+    }
+
+    /// For a running node. The `clock` returns milliseconds.
+    pub fn with_clock(is_wanted: bool, clock: fn() -> u64) -> Self {
+        Self { is_wanted, was_refused: Arc::default(), probes: Probes { clock, next: Arc::default() } }
     }
 
     /// Calls [`write_snapshot`], with compression also if disk space is short.
@@ -71,7 +94,7 @@ impl Compression {
         write: impl FnOnce(&mut D, bool) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let falls_back = self.must_fall_back()
-            || (!self.is_wanted && !fits_uncompressed(disk, header, len, &self.next_probe, is_cancelled));
+            || (!self.is_wanted && !fits_uncompressed(disk, header, len, &self.probes, is_cancelled));
         let written = write(disk, self.is_wanted || falls_back);
         let is_refused = written.as_ref().is_err_and(StorageError::lacks_space);
         if is_refused || written.is_ok() {
@@ -89,7 +112,7 @@ fn fits_uncompressed<D: Disk>(
     disk: &mut D,
     header: &SnapshotHeader,
     len: u64,
-    next_probe: &AtomicU64,
+    probes: &Probes,
     is_cancelled: &dyn Fn() -> bool,
 ) -> bool {
     // The log may reserve two segments meanwhile.
@@ -109,14 +132,14 @@ fn fits_uncompressed<D: Disk>(
     if wanted <= len && newest.is_some_and(|name| is_uncompressed(disk, name)) {
         return true;
     }
-    if header.time < next_probe.load(Ordering::Relaxed) {
+    if probes.is_paused() {
         return false;
     }
     // Other programs keep half of the free space.
     let wanted = wanted.max(len).min(disk.free_bytes().unwrap_or(u64::MAX) / 2);
     let is_refused = is_over_quota(disk, header, wanted, len, is_cancelled);
     if is_refused {
-        next_probe.store(header.time.saturating_add(PROBE_PAUSE_MILLIS), Ordering::Relaxed);
+        probes.pause();
     }
     !is_refused && !is_cancelled()
 }
@@ -181,9 +204,15 @@ fn report(header: &SnapshotHeader) {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
     use crate::disk::SimulatedDisk;
     use crate::disk::real::{Deletions, RealDisk};
+
+    thread_local! {
+        static NOW: Cell<u64> = const { Cell::new(0) };
+    }
 
     /// Whether a snapshot of 1,000 bytes is compressed, and how many files were created to decide that.
     fn decide(
@@ -192,7 +221,9 @@ mod tests {
         time: u64,
         is_cancelled: bool,
     ) -> (bool, usize) {
-        let header = SnapshotHeader::new(Default::default(), time);
+        NOW.set(time);
+        // As after a reboot.
+        let header = SnapshotHeader::new(Default::default(), 1 << 40);
         let compress = compression.store(disk, &header, 1000, &|| is_cancelled, |_, compress| Ok(compress));
         (compress.unwrap(), disk.take_trace().iter().filter(|line| line.starts_with("create")).count())
     }
@@ -201,7 +232,7 @@ mod tests {
     fn a_refused_preallocation_is_repeated_only_after_a_pause_or_a_restart() {
         let mut disk = SimulatedDisk::new(1);
         disk.set_quota(Some(1500));
-        let compression = Compression::new(false);
+        let compression = Compression::with_clock(false, || NOW.get());
         assert_eq!(decide(&compression, &mut disk, 5, false), (true, 2));
         assert_eq!(decide(&compression.clone(), &mut disk, 4 + PROBE_PAUSE_MILLIS, false), (true, 0));
         assert_eq!(decide(&compression, &mut disk, 5 + PROBE_PAUSE_MILLIS, false), (true, 2));
@@ -228,7 +259,7 @@ mod tests {
         let header = SnapshotHeader::new(Default::default(), 1);
         for (len, is_short) in [(1, false), (u64::MAX / 4, true)] {
             assert_eq!(
-                fits_uncompressed(&mut &mut disk, &header, len, &AtomicU64::new(0), &|| false),
+                fits_uncompressed(&mut &mut disk, &header, len, &Compression::new(false).probes, &|| false),
                 !is_short
             );
             assert_eq!(HAS_WAITED.load(Ordering::Relaxed), is_short);
