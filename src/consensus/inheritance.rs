@@ -7,7 +7,8 @@
 //! A follower that has just begun to catch up can have the same log, so the log counts as inherited only on proof:
 //!
 //! - All its configurations have the same single member, and the stored vote is for that member.
-//! - The log has an entry of the vote's term. So that member was alone when it won the term, and asked nobody for a vote.
+//! - The log has an entry of the vote's term, and no snapshot hides a configuration of that term. So that member was alone
+//!   when it won the term, and asked nobody for a vote.
 //!
 //! The C library's sole voter stores no vote, so its log never counts.
 //!
@@ -15,7 +16,7 @@
 //! last. After a crash, the next append resumes the work.
 
 use super::Restored;
-use crate::base::{EntryKind, NodeId};
+use crate::base::{EntryKind, Index, NodeId};
 use crate::codec::membership::Configuration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,23 +31,31 @@ pub(super) enum Inheritance {
 
 impl Inheritance {
     /// Examines the directory in which node `id` starts.
-    pub(super) fn of(restored: &Restored, id: NodeId) -> Self {
+    ///
+    /// # Errors
+    /// A part of this node's own log may have been erased.
+    pub(super) fn of(restored: &Restored, id: NodeId) -> Result<Self, String> {
         let from = restored.voted_for;
         let is_alone =
             |members: &Configuration| matches!(members.servers.as_slice(), [only] if only.id == from);
         let mut changes = restored.entries.iter().filter(|entry| entry.kind == EntryKind::Change);
-        let snapshot_term = restored.snapshot.as_ref().map(|snapshot| snapshot.term);
-        let last_term = restored.entries.last().map(|entry| entry.term).or(snapshot_term);
         // Lost entries may have listed this node.
-        let is_inherited = from != id
-            && (last_term == Some(restored.term) || restored.is_being_erased)
+        let is_inherited = (restored.is_being_erased || shows_whole_term(restored))
             && restored.lacks.is_none()
             && is_alone(&restored.configuration)
             && restored.snapshot.as_ref().is_none_or(|snapshot| is_alone(&snapshot.configuration))
             && changes.all(|entry| {
                 Configuration::decode(&entry.payload.contiguous()).is_ok_and(|it| is_alone(&it))
             });
-        if is_inherited { Self::Inherited { from, may_erase: false } } else { Self::None }
+        if is_inherited && from != id {
+            Ok(Self::Inherited { from, may_erase: false })
+        } else if is_inherited && restored.is_being_erased {
+            Err("this directory was joining a cluster under another ID, and a part of its log may be erased: \
+                 start the node under that ID, or use the copy of the log in the newest folder dropped-N"
+                .to_owned())
+        } else {
+            Ok(Self::None)
+        }
     }
 
     pub(super) fn allow_erasing(&mut self, allows: bool) {
@@ -59,4 +68,12 @@ impl Inheritance {
     pub(super) fn is_disposable(self) -> bool {
         matches!(self, Self::Inherited { may_erase: true, .. } | Self::Erasing)
     }
+}
+
+/// Whether the log has an entry of the stored term, and every configuration since the election in that term.
+fn shows_whole_term(restored: &Restored) -> bool {
+    let snapshot = restored.snapshot.as_ref();
+    let last_term = restored.entries.last().map(|entry| entry.term).or(snapshot.map(|it| it.term));
+    last_term == Some(restored.term)
+        && snapshot.is_none_or(|it| it.term < restored.term || it.configuration_index == Index(1))
 }

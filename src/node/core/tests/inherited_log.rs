@@ -7,7 +7,7 @@ use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::identity::{ClusterIdentity, Origin};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, encode};
-use crate::consensus::Restored;
+use crate::consensus::{self, Consensus, Restored};
 use crate::engine::ConnectionId;
 use crate::node::effect::IdentityEffect;
 use crate::node::{Core, Effect};
@@ -128,6 +128,16 @@ fn an_interrupted_erasure_goes_on_although_the_entries_of_the_last_term_are_gone
 }
 
 #[test]
+fn a_half_erased_log_does_not_start_under_its_old_id() {
+    let start = |is_being_erased| {
+        let config = consensus::Config { id: NodeId(LONE), ..called().config.consensus.clone() };
+        Consensus::new(config, Restored { is_being_erased, ..log(&[&[LONE]]) }, NOW).err()
+    };
+    assert_eq!(start(false), None);
+    assert!(start(true).unwrap().contains("a part of its log may be erased"));
+}
+
+#[test]
 fn no_snapshot_of_an_inherited_log_is_written_during_its_erasure() {
     let snapshot = SnapshotMeta {
         index: Index(1),
@@ -201,7 +211,21 @@ fn another_cluster_is_refused_unless_the_log_is_proven_to_be_inherited() {
     let mut compacted =
         Restored { snapshot: Some(snapshot), first_index: Index(2), ..log(&[&[LONE], &[LONE]]) };
     compacted.entries.remove(0);
+    let after_removal = SnapshotMeta {
+        index: Index(7),
+        term: Term(3),
+        configuration: members(&[LONE]),
+        configuration_index: Index(6),
+    };
+    let added_again = Restored {
+        snapshot: Some(after_removal),
+        first_index: Index(8),
+        entries: Vec::new(),
+        configuration_index: Index(6),
+        ..log(&[&[LONE]])
+    };
     for (what, log) in [
+        ("it has voted and was removed in the term of its snapshot", added_again),
         ("it lists this node", log(&[&[LONE], &[LONE, 1]])),
         ("it has listed this node", log(&[&[LONE], &[LONE, 1], &[LONE]])),
         ("its snapshot lists this node", compacted),
