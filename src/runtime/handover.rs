@@ -56,12 +56,12 @@ impl Handover {
         // Metadata of the other nodes, requested while leadership moves, and the time limits from then on.
         let mut asked = None;
         let (configuration, leader) = loop {
-            let staying = self.announce_stop().ok_or("another node that stays expected, none answers")?;
+            let staying = self.announce_stop().ok_or("no other node is available to take over")?;
             let steps =
                 self.request(|sender| Message::Handover(sender, staying.iter().map(|it| it.id).collect()));
             let configuration = match steps.recv_timeout(LOOP_TIMEOUT) {
                 Ok(HandoverStep::Begun(configuration)) => configuration,
-                Ok(_) => return Err("another voter to take over expected, found none".to_owned()),
+                Ok(_) => return Err("no other voter is available to take over".to_owned()),
                 Err(_) => return Err("the node does not answer".to_owned()),
             };
             let limits = [self.election_timeout, LEADER_CHANGE_TIMEOUT];
@@ -94,7 +94,7 @@ impl Handover {
         {
             return Ok(());
         }
-        let successor = successors.first().ok_or("a server to take the vote expected, none answers")?;
+        let successor = successors.first().ok_or("no stand-by or spare is available to become a voter")?;
         let others = led.servers.iter().filter(|server| server.id != self.id);
         let others: Vec<Vec<u8>> = others.map(|server| server.address.clone().into_bytes()).collect();
         match transfer_vote(&self.describe, leader, &others, (&successors, self.id)) {

@@ -280,7 +280,7 @@ fn a_leader_of_voters_only_hands_over_leadership_though_nobody_takes_its_vote() 
     let mut cluster = Cluster::new(3, 0, |_, _| {});
     let first = cluster.leader();
     let told = cluster.member(first).node().hand_over().unwrap_err();
-    assert_eq!(told, "a server to take the vote expected, none answers");
+    assert_eq!(told, "no stand-by or spare is available to become a voter");
     assert_ne!(cluster.leader(), first);
     cluster.wait_for_roles(&[V, V, V]);
 }
@@ -304,7 +304,7 @@ fn whoever_has_no_vote_or_nobody_to_take_it_is_told_at_once() {
     cluster.start(3, |_, _| {});
     for (id, who) in [(1, "the only voter"), (2, "a spare"), (3, "a node that was never added")] {
         let told = cluster.member(id).node().hand_over().unwrap_err();
-        assert_eq!(told, "another voter to take over expected, found none", "{who}");
+        assert_eq!(told, "no other voter is available to take over", "{who}");
     }
 }
 
