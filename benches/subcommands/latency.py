@@ -41,12 +41,13 @@ def loop_summary(build: Build, node: Node) -> str | None:
     if build.is_c:
         return None
     node.end_input()
-    return re.findall(r"the loop: (.*)", node.output())[0]
+    # Releases up to 10 use the second wording.
+    return re.findall(r"(?:event loop latency|the loop): (.*)", node.output())[0]
 
 
 def beside_queries(bench: Bench, build: Build) -> Results:
     for name, sql in BESIDE.items():
-        with bench.hosts(build, PATIENT, environment={} if build.is_c else {"LIBDQLITE_TRACE": "2"}) as cluster:
+        with bench.hosts(build, PATIENT, environment={} if build.is_c else {"LIBDQLITE_TRACE": "1"}) as cluster:
             with closing(cluster[1].open("load")) as db:
                 if sql:
                     db.begin_query(sql)

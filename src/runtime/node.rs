@@ -350,7 +350,7 @@ impl RunningNode {
             failed |= thread.join().is_err();
         }
         self.dials.stop(DIAL_TIMEOUT);
-        log::info!("the loop: {}", self.loop_latency());
+        log::debug!("event loop latency: {}", self.loop_latency());
         self.describe.stop(DIAL_TIMEOUT);
         i32::from(failed)
     }
