@@ -127,7 +127,7 @@ Try and test.
   make header             write the C headers anew from src/ffi
   make reference          write docs/reference anew from the code
   make builds             every documented way to build and install; ONLY=EXPRESSION for some
-  make compare-release    costs and outcomes beside the last release
+  make compare-release    compare resource use and behaviour with the last release
   make bench              short benchmarks beside the C library
   make soak               the tests that take hours; PART=NAME for one, PART=list for the names
 CONTRIBUTING.md and the heads of the files in mk/ have the others.

@@ -105,8 +105,9 @@ table! {
         "Remove members that have been silent for this long, such as 1h, once they have no vote; 0, the default, \
          removes none. A removed node needs an empty directory to join again. Set it on all nodes");
     LEAD = words(&["any", "prefer", "avoid"]).variable("LIBDQLITE_LEAD").option("lead", "CHOICE", Release5,
-        "Whether this node should be the leader; any by default. A leader hands over to a voter with a better \
-         value once that has been healthy for a minute. Elections are not affected");
+        "Whether this node should be the leader; any by default. The order is prefer, any, avoid. The leader \
+         hands over to a voter that ranks higher, once that voter has been healthy for a minute. \
+         Elections are not affected");
     EXACT_NULLS = switch().variable("LIBDQLITE_EXACT_NULLS").option("exact-nulls", "BOOL", Release4,
         "Send NULL in BOOLEAN and date columns as NULL to all clients, not as false or an empty text as the C \
          library does. Set it on all nodes");

@@ -12,7 +12,7 @@ use crate::commands::{
 };
 use crate::{server, service, terminal};
 
-/// A dqlite cluster without writing a program
+/// Run and administer a dqlite cluster
 #[derive(Parser)]
 #[command(name = "dqlite-node", version = version(""), long_version = long_version(), args_conflicts_with_subcommands = true)]
 pub struct Cli {

@@ -1,4 +1,4 @@
-//! A dqlite cluster without writing a program: runs a node, and looks after a cluster from outside.
+//! The program `dqlite-node`: runs a node, and administers a cluster from outside.
 //!
 //! The node itself is in `dqlite_server`. Of the library this uses `dqlite::admin` and the client protocol (`dqlite_wire`), nothing else.
 //! `cli` has the command line; each subcommand has a module in `commands`.

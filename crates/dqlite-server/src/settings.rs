@@ -48,8 +48,8 @@ pub struct Settings {
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "addresses::deserialize")]
     pub join: Vec<String>,
-    /// All nodes, this one included, the same on each. An empty node joins their cluster, in place of a lost member with
-    /// its address; if all are empty, one of them creates it
+    /// The addresses of all nodes, including this one. Give every node the same list. A node without data joins the
+    /// cluster, and replaces any lost member that had its address. If no node has data, one of them creates the cluster
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', conflicts_with = "join")]
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "addresses::deserialize")]
     pub peers: Vec<String>,
