@@ -88,9 +88,24 @@ pub fn transfer(options: &Transfer) -> anyhow::Result<ExitCode> {
             node.id
         }
     };
-    changed(leader.transfer(id), "transfer the leadership")?;
+    let transferred = leader.transfer(id);
+    // The leader refuses with the C library's text, which gives no reason.
+    if let Err(refusal @ Error::Refused { .. }) = &transferred
+        && id == 0
+        && !refusal.is_in_doubt()
+        && is_only_voter(&mut leader)
+    {
+        bail!("cannot transfer the leadership: {refusal}: there is no other voter");
+    }
+    changed(transferred, "transfer the leadership")?;
     print(format_args!("{} leads", options.cluster.leader()?.member_address()))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Whether the leader reports no voter besides itself.
+fn is_only_voter(leader: &mut Connection) -> bool {
+    let Ok(servers) = leader.servers() else { return false };
+    servers.iter().all(|it| it.role != Role::Voter || it.address == leader.member_address())
 }
 
 /// Tells the leader that an operator has chosen it.

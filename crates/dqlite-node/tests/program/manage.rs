@@ -201,6 +201,17 @@ fn a_removal_is_refused_and_a_new_node_waits_while_another_one_catches_up() {
 }
 
 #[test]
+fn the_only_voter_says_why_it_cannot_transfer_the_leadership() {
+    let place = TempDir::new().unwrap();
+    let node = Node::start(&place.path().join("1"), &["--new-cluster", "--address", &address()]);
+    let told = refused(&on(&node, "transfer", &[]));
+    assert!(
+        told.ends_with("cannot transfer the leadership: Resource not found: there is no other voter\n"),
+        "{told}"
+    );
+}
+
+#[test]
 fn leadership_moves_and_a_removed_node_is_gone() {
     let place = TempDir::new().unwrap();
     let [one, two, mut three] = three(&place);
