@@ -33,7 +33,9 @@ pub use crate::runtime::access::{LocalNode, unlocked_writer};
 pub use crate::runtime::event_loop::WriteGate;
 pub use crate::runtime::local_reads::{CommitMark, LocalReader, LocalReplica, LocalVersion};
 pub use crate::runtime::logging::leave_to_program as leave_log_to_program;
-pub use crate::runtime::logging::{LogFormat, WhenFull, install as install_log, output as log_output};
+pub use crate::runtime::logging::{
+    LogFormat, WhenFull, announce_release, install as install_log, output as log_output,
+};
 pub use crate::runtime::metrics::health::waiting_metrics;
 pub use crate::runtime::net::connector::{Connector, NO_CONNECTION};
 pub use crate::runtime::os::with_signals_blocked;

@@ -99,6 +99,13 @@ pub fn alert(text: &str) {
     }
 }
 
+/// Calls `write_line`, unless this process has already logged its release. A program that logs beside the library
+/// names the release through this, so that the log has it once.
+pub fn announce_release(write_line: impl FnOnce()) {
+    static ANNOUNCED: ProcessOnce<()> = ProcessOnce::empty();
+    ANNOUNCED.get_or_init(write_line);
+}
+
 fn format() -> LogFormat {
     FORMAT.get().copied().unwrap_or(LogFormat::Trace)
 }
@@ -135,11 +142,12 @@ impl Log for Stderr {
     }
 
     fn log(&self, record: &Record<'_>) {
-        static FIRST_LINE: ProcessOnce<()> = ProcessOnce::empty();
         if self.enabled(record.metadata()) {
             // Log the release only with the first real line, so that a start that is refused immediately
             // prints only the reason.
-            FIRST_LINE.get_or_init(write_release);
+            if Level::Info <= log::max_level() {
+                announce_release(write_release);
+            }
             write(record);
         }
     }
@@ -150,11 +158,9 @@ impl Log for Stderr {
 }
 
 fn write_release() {
-    if Level::Info <= log::max_level() {
-        let mut record = Record::builder();
-        record.level(Level::Info).target(module_path!()).file(Some(file!())).line(Some(line!()));
-        write(&record.args(format_args!("libdqlite release {RELEASE}")).build());
-    }
+    let mut record = Record::builder();
+    record.level(Level::Info).target(module_path!()).file(Some(file!())).line(Some(line!()));
+    write(&record.args(format_args!("libdqlite release {RELEASE}")).build());
 }
 
 fn write(record: &Record<'_>) {

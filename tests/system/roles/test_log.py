@@ -63,8 +63,7 @@ def test_the_option_or_else_the_variable_chooses_the_level(log_of):
 def test_the_release_is_in_the_first_line_the_version_the_status_and_the_metrics(log_of, cluster, server):
     log, release, version = log_of(), f" release {RELEASE}", "1.18.7"
     assert log.splitlines()[0].endswith(release)
-    for source in "libdqlite", "dqlite-node:":
-        assert log.count(f"{source}{release}\n") == 1
+    assert log.count(f"{release}\n") == 1
     assert server.run("-V").stdout == f"dqlite-node {version}{release}\n"
     assert server.run("--version").stdout == f"dqlite-node {version} (libdqlite {version}){release}\n"
     cluster.form("v")

@@ -2,10 +2,10 @@
 
 use std::env;
 use std::fmt::Display;
-use std::sync::{Once, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use dqlite::admin::{LogFormat, WhenFull, install_log, log_output};
+use dqlite::admin::{LogFormat, WhenFull, announce_release, install_log, log_output};
 use dqlite_formats::protocol::RELEASE;
 use dqlite_formats::settings::LOG_LEVEL;
 
@@ -70,11 +70,10 @@ fn is_logged(level: u64) -> bool {
     LEVEL.get().is_none_or(|least| level >= *least)
 }
 
-/// The program's first line names its release, unless it is an error: a refused start prints only the reason.
+/// The first line of the log names the release, unless it is an error: a refused start prints only the reason.
 fn write_after_release(priority: u8, text: impl Display) {
-    static FIRST_LINE: Once = Once::new();
     if is_logged(INFO) {
-        FIRST_LINE.call_once(|| write(6, format_args!("release {RELEASE}")));
+        announce_release(|| write(6, format_args!("release {RELEASE}")));
     }
     write(priority, text);
 }
