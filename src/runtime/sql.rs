@@ -143,7 +143,10 @@ impl SqlConn {
         let cache_budget = cache_share.as_ref().map(CacheShare::cache_bytes);
         let conn = control
             .track_schema(|| Conn::open(&control, &ConnOptions { untrusted, cache_budget, ..options }))?;
-        let _discarded = (control.read_seq(), control.last_published(), control.refusal());
+        // What the opening has left must not count for the first request.
+        control.take_read_seq();
+        control.take_published();
+        control.take_refusal();
         Ok(Self {
             conn,
             control,
@@ -305,7 +308,7 @@ impl SqlConn {
         if let Some(Reply::Failure(failure)) = &mut reply {
             self.note_lost_transaction(failure);
         }
-        let released_lock = self.control.has_released_lock();
+        let released_lock = self.control.take_released_lock();
         let stage = self.stage();
         self.limit_cache(stage == Stage::Writing);
         if released_lock {
@@ -320,7 +323,7 @@ impl SqlConn {
             read_seq: self.read,
             // If this request ended one write transaction and began another, treat it as a read: its reply is
             // sent now, so the second transaction's commit cannot confirm it.
-            only_read: self.control.has_only_read() || (released_lock && stage == Stage::Writing),
+            only_read: self.control.take_only_read() || (released_lock && stage == Stage::Writing),
             holds_lock: self.holds_lock(),
             released_lock,
             stage,

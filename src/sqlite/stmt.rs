@@ -235,7 +235,7 @@ impl Conn {
     }
 
     /// Whether SQLite has executed an instruction of the statement since the last call.
-    pub fn has_executed(&mut self, id: StmtId) -> bool {
+    pub fn take_executed(&mut self, id: StmtId) -> bool {
         let _guard = threads::enter();
         self.statements.get(id).is_some_and(|it| it.status(ffi::SQLITE_STMTSTATUS_VM_STEP, true) != 0)
     }

@@ -176,24 +176,24 @@ impl Control {
     }
 
     /// Takes the version that the last commit made.
-    pub fn last_published(&self) -> Option<u64> {
+    pub fn take_published(&self) -> Option<u64> {
         some(self.published.swap(NONE, Ordering::AcqRel))
     }
 
     /// Takes the first version since the last call that changes a page and was made here.
-    pub fn first_changed(&self) -> Option<u64> {
+    pub fn take_first_changed(&self) -> Option<u64> {
         some(self.changed.swap(NONE, Ordering::AcqRel))
     }
 
     /// Whether transactions that ended without changing a page have read something since the last call. Then
     /// no log entry proves that it was the newest version. During a transaction with the write lock, its end
     /// decides.
-    pub fn has_only_read(&self) -> bool {
+    pub fn take_only_read(&self) -> bool {
         !self.holds_lock() && self.only_read.swap(false, Ordering::AcqRel)
     }
 
     /// Takes the last version that was read: a reply with its data must wait until it is committed.
-    pub fn read_seq(&self) -> Option<u64> {
+    pub fn take_read_seq(&self) -> Option<u64> {
         some(self.read.swap(NONE, Ordering::AcqRel))
     }
 
@@ -253,7 +253,7 @@ impl Control {
     }
 
     /// Takes the reason why the write lock or the commit was last refused.
-    pub fn refusal(&self) -> Option<WriteLockError> {
+    pub fn take_refusal(&self) -> Option<WriteLockError> {
         lock(&self.refusal).take()
     }
 
@@ -277,7 +277,7 @@ impl Control {
     }
 
     /// Whether the connection has released the write lock since the last call.
-    pub fn has_released_lock(&self) -> bool {
+    pub fn take_released_lock(&self) -> bool {
         self.released_lock.swap(false, Ordering::AcqRel)
     }
 

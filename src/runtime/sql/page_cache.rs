@@ -34,7 +34,7 @@ impl SqlConn {
         if ended.is_some_and(|id| self.conn.column_count(id) > 0 && !self.writes(id)) {
             self.conn.shrink_cache();
             // That may have pinned a newer version, of which the client sees nothing.
-            let _unseen = self.control.read_seq();
+            self.control.take_read_seq();
         } else {
             self.conn.release_cache();
         }

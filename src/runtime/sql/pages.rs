@@ -52,7 +52,7 @@ impl SqlConn {
                     // The client accepts a version that may be lost: the reply need not wait.
                     // But it compiles statements for the committed schema, and cannot run them on another one.
                     Ok(()) if hidden && has_committed_schema(file) => {
-                        let _hidden = file.control().read_seq();
+                        file.control().take_read_seq();
                     }
                     Ok(()) => {}
                     Err(error) => return without_lock(error, request),

@@ -80,7 +80,7 @@ fn no_rows(step: Step) -> Result<(), Halt> {
 impl SqlConn {
     /// The failure for the client after an error of a step.
     pub(super) fn failure(&self, error: SqlError) -> Failure {
-        explained(self.control.refusal(), error)
+        explained(self.control.take_refusal(), error)
     }
 
     /// Whether the statement may change anything. EXPLAIN never does, though SQLite says otherwise.
@@ -191,7 +191,9 @@ impl SqlConn {
         let mut recompiled = false;
         for _ in 0..=RESTARTS_MAX {
             let is_locked_ahead = self.lock_ahead(id)?;
-            let _of_an_earlier_run = (self.control.refusal(), self.conn.has_executed(id));
+            // Clear what an earlier run has left.
+            self.control.take_refusal();
+            self.conn.take_executed(id);
             let before = (self.published, self.conn.total_changes());
             let outcome = self.step(id);
             if is_locked_ahead {
@@ -201,7 +203,7 @@ impl SqlConn {
                 Ok(step) => return Ok(step),
                 Err(error) => error,
             };
-            let refusal = self.control.refusal();
+            let refusal = self.control.take_refusal();
             // SQLite suspends a statement that cannot take its locks, before it does anything else. VACUUM and some
             // functions ask for the lock later, and fail.
             let keeps_no_rows = self.conn.is_running(id) || !self.writes(id) || !self.conn.in_transaction();
@@ -221,7 +223,7 @@ impl SqlConn {
                 }
                 (Some(WriteLockError::Stale), codes::BUSY_SNAPSHOT) if self.refresh()? => {}
                 // It has not run: SQLite failed to compile it again, perhaps for an old schema as in `compile`.
-                (_, codes::ERROR | codes::SCHEMA) if !recompiled && !self.conn.has_executed(id) => {
+                (_, codes::ERROR | codes::SCHEMA) if !recompiled && !self.conn.take_executed(id) => {
                     let _repeated_by_the_step = self.conn.compare_cookies();
                     recompiled = true;
                 }
@@ -279,13 +281,13 @@ impl SqlConn {
         let lost = self.published.is_some_and(|seq| self.control.database().was_discarded(seq));
         let pages = self.pages.as_ref().map(ClientFile::control);
         for control in std::iter::once(&*self.control).chain(pages) {
-            if let Some(seq) = control.last_published()
+            if let Some(seq) = control.take_published()
                 && !lost
             {
                 self.published = Some(seq);
             }
-            self.read = self.read.max(control.read_seq());
-            self.changed_from = self.changed_from.or(control.first_changed());
+            self.read = self.read.max(control.take_read_seq());
+            self.changed_from = self.changed_from.or(control.take_first_changed());
         }
     }
 

@@ -107,14 +107,14 @@ fn a_snapshot_of_the_pages_is_an_ordinary_database_file() {
 fn temporary_tables_and_empty_transactions_publish_nothing() {
     both(|fetch| {
         let (db, _, sql) = table(fetch);
-        let _ = sql.control.last_published();
+        sql.control.take_published();
         let head = db.head_seq();
         sql.run(
             "CREATE TEMP TABLE x(y); INSERT INTO x VALUES (printf('%.300000c','z')), (2); UPDATE x SET y=3",
         );
         sql.run("BEGIN IMMEDIATE; COMMIT; BEGIN; COMMIT; UPDATE t SET b='' WHERE a=77");
         sql.run("BEGIN EXCLUSIVE; SELECT * FROM t; COMMIT; SELECT * FROM t ORDER BY b");
-        assert_eq!((sql.control.last_published(), db.head_seq(), db.lock_holder()), (None, head, None));
+        assert_eq!((sql.control.take_published(), db.head_seq(), db.lock_holder()), (None, head, None));
         assert_eq!(sql.run("SELECT count(*) FROM x"), "2");
     });
 }

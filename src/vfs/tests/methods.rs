@@ -178,7 +178,7 @@ fn the_commit_point_publishes_what_was_written_and_nothing_else() {
     assert_eq!(file.sync(), ffi::SQLITE_FULL);
     db.set_writable(Ok(()));
     assert_eq!((file.sync(), file.commit(), file.commit()), (0, 0, 0));
-    assert_eq!((db.head_seq(), file.control.last_published()), (1, Some(1)));
+    assert_eq!((db.head_seq(), file.control.take_published()), (1, Some(1)));
     assert_eq!((file.pages(), file.read(P, 1)), (2, (0, vec![5])), "its own version, before any unlock");
     // Discarded after the last check: the commit point still cannot fail.
     file.unlock(0);
@@ -187,7 +187,7 @@ fn the_commit_point_publishes_what_was_written_and_nothing_else() {
     assert_eq!(file.sync(), 0);
     db.discard_speculative();
     assert_eq!((file.commit(), db.head_seq()), (0, 0));
-    assert!(db.was_discarded(file.control.last_published().unwrap()));
+    assert!(db.was_discarded(file.control.take_published().unwrap()));
     file.unlock(0);
     shared(&mut file);
     assert_eq!((file.pages(), db.lock_holder()), (1, None));

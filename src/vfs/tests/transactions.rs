@@ -13,13 +13,13 @@ fn a_speculative_commit_is_seen_in_the_head_view_and_after_the_watermark_in_the_
         reader.control.set_view(View::Committed);
         assert_eq!((count(&reader), count(&head)), ("2".into(), "2".into()));
         writer.run("INSERT INTO t VALUES (3, 'three')");
-        let published = writer.control.last_published().unwrap();
-        assert_eq!((published, writer.control.last_published()), (db.head_seq(), None));
+        let published = writer.control.take_published().unwrap();
+        assert_eq!((published, writer.control.take_published()), (db.head_seq(), None));
         assert_eq!((count(&reader), count(&head)), ("2".into(), "3".into()));
-        assert_eq!(reader.control.read_seq(), Some(db.committed_seq()));
-        assert_eq!((head.control.read_seq(), head.control.read_seq()), (Some(published), None));
+        assert_eq!(reader.control.take_read_seq(), Some(db.committed_seq()));
+        assert_eq!((head.control.take_read_seq(), head.control.take_read_seq()), (Some(published), None));
         commit(&db, &follower).unwrap();
-        assert_eq!((count(&reader), reader.control.read_seq()), ("3".into(), Some(published)));
+        assert_eq!((count(&reader), reader.control.take_read_seq()), ("3".into(), Some(published)));
         assert_eq!(reader.control.pinned_seq(), None);
     });
 }
@@ -74,7 +74,7 @@ fn discarded_statements_leave_nothing_in_any_cache() {
         for round in 0..10 {
             a.run("CREATE TABLE u(x); INSERT INTO u VALUES (1); UPDATE t SET b='lost'");
             assert_eq!(b.run("SELECT count(*) FROM u"), "1");
-            let lost = a.control.last_published().unwrap();
+            let lost = a.control.take_published().unwrap();
             db.discard_speculative();
             assert!(db.was_discarded(lost));
             assert_eq!((a.dump(), b.dump()), before, "round {round}");
@@ -115,13 +115,13 @@ fn a_second_writer_is_busy_and_a_stale_one_is_told_and_may_go_on_reading() {
         a.run("BEGIN IMMEDIATE; INSERT INTO t VALUES (3,'x')");
         assert!(a.control.holds_lock());
         assert_eq!(b.rows("INSERT INTO t VALUES (4,'y')"), Err(5));
-        assert_eq!((b.control.refusal(), b.control.refusal()), (Some(WriteLockError::Busy), None));
+        assert_eq!((b.control.take_refusal(), b.control.take_refusal()), (Some(WriteLockError::Busy), None));
         assert_eq!(count(&b), "2");
         b.run("BEGIN; SELECT * FROM t");
         a.run("COMMIT");
         assert!(!a.control.holds_lock());
         assert_eq!(b.rows("INSERT INTO t VALUES (4,'y')"), Err(517));
-        assert_eq!(b.control.refusal(), Some(WriteLockError::Stale));
+        assert_eq!(b.control.take_refusal(), Some(WriteLockError::Stale));
         assert!(b.in_transaction());
         assert_eq!(count(&b), "2");
         b.run("COMMIT; INSERT INTO t VALUES (4,'y')");
@@ -140,7 +140,7 @@ fn a_large_transaction_spills_and_can_be_rolled_back_or_committed() {
         sql.run(&format!("BEGIN; {FILL}; UPDATE t SET b = b || '!'"));
         assert_eq!(count(&sql), "20000");
         sql.run("ROLLBACK");
-        assert_eq!((sql.control.last_published(), db.lock_holder()), (Some(db.head_seq()), None));
+        assert_eq!((sql.control.take_published(), db.lock_holder()), (Some(db.head_seq()), None));
         assert_eq!(image(&db, View::Head), before);
         assert_eq!(sql.run("SELECT count(*) FROM t; PRAGMA integrity_check"), "2;ok");
         sql.run(&format!("BEGIN; {FILL}; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; COMMIT"));
@@ -177,15 +177,15 @@ fn a_veto_at_the_commit_fails_the_statement_and_leaves_nothing_behind() {
     both(|fetch| {
         for denied in [CommitDenied::Full, CommitDenied::LeadershipLost, CommitDenied::NotLeader] {
             let (db, follower, sql) = table(fetch);
-            let _ = sql.control.last_published();
+            sql.control.take_published();
             let before = sql.dump();
             let target = Arc::clone(&db);
             sql.hook(move || target.set_writable(Err(denied)));
             let check = |outcome: Result<String, i32>| {
                 assert_eq!(outcome, Err(denied.code()));
                 assert!(!sql.in_transaction());
-                assert_eq!((sql.control.last_published(), db.lock_holder()), (None, None));
-                assert_eq!(sql.control.refusal(), Some(WriteLockError::Denied(denied)));
+                assert_eq!((sql.control.take_published(), db.lock_holder()), (None, None));
+                assert_eq!(sql.control.take_refusal(), Some(WriteLockError::Denied(denied)));
                 assert_eq!(sql.dump(), before);
             };
             check(sql.rows("INSERT INTO t VALUES (3, hook())"));
@@ -228,9 +228,9 @@ fn a_writer_on_an_old_version_is_refused_even_if_it_has_read_only_the_first_page
         let insert = "INSERT INTO t VALUES (NULL, 'new')";
         b.control.set_view(View::Committed);
         // SQLite turns 517 into 5 before anything was read.
-        assert_eq!((b.rows(insert), b.control.refusal()), (Err(5), Some(WriteLockError::Stale)));
+        assert_eq!((b.rows(insert), b.control.take_refusal()), (Err(5), Some(WriteLockError::Stale)));
         b.run("BEGIN; PRAGMA user_version");
-        assert_eq!((b.rows(insert), b.control.refusal()), (Err(517), Some(WriteLockError::Stale)));
+        assert_eq!((b.rows(insert), b.control.take_refusal()), (Err(517), Some(WriteLockError::Stale)));
         b.run("ROLLBACK");
         b.control.set_view(View::Head);
         b.run(insert);

@@ -69,7 +69,7 @@ fn prepare_reuses_a_statement_only_while_it_still_compiles() {
         database.commit_to(database.head_seq());
         let has_run = [(); 2].map(|()| {
             prepare(&mut conn, 0, "SELECT a FROM u");
-            let has_run = conn.conn.has_executed(conn.kept[&0]);
+            let has_run = conn.conn.take_executed(conn.kept[&0]);
             done(start(&mut conn, Sql::Query { stmt: 0, params: OwnedParams::default() }));
             done(start(&mut conn, Sql::Finalize { stmt: 0 }));
             has_run
