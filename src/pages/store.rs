@@ -41,7 +41,7 @@ use cache::PageCache;
 use outside::OutsideReaders;
 pub use retained::{Import, RetainedSlots, StoredPage};
 pub use scrub::{PageDamage, PageScrub};
-use space::{Claim, FreeSpace, Usage};
+use space::{FreeSpace, SlotGuard, Usage};
 
 /// The memory budget of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -200,8 +200,8 @@ pub struct PageStore {
     space: Mutex<FreeSpace>,
     /// The usage as of the last spill, for callers that cannot wait for the next one to end.
     usage: Mutex<Usage>,
-    /// The claim that all versions since the last sweep share.
-    claim: Mutex<Arc<Claim>>,
+    /// The guard that all versions since the last sweep share.
+    guard: Mutex<Arc<SlotGuard>>,
     outside: OutsideReaders,
     /// Set if `space` has contradicted itself. No slot is written or freed afterwards.
     broken: OnceLock<BrokenInvariant>,
@@ -215,14 +215,14 @@ pub(super) struct StoreAccess {
     pub(super) store: Arc<PageStore>,
     pub(super) database_name: Box<[u8]>,
     database: Weak<Database>,
-    claim: Arc<Claim>,
+    guard: Arc<SlotGuard>,
 }
 
 impl StoreAccess {
     /// Bytes of the file that are not free because of the versions with this store access, and later superseded
     /// versions.
     pub(super) fn kept_bytes(&self) -> u64 {
-        bytes_of_slots(self.claim.kept.load(Ordering::Relaxed))
+        bytes_of_slots(self.guard.kept.load(Ordering::Relaxed))
     }
 
     pub(super) fn request_addresses(&self) {
@@ -255,7 +255,7 @@ impl PageStore {
             databases: Mutex::default(),
             space: Mutex::default(),
             usage: Mutex::default(),
-            claim: Mutex::new(Claim::new(&file)),
+            guard: Mutex::new(SlotGuard::new(&file)),
             outside: OutsideReaders::default(),
             broken: OnceLock::new(),
             file,

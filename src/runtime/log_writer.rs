@@ -118,12 +118,12 @@ pub fn run<D: Folders>(
         let mut held = shared_writer.lock();
         // Includes work that arrived while this thread waited for the lock.
         let items = iter::once(first).chain(work.try_iter()).collect();
-        let turn = perform(&mut held, items, clock.now(), &report);
+        let outcome = perform(&mut held, items, clock.now(), &report);
         drop(held);
-        match turn {
-            Ok(Turn::Closed) => return,
-            Ok(Turn::Worked { prepare: true }) => requester.give(),
-            Ok(Turn::Worked { prepare: false }) => {}
+        match outcome {
+            Ok(WorkOutcome::Closed) => return,
+            Ok(WorkOutcome::Worked { prepare: true }) => requester.give(),
+            Ok(WorkOutcome::Worked { prepare: false }) => {}
             Err(owed) => return refuse_all(owed, work, report),
         }
     }
@@ -139,15 +139,15 @@ pub fn perform<D: Folders>(
     items: Vec<DiskWork>,
     now: Time,
     report: &impl Fn(DiskDone),
-) -> Result<Turn, Vec<DiskDone>> {
+) -> Result<WorkOutcome, Vec<DiskDone>> {
     let owed: Vec<DiskDone> = items.iter().filter_map(refused).collect();
     // After a panic the writer is dropped without closing its files.
     let Some(mut worker) = held.take() else { return Err(owed) };
     worker.handle_time(now);
     match catch_unwind(AssertUnwindSafe(|| (worker.work(items, report), worker))) {
-        Ok((turn, worker)) => {
+        Ok((outcome, worker)) => {
             *held = Some(worker);
-            Ok(turn)
+            Ok(outcome)
         }
         Err(_) => {
             log::error!("a thread panicked in the log writer: it refuses all further work");
@@ -188,7 +188,7 @@ fn refuse_all(mut owed: Vec<DiskDone>, work: &Receiver<DiskWork>, report: impl F
 
 /// Outcome of one round of the log writer's work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum WorkOutcome {
     /// Queued work was done. `prepare`: a segment should be prepared for later work.
     Worked {
         prepare: bool,
@@ -247,7 +247,11 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// Does all of `items` in order. Of several that became durable together, only the last is reported.
-    pub fn work(&mut self, items: impl IntoIterator<Item = DiskWork>, report: &impl Fn(DiskDone)) -> Turn
+    pub fn work(
+        &mut self,
+        items: impl IntoIterator<Item = DiskWork>,
+        report: &impl Fn(DiskDone),
+    ) -> WorkOutcome
     where
         D: Folders,
     {
@@ -313,12 +317,12 @@ impl<D: Disk> LogWriter<D> {
                     *closed = true;
                     batch.flush(writer, report);
                     report(DiskDone::Closed { error: writer.close().err().map(|error| error.to_string()) });
-                    return Turn::Closed;
+                    return WorkOutcome::Closed;
                 }
             }
         }
         batch.flush(writer, report);
-        Turn::Worked { prepare: writer.wants_preparation() }
+        WorkOutcome::Worked { prepare: writer.wants_preparation() }
     }
 }
 

@@ -118,7 +118,7 @@ enum Source {
 }
 
 /// Result of one step of a job.
-enum Turn {
+enum StepOutcome {
     Reply(Reply),
     Prepared { reply: Reply, writes: bool },
     Batch { messages: Vec<u8>, rest: Job },
@@ -212,25 +212,25 @@ impl SqlConn {
             self.first_view = View::Head;
             self.refresh.observe();
         }
-        let turn = match request {
+        let outcome = match request {
             // A short statement would end before SQLite checks for interrupts.
             SqlRequest::Client(sql) | SqlRequest::Reserved(sql)
                 if self.conn.is_interrupted() && !matches!(sql, Sql::Finalize { .. }) =>
             {
-                Turn::Reply(Reply::Failure(failure::INTERRUPTED))
+                StepOutcome::Reply(Reply::Failure(failure::INTERRUPTED))
             }
             SqlRequest::Client(sql) | SqlRequest::Reserved(sql) => match self.refusal(&sql) {
-                Some(failure) => Turn::Reply(Reply::Failure(failure)),
+                Some(failure) => StepOutcome::Reply(Reply::Failure(failure)),
                 None => self.begin(sql),
             },
-            SqlRequest::Abandon => Turn::Silent,
+            SqlRequest::Abandon => StepOutcome::Silent,
             SqlRequest::Rollback { lost, .. } => {
                 let writes = self.pages.as_mut().is_some_and(ClientFile::drop_version);
                 self.roll_back(lost, writes);
-                Turn::Silent
+                StepOutcome::Silent
             }
         };
-        let progress = self.progress(turn);
+        let progress = self.progress(outcome);
         if ends_wait {
             self.control.report_pin_again();
         }
@@ -240,22 +240,22 @@ impl SqlConn {
     /// Continues the current request: its rows were sent, or the write lock is free for it.
     pub fn resume(&mut self) -> Progress {
         let _guard = threads::enter();
-        let turn = match self.job.take() {
+        let outcome = match self.job.take() {
             // As in `start`. A script checks this before each of its statements.
             Some(Job::Exec { .. } | Job::Query { .. } | Job::Pages(_)) if self.conn.is_interrupted() => {
-                Turn::Reply(Reply::Failure(failure::INTERRUPTED))
+                StepOutcome::Reply(Reply::Failure(failure::INTERRUPTED))
             }
             Some(Job::Exec { stmt, params }) => self.exec_kept(stmt, params),
             Some(Job::Script(script)) => self.exec_script(script),
             Some(Job::Query { source, params }) => self.query(source, params),
             Some(Job::Rows(rows)) => self.more_rows(rows),
             Some(Job::Pages(request)) => self.pages(request),
-            None => Turn::Silent,
+            None => StepOutcome::Silent,
         };
-        self.progress(turn)
+        self.progress(outcome)
     }
 
-    fn begin(&mut self, sql: Sql) -> Turn {
+    fn begin(&mut self, sql: Sql) -> StepOutcome {
         if !matches!(sql, Sql::Pages(_))
             && let Some(pages) = &mut self.pages
         {
@@ -268,13 +268,13 @@ impl SqlConn {
             Sql::Pages(request) => self.pages(request),
             Sql::Prepare { schema, stmt, sql } => {
                 match self.prepare_kept(schema, stmt, &readable_in_place(sql)) {
-                    Ok((reply, writes)) => Turn::Prepared { reply, writes },
-                    Err(failure) => Turn::Reply(Reply::Failure(failure)),
+                    Ok((reply, writes)) => StepOutcome::Prepared { reply, writes },
+                    Err(failure) => StepOutcome::Reply(Reply::Failure(failure)),
                 }
             }
             Sql::Exec { stmt, params } => self.exec_kept(stmt, params),
             Sql::Query { stmt, params } => self.query(Source::Kept(stmt), params),
-            Sql::Finalize { stmt } => Turn::Reply(match self.kept.remove(&stmt) {
+            Sql::Finalize { stmt } => StepOutcome::Reply(match self.kept.remove(&stmt) {
                 Some(id) => {
                     self.conn.finalize(id);
                     Reply::Empty
@@ -288,22 +288,22 @@ impl SqlConn {
         }
     }
 
-    fn progress(&mut self, turn: Turn) -> Progress {
+    fn progress(&mut self, outcome: StepOutcome) -> Progress {
         self.note_versions();
-        let (mut reply, prepared_writes) = match turn {
-            Turn::Batch { messages, rest } => {
+        let (mut reply, prepared_writes) = match outcome {
+            StepOutcome::Batch { messages, rest } => {
                 self.job = Some(rest);
                 self.prepare_to_wait();
                 return Progress::Batch { messages, read_seq: self.read };
             }
-            Turn::NeedsLock(job) => {
+            StepOutcome::NeedsLock(job) => {
                 self.job = Some(job);
                 self.prepare_to_wait();
                 return Progress::NeedsLock { changed_from: self.changed_from };
             }
-            Turn::Prepared { reply, writes } => (Some(reply), Some(writes)),
-            Turn::Reply(reply) => (Some(reply), None),
-            Turn::Silent => (None, None),
+            StepOutcome::Prepared { reply, writes } => (Some(reply), Some(writes)),
+            StepOutcome::Reply(reply) => (Some(reply), None),
+            StepOutcome::Silent => (None, None),
         };
         if let Some(Reply::Failure(failure)) = &mut reply {
             self.note_lost_transaction(failure);
@@ -365,10 +365,10 @@ impl SqlConn {
         Ok((Reply::Prepared { params, tail }, self.writes(id)))
     }
 
-    fn exec_kept(&mut self, stmt: u32, params: OwnedParams) -> Turn {
+    fn exec_kept(&mut self, stmt: u32, params: OwnedParams) -> StepOutcome {
         let id = match self.kept_statement(stmt) {
             Ok(id) => id,
-            Err(failure) => return Turn::Reply(Reply::Failure(failure)),
+            Err(failure) => return StepOutcome::Reply(Reply::Failure(failure)),
         };
         let outcome = match self.bind(id, &params, TooMany::Ignored) {
             Ok(_) => self.exec(id),
@@ -376,22 +376,22 @@ impl SqlConn {
         };
         self.conn.clear_bindings(id);
         match outcome {
-            Ok(()) => Turn::Reply(self.result()),
-            Err(Halt::NeedsLock) => Turn::NeedsLock(Job::Exec { stmt, params }),
-            Err(Halt::Failed(failure)) => Turn::Reply(Reply::Failure(failure)),
+            Ok(()) => StepOutcome::Reply(self.result()),
+            Err(Halt::NeedsLock) => StepOutcome::NeedsLock(Job::Exec { stmt, params }),
+            Err(Halt::Failed(failure)) => StepOutcome::Reply(Reply::Failure(failure)),
         }
     }
 
     /// Runs the rest of a script. Finished statements stay done when a later one fails.
-    fn exec_script(&mut self, mut script: Script) -> Turn {
+    fn exec_script(&mut self, mut script: Script) -> StepOutcome {
         loop {
             match self.exec_next(&mut script) {
                 Ok(true) => threads::yield_now(),
-                Ok(false) => return Turn::Reply(self.result()),
-                Err(Halt::NeedsLock) => return Turn::NeedsLock(Job::Script(script)),
+                Ok(false) => return StepOutcome::Reply(self.result()),
+                Err(Halt::NeedsLock) => return StepOutcome::NeedsLock(Job::Script(script)),
                 Err(Halt::Failed(failure)) => {
                     self.note_stopped(&script);
-                    return Turn::Reply(Reply::Failure(failure));
+                    return StepOutcome::Reply(Reply::Failure(failure));
                 }
             }
         }

@@ -24,7 +24,7 @@ use dqlite::node::snapshots::policy::SnapshotPolicy;
 use dqlite::node::{Core, CoreConfig, CoreSettings, DamageEvent, Effect};
 use dqlite::pages::{Database, MemoryBudget, Page};
 use dqlite::runtime::load::{LoadedNode, StartOptions, load};
-use dqlite::runtime::log_writer::{DiskDone, DiskWork, LogWriter, Turn};
+use dqlite::runtime::log_writer::{DiskDone, DiskWork, LogWriter, WorkOutcome};
 use dqlite::runtime::page_file::offline;
 use dqlite::runtime::settings::MemorySetting;
 use dqlite::runtime::snapshot::receive::{Arrived, IntakeJob, SnapshotReceiver};
@@ -522,7 +522,7 @@ impl Node {
 
     /// Shuts the node down cleanly.
     pub fn close(mut self) {
-        assert_eq!(self.worker.work([DiskWork::Close], &|_| {}), Turn::Closed);
+        assert_eq!(self.worker.work([DiskWork::Close], &|_| {}), WorkOutcome::Closed);
         if let Some(preparation) = self.preparation.take() {
             self.worker.give_back(preparation, Ok(()));
         }

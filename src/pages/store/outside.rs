@@ -1,6 +1,6 @@
 //! Readers outside the node's process, which read the page file by addresses that they were given.
 //!
-//! They have no claim on those slots, so they are told before any slot is used again. They can also ask for the pages of
+//! They have no guard for those slots, so they are told before any slot is used again. They can also ask for the pages of
 //! a database to be written to the file although they fit in the memory budget.
 
 use std::fmt;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::seeded_bugs::SeededBug;
 use super::slot_set::SlotSet;
-use super::space::Claim;
+use super::space::SlotGuard;
 use super::spill::PAGES_PER_WRITE;
 use super::{Caching, PageError, PageStore};
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, lock};
@@ -36,7 +36,7 @@ impl From<Arc<[u8]>> for StoredPage {
 #[derive(Clone, Debug)]
 pub struct RetainedSlots {
     store: Arc<PageStore>,
-    claim: Arc<Claim>,
+    guard: Arc<SlotGuard>,
 }
 
 /// Writes incoming pages to the file. Drop it when databases with these pages are attached, or when the pages are not
@@ -51,10 +51,10 @@ pub struct Import {
 impl PageStore {
     /// Reserves these slots. Once the store has written anything, they must already be covered by another reservation.
     pub fn reserve(self: &Arc<Self>, slots: impl IntoIterator<Item = u32>) -> RetainedSlots {
-        let claim = Claim::new(&self.file);
+        let guard = SlotGuard::new(&self.file);
         let slots = slots.into_iter().collect();
-        lock(&self.space).reserve(&claim, &slots);
-        RetainedSlots { store: Arc::clone(self), claim }
+        lock(&self.space).reserve(&guard, &slots);
+        RetainedSlots { store: Arc::clone(self), guard }
     }
 
     /// Begins an import.
@@ -68,7 +68,7 @@ impl PageStore {
         self: &Arc<Self>,
         versions: impl IntoIterator<Item = &'a mut Version>,
     ) -> io::Result<RetainedSlots> {
-        // Until all slots are reserved below, the versions' store accesses protect the old slots, and this claim
+        // Until all slots are reserved below, the versions' store accesses protect the old slots, and this guard
         // protects the new ones.
         let written = self.reserve([]);
         let mut named = SlotSet::default();
@@ -79,7 +79,7 @@ impl PageStore {
         if self.has_bug(SeededBug::NotRetained) {
             return Ok(written);
         }
-        lock(&self.space).reserve(&written.claim, &named);
+        lock(&self.space).reserve(&written.guard, &named);
         Ok(written)
     }
 }
@@ -106,7 +106,7 @@ impl RetainedSlots {
             });
             drop(newest);
             for written in [spilled, store.evict(database.as_ref(), pages, &mut space)?] {
-                written.iter().for_each(|(.., address)| space.reserve_taken(&self.claim, address.slot()));
+                written.iter().for_each(|(.., address)| space.reserve_taken(&self.guard, address.slot()));
                 version.tree.evict(&written);
             }
         }
@@ -135,7 +135,7 @@ impl Import {
         if page.as_slice().len() != SLOT_BYTES || is_held() {
             return Ok(page.into());
         }
-        let RetainedSlots { store, claim } = &self.slots;
+        let RetainedSlots { store, guard } = &self.slots;
         let mut space = lock(&store.space);
         store.check_space(1, &space)?;
         let Some(address) = store.write([&page].into_iter(), &mut space)?.pop() else {
@@ -143,7 +143,7 @@ impl Import {
         };
         // The cache may still hold the slot's previous image.
         store.cache.remove(address.slot());
-        space.reserve_taken(claim, address.slot());
+        space.reserve_taken(guard, address.slot());
         Ok(StoredPage::Evicted(address))
     }
 

@@ -1,12 +1,12 @@
 //! Free space of the page file: which slots may be written.
 //!
 //! There is no free list, and nothing is noted when a page is replaced. Everything that may read slots has a
-//! [`Claim`], and each claim has a set of slots. A slot is free if it is in the set of no claim that still exists.
+//! [`SlotGuard`], and each guard has a set of slots. A slot is free if it is in the set of no guard that still exists.
 //!
-//! * All versions between two sweeps share a claim. Its set is what the databases and retained sets referred to at the
+//! * All versions between two sweeps share a guard. Its set is what the databases and retained sets referred to at the
 //!   first sweep, and what was written or reserved until the second. So an old reader keeps the slots of its own time,
 //!   however much is written later.
-//! * A retained set has a claim of its own.
+//! * A retained set has a guard of its own.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,20 +22,20 @@ const HOLE_SLOTS_MAX: u64 = 16_384;
 
 /// Keeps a set of slots from being written until it is dropped.
 #[derive(Debug)]
-pub(super) struct Claim {
-    /// For the claim of old versions: the number of slots that they and later superseded versions keep from being
+pub(super) struct SlotGuard {
+    /// For the guard of old versions: the number of slots that they and later superseded versions keep from being
     /// freed.
     pub(super) kept: AtomicUsize,
     file: Arc<dyn PageIo>,
 }
 
-impl Claim {
+impl SlotGuard {
     pub(super) fn new(file: &Arc<dyn PageIo>) -> Arc<Self> {
         Arc::new(Self { kept: AtomicUsize::new(0), file: Arc::clone(file) })
     }
 }
 
-impl Drop for Claim {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
         self.file.request_spill();
     }
@@ -59,9 +59,9 @@ pub(super) struct FreeSpace {
     next_on_disk: u32,
     /// The set of the versions since the last sweep. It includes those of all retained sets.
     current: SlotSet,
-    /// The claims of versions from before the last sweep, with their slots, oldest first.
-    old: Vec<(Weak<Claim>, SlotSet)>,
-    retained: Vec<(Weak<Claim>, SlotSet)>,
+    /// The guards of versions from before the last sweep, with their slots, oldest first.
+    old: Vec<(Weak<SlotGuard>, SlotSet)>,
+    retained: Vec<(Weak<SlotGuard>, SlotSet)>,
     /// The slots for which disk space is allocated.
     on_disk: SlotSet,
     /// Slots that were taken since the last sweep.
@@ -127,39 +127,39 @@ impl FreeSpace {
     }
 
     /// Adds slots to a retained set.
-    pub(super) fn reserve(&mut self, claim: &Arc<Claim>, slots: &SlotSet) {
+    pub(super) fn reserve(&mut self, guard: &Arc<SlotGuard>, slots: &SlotSet) {
         [&mut self.taken, &mut self.current, &mut self.on_disk]
             .into_iter()
             .for_each(|set| set.insert_all(slots));
-        self.retained.push((Arc::downgrade(claim), slots.clone()));
+        self.retained.push((Arc::downgrade(guard), slots.clone()));
     }
 
     /// Adds a slot that was just taken to a retained set.
-    pub(super) fn reserve_taken(&mut self, claim: &Arc<Claim>, slot: u32) {
-        match self.retained.iter_mut().find(|(known, _)| known.as_ptr() == Arc::as_ptr(claim)) {
+    pub(super) fn reserve_taken(&mut self, guard: &Arc<SlotGuard>, slot: u32) {
+        match self.retained.iter_mut().find(|(known, _)| known.as_ptr() == Arc::as_ptr(guard)) {
             Some((_, slots)) => slots.insert(slot),
-            None => self.reserve(claim, &SlotSet::from_iter([slot])),
+            None => self.reserve(guard, &SlotSet::from_iter([slot])),
         }
     }
 
     /// Whether a sweep is worth its time, which grows with the databases: a retained set has ended, or many slots
     /// were taken since the last one.
     pub(super) fn is_sweep_due(&self) -> bool {
-        self.retained.iter().any(|(claim, _)| claim.strong_count() == 0)
+        self.retained.iter().any(|(guard, _)| guard.strong_count() == 0)
             || self.taken_since > self.current.len() / 16
     }
 
     /// Begins a sweep: returns the slots of all retained sets.
     pub(super) fn begin_sweep(&mut self) -> SlotSet {
-        self.retained.retain(|(claim, _)| claim.strong_count() > 0);
+        self.retained.retain(|(guard, _)| guard.strong_count() > 0);
         let mut all = header();
         self.retained.iter().for_each(|(_, slots)| all.insert_all(slots));
         all
     }
 
-    /// Ends a sweep. `named` has the slots of the retained sets and of the current versions. `before` is the claim of
+    /// Ends a sweep. `named` has the slots of the retained sets and of the current versions. `before` is the guard of
     /// the earlier versions.
-    pub(super) fn end_sweep(&mut self, named: SlotSet, before: Weak<Claim>) {
+    pub(super) fn end_sweep(&mut self, named: SlotSet, before: Weak<SlotGuard>) {
         self.old.push((before, std::mem::replace(&mut self.current, named)));
         self.taken_since = 0;
     }
@@ -170,13 +170,13 @@ impl FreeSpace {
             return;
         }
         let taken_before = self.taken.len();
-        self.old.retain(|(claim, _)| claim.strong_count() > 0);
+        self.old.retain(|(guard, _)| guard.strong_count() > 0);
         self.taken.clone_from(&self.current);
         let needed = self.taken.len();
-        for (claim, slots) in self.old.iter().rev() {
+        for (guard, slots) in self.old.iter().rev() {
             self.taken.insert_all(slots);
-            if let Some(claim) = claim.upgrade() {
-                claim.kept.store(self.taken.len() - needed, Ordering::Relaxed);
+            if let Some(guard) = guard.upgrade() {
+                guard.kept.store(self.taken.len() - needed, Ordering::Relaxed);
             }
         }
         self.next = 0;
@@ -217,11 +217,11 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::Ordering;
 
-    use super::{Claim, FreeSpace, OutsideReaders, PageIo};
+    use super::{FreeSpace, OutsideReaders, PageIo, SlotGuard};
     use crate::pages::MemoryFile;
 
-    fn claim() -> Arc<Claim> {
-        Claim::new(&(Arc::new(MemoryFile::default()) as Arc<dyn PageIo>))
+    fn guard() -> Arc<SlotGuard> {
+        SlotGuard::new(&(Arc::new(MemoryFile::default()) as Arc<dyn PageIo>))
     }
 
     fn take(space: &mut FreeSpace, count: usize) -> Vec<u32> {
@@ -230,10 +230,10 @@ mod tests {
             .collect()
     }
 
-    /// Returns the claim of the versions before.
-    fn sweep(space: &mut FreeSpace, named: impl IntoIterator<Item = u32>) -> Arc<Claim> {
+    /// Returns the guard of the versions before.
+    fn sweep(space: &mut FreeSpace, named: impl IntoIterator<Item = u32>) -> Arc<SlotGuard> {
         let mut all = space.begin_sweep();
-        let before = claim();
+        let before = guard();
         all.insert_all(&named.into_iter().collect());
         space.end_sweep(all, Arc::downgrade(&before));
         before
@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn the_databases_are_looked_through_when_much_was_written_or_a_retained_set_has_ended() {
         let mut space = FreeSpace::default();
-        let retained = claim();
+        let retained = guard();
         space.reserve(&retained, &(1..=800).collect());
         take(&mut space, 50);
         assert!(!space.is_sweep_due());

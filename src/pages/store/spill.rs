@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use super::outside::is_worth_writing;
 use super::seeded_bugs::SeededBug;
 use super::slot_set::SlotSet;
-use super::space::{Claim, FreeSpace};
+use super::space::{FreeSpace, SlotGuard};
 use super::{PageStore, StoreAccess, cache_pages};
 use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, slot_offset};
@@ -45,7 +45,7 @@ impl PageStore {
             store: Arc::clone(self),
             database_name: database.name().into(),
             database: Arc::downgrade(database),
-            claim: Arc::clone(&lock(&self.claim)),
+            guard: Arc::clone(&lock(&self.guard)),
         })
     }
 
@@ -162,7 +162,7 @@ impl PageStore {
         }
     }
 
-    /// Finds out which slots the databases refer to now, and gives their versions a new claim. Returns the number of
+    /// Finds out which slots the databases refer to now, and gives their versions a new guard. Returns the number of
     /// slots that only retained sets have.
     pub(super) fn sweep(self: &Arc<Self>, space: &mut FreeSpace) -> usize {
         // Collect the retained slots before listing the databases: an import attaches its databases before it releases
@@ -171,7 +171,7 @@ impl PageStore {
         self.interlude();
         let reserved = space.begin_sweep();
         let mut named = SlotSet::from_iter([0]);
-        let before = std::mem::replace(&mut *lock(&self.claim), Claim::new(&self.file));
+        let before = std::mem::replace(&mut *lock(&self.guard), SlotGuard::new(&self.file));
         self.interlude();
 
         for database in &early.unwrap_or_else(|| self.databases()) {
@@ -190,7 +190,7 @@ impl PageStore {
         }
 
         // A reader may still pin an older version, whose slots were not counted. They are reused only once
-        // the old claim is gone, or it would read other pages there.
+        // the old guard is gone, or it would read other pages there.
         let before = if self.has_bug(SeededBug::NoAccess) { Weak::new() } else { Arc::downgrade(&before) };
         let in_databases = named.len();
         named.insert_all(&reserved);
@@ -268,7 +268,7 @@ impl PageStore {
             cache();
         }
         if let Some(database) = database {
-            // A leader's snapshot brings its own store access, whose claim may be too old for these slots.
+            // A leader's snapshot brings its own store access, whose guard may be too old for these slots.
             let access = self.access(database);
             for part in written.chunks(PAGES_PER_LOCK) {
                 self.interlude();

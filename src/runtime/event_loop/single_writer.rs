@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{EventLoop, LoopHandle, Message, Poller};
 use crate::engine::ConnectionId;
-use crate::runtime::log_writer::{self, DiskDone, DiskWork, Turn};
+use crate::runtime::log_writer::{self, DiskDone, DiskWork, WorkOutcome};
 
 /// A client counts as the single writer after this many requests in a row.
 const STREAK: u32 = 8;
@@ -98,11 +98,11 @@ pub fn run(
         |event_loop, work| event_loop.log_writer.send(work),
         |work, _| {
             let reports: RefCell<Vec<DiskDone>> = RefCell::default();
-            let turn =
+            let outcome =
                 log_writer::perform(&mut held, vec![work], began, &|done| reports.borrow_mut().push(done));
             let mut reports = reports.into_inner();
-            match turn {
-                Ok(Turn::Worked { prepare: true }) => requester.give(),
+            match outcome {
+                Ok(WorkOutcome::Worked { prepare: true }) => requester.give(),
                 Ok(_) => {}
                 Err(owed) => reports.extend(owed),
             }

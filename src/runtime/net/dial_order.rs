@@ -52,7 +52,7 @@ pub enum DialPurpose {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum DialDecision {
     Begin,
     Wait,
     /// The address is known to be silent.
@@ -103,19 +103,19 @@ impl DialOrder {
         self.last_id
     }
 
-    /// What a queued dial does now. After [`Turn::Begin`] it counts as running.
-    pub fn poll(&mut self, id: u64, now: Time) -> Turn {
+    /// What a queued dial does now. After [`DialDecision::Begin`] it counts as running.
+    pub fn poll(&mut self, id: u64, now: Time) -> DialDecision {
         while let Some(at) = self.running.iter().position(|call| now.since(call.since) >= HANGS_AFTER) {
             let call = self.running.remove(at);
             self.record(&call, false, call.since.after(HANGS_AFTER));
         }
-        let turn = self.waiting.get(&id).map_or(Turn::Refuse, |dial| self.turn(id, dial, now));
-        if turn == Turn::Begin
+        let decision = self.waiting.get(&id).map_or(DialDecision::Refuse, |dial| self.decide(id, dial, now));
+        if decision == DialDecision::Begin
             && let Some(Waiting { address, purpose, .. }) = self.waiting.remove(&id)
         {
             self.running.push(Running { id, address, purpose, since: now });
         }
-        turn
+        decision
     }
 
     /// The call has returned, or the dial has left the queue. `connected` is its address if it has succeeded.
@@ -131,12 +131,12 @@ impl DialOrder {
         }
     }
 
-    fn turn(&self, id: u64, dial: &Waiting, now: Time) -> Turn {
+    fn decide(&self, id: u64, dial: &Waiting, now: Time) -> DialDecision {
         let command_runs = self.running.iter().any(|call| matches!(call.purpose, DialPurpose::Command(_)));
         let may_begin = match (dial.purpose, self.outlook(dial)) {
             (DialPurpose::Request, _) | (DialPurpose::Peer, Outlook::Answers | Outlook::Unknown) => true,
             (DialPurpose::Peer, Outlook::Silent(_)) => !command_runs && self.next_command(now).is_none(),
-            (DialPurpose::Command(_), _) if self.is_refused(dial, now) => return Turn::Refuse,
+            (DialPurpose::Command(_), _) if self.is_refused(dial, now) => return DialDecision::Refuse,
             (DialPurpose::Command(_), Outlook::Answers) => {
                 !command_runs && self.next_command(now) == Some(id)
             }
@@ -146,7 +146,7 @@ impl DialOrder {
                     && self.next_command(now) == Some(id)
             }
         };
-        if may_begin { Turn::Begin } else { Turn::Wait }
+        if may_begin { DialDecision::Begin } else { DialDecision::Wait }
     }
 
     /// The command's dial that comes next; none while a redial is overdue.

@@ -3,7 +3,7 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::dial_order::{DialOrder, DialPurpose, Turn};
+use super::dial_order::{DialDecision, DialOrder, DialPurpose};
 use crate::base::lock;
 use crate::runtime::os::clock::Clock;
 
@@ -57,9 +57,9 @@ impl DialQueue {
         let mut order = lock(&self.order);
         while is_wanted() {
             match order.poll(id, self.clock.now()) {
-                Turn::Begin => return true,
-                Turn::Refuse => return false,
-                Turn::Wait => {
+                DialDecision::Begin => return true,
+                DialDecision::Refuse => return false,
+                DialDecision::Wait => {
                     order = self.changed.wait_timeout(order, POLL).unwrap_or_else(PoisonError::into_inner).0
                 }
             }

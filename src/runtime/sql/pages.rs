@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Job, SqlConn, Turn, load};
+use super::{Job, SqlConn, StepOutcome, load};
 use crate::base::PageNo;
 use crate::codec::client::delta::{ALL_BLOCKS, BLOCKS, Delta};
 use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PageSet, PagesRequest};
@@ -37,10 +37,10 @@ pub(super) fn commit_failure(error: CommitError) -> Failure {
 
 impl SqlConn {
     /// Runs a request for pages.
-    pub(super) fn pages(&mut self, request: PagesRequest) -> Turn {
+    pub(super) fn pages(&mut self, request: PagesRequest) -> StepOutcome {
         if self.conn.in_transaction() {
             let text = "pages: a transaction of SQL is open on this connection";
-            return Turn::Reply(Reply::Failure(Failure::new(failure::REQUEST_TYPE.code, text)));
+            return StepOutcome::Reply(Reply::Failure(Failure::new(failure::REQUEST_TYPE.code, text)));
         }
         let database = self.control.database();
         let who = self.control.who();
@@ -100,16 +100,16 @@ impl SqlConn {
                 }
             },
         };
-        Turn::Reply(outcome.unwrap_or_else(Reply::Failure))
+        StepOutcome::Reply(outcome.unwrap_or_else(Reply::Failure))
     }
 }
 
 /// The next step of a request that did not get the write lock.
-fn without_lock(error: WriteLockError, request: PagesRequest) -> Turn {
+fn without_lock(error: WriteLockError, request: PagesRequest) -> StepOutcome {
     match error {
-        WriteLockError::Busy => Turn::NeedsLock(Job::Pages(request)),
-        WriteLockError::Stale => Turn::Reply(Reply::Failure(failure::STALE_SNAPSHOT)),
-        WriteLockError::Denied(reason) => Turn::Reply(Reply::Failure(denied(reason))),
+        WriteLockError::Busy => StepOutcome::NeedsLock(Job::Pages(request)),
+        WriteLockError::Stale => StepOutcome::Reply(Reply::Failure(failure::STALE_SNAPSHOT)),
+        WriteLockError::Denied(reason) => StepOutcome::Reply(Reply::Failure(denied(reason))),
     }
 }
 

@@ -5,7 +5,7 @@
 //! write that failed.
 
 use super::statement::{Halt, TooMany, failure_of};
-use super::{Job, Source, SqlConn, Turn};
+use super::{Job, Source, SqlConn, StepOutcome};
 use crate::base::{limits, memory};
 use crate::codec::client::{Cell, ColumnClass, Failure, OwnedParams, RowsWriter, failure};
 use crate::pages::View;
@@ -41,10 +41,10 @@ impl Rows {
 }
 
 impl SqlConn {
-    pub(super) fn query(&mut self, source: Source, params: OwnedParams) -> Turn {
+    pub(super) fn query(&mut self, source: Source, params: OwnedParams) -> StepOutcome {
         let running = match self.find(&source) {
             Ok(running) => running,
-            Err(failure) => return Turn::Reply(Reply::Failure(failure)),
+            Err(failure) => return StepOutcome::Reply(Reply::Failure(failure)),
         };
         let begun = match self.bind(running.id, &params, TooMany::Refused) {
             Ok(()) => self.begin_rows(running),
@@ -54,11 +54,11 @@ impl SqlConn {
             Ok((rows, step)) => self.take_rows(rows, step),
             Err(Halt::NeedsLock) => {
                 self.end_rows(running, true);
-                Turn::NeedsLock(Job::Query { source, params })
+                StepOutcome::NeedsLock(Job::Query { source, params })
             }
             Err(Halt::Failed(failure)) => {
                 self.end_rows(running, false);
-                Turn::Reply(Reply::Failure(failure))
+                StepOutcome::Reply(Reply::Failure(failure))
             }
         }
     }
@@ -112,7 +112,7 @@ impl SqlConn {
         }
     }
 
-    pub(super) fn more_rows(&mut self, rows: Rows) -> Turn {
+    pub(super) fn more_rows(&mut self, rows: Rows) -> StepOutcome {
         match self.step(rows.running.id) {
             Ok(step) => self.take_rows(rows, step),
             Err(error) => {
@@ -122,7 +122,7 @@ impl SqlConn {
         }
     }
 
-    fn take_rows(&mut self, mut rows: Rows, mut step: Step) -> Turn {
+    fn take_rows(&mut self, mut rows: Rows, mut step: Step) -> StepOutcome {
         let id = rows.running.id;
         while step == Step::Row {
             if let Err(failure) = self.push_row(&mut rows) {
@@ -139,7 +139,7 @@ impl SqlConn {
                 }
                 if !rows.hold && rows.messages.len() >= limits::ROWS_BATCH_BYTES {
                     let messages = std::mem::take(&mut rows.messages);
-                    return Turn::Batch { messages, rest: Job::Rows(rows) };
+                    return StepOutcome::Batch { messages, rest: Job::Rows(rows) };
                 }
             }
             threads::yield_now();
@@ -157,8 +157,8 @@ impl SqlConn {
         self.end_rows(rows.running, true);
         let mut messages = rows.messages;
         match gather(&mut messages, rows.writer.finish()) {
-            true => Turn::Reply(Reply::Message(messages)),
-            false => Turn::Reply(Reply::Failure(failure::NO_MEMORY)),
+            true => StepOutcome::Reply(Reply::Message(messages)),
+            false => StepOutcome::Reply(Reply::Failure(failure::NO_MEMORY)),
         }
     }
 
@@ -192,7 +192,7 @@ impl SqlConn {
     }
 
     /// Fails a query between rows.
-    fn stop_rows(&mut self, rows: &Rows, failure: Failure) -> Turn {
+    fn stop_rows(&mut self, rows: &Rows, failure: Failure) -> StepOutcome {
         self.undo(rows.running.id, rows.writes);
         self.fail_rows(rows.running, failure)
     }
@@ -204,9 +204,9 @@ impl SqlConn {
         }
     }
 
-    fn fail_rows(&mut self, running: Running, failure: Failure) -> Turn {
+    fn fail_rows(&mut self, running: Running, failure: Failure) -> StepOutcome {
         self.end_rows(running, false);
-        Turn::Reply(Reply::Failure(failure))
+        StepOutcome::Reply(Reply::Failure(failure))
     }
 
     /// Ends the run of a query's statement. A statement from text is reused only if it did not fail.

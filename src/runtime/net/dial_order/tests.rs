@@ -1,5 +1,5 @@
+use super::DialDecision::{Begin, Refuse, Wait};
 use super::DialPurpose::{Command, Peer, Request};
-use super::Turn::{Begin, Refuse, Wait};
 use super::*;
 
 const VOTER: DialPurpose = Command(Role::Voter);
