@@ -59,14 +59,15 @@ pub(super) struct Chain {
     /// Each speculative transaction, oldest first.
     records: VecDeque<Record>,
     /// The last version that was handed out in a group.
-    taken: u64,
-    /// Like `taken`, but never lowered by a discard.
+    proposed_up_to: u64,
+    /// Like `proposed_up_to`, but never lowered by a discard.
     logged: u64,
     next_seq: u64,
     /// The highest change counter of any version, or that any writer may have written.
     counter_max: u64,
     lock: Option<WriteLock>,
-    only: Option<WriterId>,
+    /// If set, only this writer may take the write lock.
+    granted_to: Option<WriterId>,
     writable: Result<(), CommitDenied>,
     is_damaged: bool,
     /// Limit of the bytes of pages that a transaction may change.
@@ -83,7 +84,7 @@ pub(super) struct Chain {
 impl Chain {
     pub(super) fn new(first: Version) -> Self {
         Self {
-            taken: first.seq,
+            proposed_up_to: first.seq,
             logged: first.seq,
             next_seq: first.seq + 1,
             counter_max: first.counter,
@@ -91,7 +92,7 @@ impl Chain {
             versions: VecDeque::new(),
             records: VecDeque::new(),
             lock: None,
-            only: None,
+            granted_to: None,
             writable: Ok(()),
             is_damaged: false,
             transaction_max: TRANSACTION_BYTES_MAX,
@@ -124,7 +125,7 @@ impl Chain {
         match &self.lock {
             Some(lock) if lock.who == who => Ok(()),
             Some(_) => Err(WriteLockError::Busy),
-            None if self.only.is_some_and(|only| only != who) => Err(WriteLockError::Busy),
+            None if self.granted_to.is_some_and(|granted| granted != who) => Err(WriteLockError::Busy),
             None if pinned.seq != self.head().seq => Err(WriteLockError::Stale),
             None => Ok(()),
         }
@@ -172,7 +173,7 @@ impl Chain {
     }
 
     pub(super) fn grant_only(&mut self, who: Option<WriterId>) {
-        self.only = who;
+        self.granted_to = who;
     }
 
     pub(super) fn check_writable(&self) -> Result<(), CommitDenied> {
@@ -225,7 +226,7 @@ impl Chain {
         self.counter_max = counter;
         // A newest version that is not the end of a group in flight leaves the chain. If no connection holds
         // it, the new one reuses its nodes.
-        let replaced = if self.head().seq > self.taken { self.versions.pop_back() } else { None };
+        let replaced = if self.head().seq > self.proposed_up_to { self.versions.pop_back() } else { None };
         let mut next = match built {
             // The newest version's store access suffices, since `built` refers to no other evicted pages.
             Some(version) => Arc::new(Version { access: self.head().access.clone(), ..version }),
@@ -265,10 +266,10 @@ impl Chain {
     }
 
     pub(super) fn take_group(&mut self, max_pages: usize, max_bytes: usize) -> Option<Group> {
-        let taken = self.taken;
+        let proposed_up_to = self.proposed_up_to;
         let page_size = self.committed.page_size;
         let pages_max = group::pages_max(page_size, max_pages, max_bytes);
-        let at = self.records.partition_point(|record| record.seq <= taken);
+        let at = self.records.partition_point(|record| record.seq <= proposed_up_to);
         let first = self.records.get_mut(at)?;
         let group = match first.pages.len() > pages_max {
             true => group::alone(first),
@@ -281,7 +282,7 @@ impl Chain {
                 }
             },
         };
-        self.taken = group.last_seq;
+        self.proposed_up_to = group.last_seq;
         self.logged = group.last_seq;
         Some(group)
     }
@@ -345,7 +346,7 @@ impl Chain {
             garbage.note_record(record);
         }
 
-        self.taken = self.taken.max(seq);
+        self.proposed_up_to = self.proposed_up_to.max(seq);
         debug_assert_eq!(next.seq, seq, "the committed version advances to the requested one");
         garbage.versions.push(std::mem::replace(&mut self.committed, next));
         self.debug_assert_invariants();
@@ -362,7 +363,7 @@ impl Chain {
         self.pages_held = 0;
         let counter = self.fresh_counter();
         Arc::make_mut(&mut self.committed).counter = counter;
-        self.taken = self.committed.seq;
+        self.proposed_up_to = self.committed.seq;
         self.recent.restart(self.next_seq, self.committed.n_pages);
         self.break_lock();
         garbage.note_versions(self.versions.drain(..));
@@ -446,7 +447,7 @@ impl Chain {
     /// Updates the chain after a version from the log or a snapshot has become the newest. A writer on an older version
     /// can no longer publish.
     fn finish_remote_version(&mut self) {
-        self.taken = self.next_seq;
+        self.proposed_up_to = self.next_seq;
         self.next_seq += 1;
         self.break_lock();
         self.debug_assert_invariants();
