@@ -2,7 +2,7 @@
 #
 #   make soak                   all parts; PART=list prints their names
 #   make soak PART=NAME         one part, as does `make soak-NAME`
-#   make soak PART=cluster      mixed clusters in every assignment; ROWS=1,5-7 for some of its rows
+#   make soak PART=cluster      mixed clusters in every assignment; ROWS=1,5-7 for the scenarios with these `row` markers
 #   make soak PART=histories    histories of clusters under faults; EPISODES=240
 #   make soak PART=oracle       an hour beside plain SQLite; ORACLE_SEED=N starts from another seed
 #   make soak PART=go           go-dqlite's suites in full; GO=v2 for one release, GO='v2 v1' for some, GO=cowsql for go-cowsql
@@ -29,9 +29,9 @@ soak.programs     = tests/system/interop/test_programs.py -m soak
 soak.sessions     = tests/system/sessions --size=seconds=3600 --size=steps=100
 
 EPISODES ?= 240
-# ROWS as an expression for pytest. There is no row 17.
-ROW_NAMES = $(shell echo '$(ROWS)' | tr , '\n' | \
-	awk -F- '{ for (n = $$1; n <= $$NF + 0; n++) if (n != 17) printf "%srow_%02d", count++ ? " or " : "", n }')
+# ROWS as an expression for pytest, without the numbers that no scenario has.
+ROW_NAMES = $(shell echo '$(ROWS)' | tr , '\n' | awk -F- '{ for (n = $$1 + 0; n <= $$NF + 0; n++) print n }' | \
+	while read -r n; do grep -qF "mark.row($$n)" tests/system/interop/mixed/test_*.py && printf ' or row_%02d' $$n; done | cut -c5-)
 
 soak-machines soak-operator: SEEDS := 20
 # Each run has another seed.

@@ -61,6 +61,7 @@ def pytest_itemcollected(item):
     item.config.stash.setdefault(COLLECTED, []).append(item)
     if not stages_of(item):
         item.add_marker("check")
+    item.extra_keyword_matches.update(f"test_row_{marker.args[0]:02}" for marker in item.iter_markers("row"))
 
 
 @pytest.hookimpl(trylast=True)

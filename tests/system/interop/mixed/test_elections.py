@@ -23,8 +23,9 @@ def new_leader(cluster, old):
     return leader, (time.monotonic() - began) / cluster.election
 
 
+@pytest.mark.row(2)
 @assignments(OURS, MIXED)
-def test_row_02_every_node_leads(tapped, often):
+def test_every_node_can_lead(tapped, often):
     """Stop or kill the leader until every node has led."""
     cluster = tapped().form()
     load, led, slowest = Load(cluster), set(), 0.0
@@ -55,8 +56,9 @@ def test_row_02_every_node_leads(tapped, often):
     load.finish()
 
 
+@pytest.mark.row(3)
 @assignments(MIXED)
-def test_row_03_transfers(tapped, often):
+def test_leadership_moves_between_all_pairs(tapped, often):
     """Transfer leadership between all ordered pairs, then under load."""
     cluster = tapped(latency=300).form()
     load = Load(cluster)
@@ -114,8 +116,9 @@ def campaigns_on_request(cluster):
     return given, delays
 
 
+@pytest.mark.row(4)
 @assignments()
-def test_row_04_kills(tapped, often, chance, size):
+def test_random_kills_lose_no_write(tapped, often, chance, size):
     """Kill -9 a random node every 2 s under load."""
     cluster = tapped().form()
     load, count = Load(cluster), 0
@@ -135,8 +138,9 @@ def test_row_04_kills(tapped, often, chance, size):
     load.finish()
 
 
+@pytest.mark.row(5)
 @assignments(MIXED)
-def test_row_05_partition(tapped, often):
+def test_a_partitioned_node_rejoins(tapped, often):
     """The leader, then a follower, alone behind a partition."""
     cluster = tapped(latency=80).form()
     load = Load(cluster)
@@ -186,8 +190,9 @@ def heal_without_election(cluster, isolated):
     )
 
 
+@pytest.mark.row(6)
 @assignments()
-def test_row_06_one_way(tapped):
+def test_a_one_way_cut_costs_at_most_one_election(tapped):
     """One direction cut between leader and follower."""
     cluster = tapped(latency=80).form()
     load = Load(cluster)
@@ -212,8 +217,9 @@ def test_row_06_one_way(tapped):
     load.finish()
 
 
+@pytest.mark.row(11)
 @assignments(MIXED)
-def test_row_11_idle(tapped, often):
+def test_an_idle_cluster_sends_only_heartbeats(tapped, often):
     """An idle cluster sends one append per heartbeat and peer."""
     cluster = tapped().form()
     load = Load(cluster)
@@ -234,8 +240,9 @@ def test_row_11_idle(tapped, often):
 
 
 @pytest.mark.lasts(35)
+@pytest.mark.row(12)
 @assignments(OURS)
-def test_row_12_restarts(tapped, often, chance):
+def test_restarts_of_one_node_keep_the_term(tapped, often, chance):
     """Restarts of one node leave the term as it is."""
     cluster = tapped(latency=80).form()
     load = Load(cluster)

@@ -10,8 +10,9 @@ from interop.mixed.ledger import Load
 from interop.mixed.tapped import eventually
 
 
+@pytest.mark.row(1)
 @assignments(MIXED)
-def test_row_01_bootstrap(tapped):
+def test_a_new_cluster_adds_and_promotes_members(tapped):
     """Bootstrap, add and promote a voter and a stand-by."""
     cluster = tapped().form(["voter", "voter", "stand-by"])
     load = Load(cluster)
@@ -50,8 +51,9 @@ def steps_down(cluster, number, request, **fields):
 
 
 @pytest.mark.lasts(35)
+@pytest.mark.row(13)
 @assignments(MIXED)
-def test_row_13_membership(tapped, often):
+def test_every_node_takes_every_role(tapped, often):
     """Membership: every role on every node, leaders that demote or remove themselves or die in the middle."""
     cluster = tapped().form()
     everyone = dict.fromkeys(cluster.members, "voter")
@@ -115,8 +117,9 @@ def test_row_13_membership(tapped, often):
     load.finish()
 
 
+@pytest.mark.row(14)
 @assignments()
-def test_row_14_change_restarts(tapped, often, chance):
+def test_membership_changes_survive_restarts(tapped, often, chance):
     """All stopped after three changes, started again one by one in all orders."""
     cluster = tapped().form()
     load = Load(cluster)
@@ -140,8 +143,9 @@ def test_row_14_change_restarts(tapped, often, chance):
     load.finish()
 
 
+@pytest.mark.row(16)
 @assignments()
-def test_row_16_address_change(tapped, often):
+def test_a_node_returns_at_another_address(tapped, often):
     """A node comes back at another address."""
     cluster = tapped().form()
     load = Load(cluster)
@@ -159,8 +163,9 @@ def test_row_16_address_change(tapped, often):
     load.finish()
 
 
+@pytest.mark.row(20)
 @assignments(OURS)
-def test_row_20_spare(tapped, hosts):
+def test_a_spare_is_sent_nothing(tapped, hosts):
     """A spare is sent nothing."""
     cluster = tapped(hosts=[*hosts, *[hosts[0]] * 3]).form(["voter"] * 3)
     load = Load(cluster)

@@ -32,8 +32,9 @@ def log_end(cluster, leader):
                 if r.get("kind") == "append_entries" and r["source"] == leader and r["prev_log_index"] < 1 << 62), default=0)
 
 
+@pytest.mark.row(7)
 @assignments(MIXED)
-def test_row_07_divergent(tapped, often):
+def test_a_divergent_tail_is_replaced(tapped, often):
     """Divergent tails: what one leader wrote alone is replaced by what the next wrote."""
     cluster = tapped().form()
     load = Load(cluster)
@@ -52,8 +53,9 @@ def test_row_07_divergent(tapped, often):
     load.finish()
 
 
+@pytest.mark.row(8)
 @assignments(OURS)
-def test_row_08_capped(tapped, often):
+def test_a_longer_old_tail_and_late_answers_lose_no_write(tapped, often):
     """The old leader's tail is longer than the new leader's log, and answers are late."""
     cluster = tapped().form()
     load = Load(cluster, writers=2)
@@ -86,8 +88,9 @@ def installs(cluster, to):
 
 
 @pytest.mark.parametrize("compress", [0, 1], ids=["plain", "compressed"])
+@pytest.mark.row(9)
 @assignments(MIXED)
-def test_row_09_snapshots(tapped, hosts, often, compress):
+def test_snapshots_bring_nodes_up_to_date(tapped, hosts, often, compress):
     """Snapshots: a node that was away, and a fresh one that becomes a voter."""
     cluster = tapped("snapshot=8,8", f"compress={compress}", hosts=[*hosts, hosts[-1]]).form(["voter"] * 3)
     load = Load(cluster)
@@ -108,8 +111,9 @@ def test_row_09_snapshots(tapped, hosts, often, compress):
     load.finish()
 
 
+@pytest.mark.row(10)
 @assignments(OURS)
-def test_row_10_killed_installs(tapped, often):
+def test_a_snapshot_transfer_survives_kills(tapped, often):
     """Kill the receiver, then the sender, in the middle of a snapshot."""
     cluster = tapped("snapshot=8,8").form()
     load = Load(cluster)
@@ -143,8 +147,9 @@ def count_begun(cluster, to):
 
 
 @pytest.mark.lasts(35)
+@pytest.mark.row(15)
 @assignments("bookworm-sid-ours", long=["bookworm-sid-ours", "bookworm-ours-sid-ours", "sid-ours", "bookworm-ours", "trixie-ours-sid"])
-def test_row_15_rolling(tapped, hosts):
+def test_a_rolling_upgrade_and_downgrade_work(tapped, hosts):
     """Rolling upgrade and downgrade on the same directories, under load."""
     cluster = tapped(hosts=hosts[:1] * 3).form()
     load = Load(cluster, reads=True)
@@ -160,8 +165,9 @@ def test_row_15_rolling(tapped, hosts):
 
 
 @pytest.mark.lasts(35)
+@pytest.mark.row(18)
 @assignments(OURS)
-def test_row_18_slow_disk(tapped, often):
+def test_the_cluster_survives_a_slow_disk(tapped, often):
     """A disk on which a sync takes two seconds, under the leader, a voter and a stand-by."""
     # A sync is longer than an election timeout, and shorter than what our leaders take for a disk that hangs.
     cluster = tapped(latency=100, slow_disks=True).form()
@@ -220,8 +226,9 @@ def in_order(cluster):
         most[key] = max(most.get(key, 0), index)
 
 
+@pytest.mark.row(19)
 @assignments(MIXED)
-def test_row_19_junk(tapped):
+def test_random_unused_bytes_are_ignored(tapped):
     """Bytes that nobody may look at are random."""
     cluster = tapped("snapshot=16,16")
     everyone = cluster.members
