@@ -1,7 +1,7 @@
-//! Whether the other voters would do better than a leader that stalls.
+//! Decides whether a leader with a stalled disk steps down.
 //!
 //! Voters often share their storage. If it stalls for all, a change of leader only leaves the waiting writes in doubt,
-//! and stops the reads. So a leader leaves only if a majority that does not include it may be storing entries.
+//! and stops the reads. So a leader steps down only if a majority without it may still be storing entries.
 //!
 //! A silent voter is usually down, and does not count at first. But it may only be cut off from this leader, whose
 //! heartbeats then keep a working majority from electing another. So it counts once the stall is long.

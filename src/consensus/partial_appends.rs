@@ -2,7 +2,7 @@
 //!
 //! A C node acknowledges the end of its whole log, and treats all of it as committed up to the leader's commit index.
 //! But beyond a partial append, its log may hold entries that the leader lacks. So after an election, it is sent all
-//! missing entries in one message (I1), which takes up to 500 MiB of memory on both nodes.
+//! missing entries in one message, which takes up to 500 MiB of memory on both nodes.
 //!
 //! A node of this library acknowledges the end of the append, and says so in each answer (`AppendResult::EXACT`).
 //! It gets old entries like new ones, a few MiB at a time.

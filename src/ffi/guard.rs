@@ -6,8 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs the body of an exported function; where it panics, the function answers `otherwise`.
 ///
-/// A panic that reached C would end the whole program, a Go program with all its own state, say. What the body
-/// left half done is behind mutexes that it poisoned and whose owner decides.
+/// A panic must not unwind into C, since that aborts the host program. The body may leave a node half updated.
+/// Later calls ignore the poisoned mutex, and rely on the node to check its own state.
 pub fn guarded<R>(otherwise: R, body: impl FnOnce() -> R) -> R {
     let result = catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|_| {
         log::error!("internal error: a call of the C API panicked");
