@@ -26,7 +26,7 @@ pub use dqlite_os::mutex::{lock, try_lock};
 pub use entry::{Entry, EntryKind, LogReadError, Payload};
 pub use flight_recorder::{Event, FlightRecorder};
 pub use fork_safe::{ProcessMutex, ProcessOnce};
-pub use ids::{CommitId, History, Index, Lineage, NodeId, PageNo, Term};
+pub use ids::{CommitId, History, Index, Lineage, NodeId, PageNo, Term, VersionSeq};
 pub use invariant::BrokenInvariant;
 pub use page_address::{PageAddress, SLOT_BYTES, bytes_of_slots, slot_offset};
 pub use prng::Prng;

@@ -1,4 +1,4 @@
-//! Typed numbers: ids, terms, indexes and pages cannot be mixed up.
+//! Typed numbers: ids, terms, indexes, versions and pages cannot be mixed up.
 
 use std::fmt;
 
@@ -33,6 +33,10 @@ number! {
     /// The position of an entry in the Raft log, from 1; 0 means none.
     Index, u64
 }
+number! {
+    /// The sequence number of a version among those of one database on this node, from 0. No number is used twice.
+    VersionSeq, u64
+}
 
 /// The entries that follow one recovery. The default stands for a cluster that has never been recovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +66,20 @@ impl Index {
     }
 
     /// The index before this one; 0 stays 0.
+    #[must_use]
+    pub fn prev(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
+}
+
+impl VersionSeq {
+    /// The number after this one.
+    #[must_use]
+    pub fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+
+    /// The number before this one; 0 stays 0.
     #[must_use]
     pub fn prev(self) -> Self {
         Self(self.0.saturating_sub(1))

@@ -88,7 +88,7 @@ impl Applier {
         let Some(state) = databases.get(db) else { return Ok(()) };
         // Record the entry first: another thread must never see the new version paired with the old version's
         // entry.
-        state.database.note_applied(index.0, ids);
+        state.database.note_applied(index, ids);
         let garbage = state.database.apply_pages(pages).map_err(|error| {
             let name = String::from_utf8_lossy(filename);
             ApplyFailure { index, reason: format!("database '{name}': {error}") }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::scheduler::{ConnectionId, QueueEffect, Timeouts};
 use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{BrokenInvariant, Index, Prng, Time};
+use crate::base::{BrokenInvariant, Index, Prng, Time, VersionSeq};
 use crate::pages::{CommitDenied, Database, Garbage, PageStore, ReadCheck, Version};
 pub use state::DatabaseState;
 
@@ -75,7 +75,7 @@ pub struct Databases {
     /// A newly added database may not know the commit IDs of entries up to this index. It is the index of the
     /// snapshot that this node started from or installed, or the last entry of a database that was deleted
     /// since.
-    unknown_to: u64,
+    unknown_to: Index,
 }
 
 impl Databases {
@@ -104,7 +104,7 @@ impl Databases {
             // Without a busy timeout a program has asked for the C library's behaviour.
             read_check: if timeouts.wait.is_zero() { ReadCheck::Off } else { ReadCheck::On },
             store: None,
-            unknown_to: 0,
+            unknown_to: Index(0),
         }
     }
 
@@ -262,7 +262,7 @@ impl Databases {
     }
 
     /// Records that all databases are at least as new as the snapshot at this entry.
-    pub fn note_snapshot(&mut self, entry: u64) {
+    pub fn note_snapshot(&mut self, entry: Index) {
         self.unknown_to = entry;
         self.list.values().for_each(|state| state.database.note_snapshot(entry));
     }
@@ -317,7 +317,7 @@ impl Databases {
     }
 
     /// Holds the reply of `conn` until version `seq` of the database is committed.
-    pub fn hold(&mut self, db: DatabaseId, seq: u64, conn: ConnectionId) -> Hold {
+    pub fn hold(&mut self, db: DatabaseId, seq: VersionSeq, conn: ConnectionId) -> Hold {
         let Some(state) = self.list.get_mut(&db) else { return Hold::Discarded };
         if state.database.was_discarded(seq) {
             return Hold::Discarded;
@@ -349,7 +349,7 @@ impl Databases {
 
     /// Marks the database's versions up to `seq` as committed. For versions that need no log entry, once the
     /// entry before them is committed.
-    pub(super) fn commit_to(&mut self, db: DatabaseId, seq: u64) -> Result<(), BrokenInvariant> {
+    pub(super) fn commit_to(&mut self, db: DatabaseId, seq: VersionSeq) -> Result<(), BrokenInvariant> {
         self.commit(db, |database| database.commit(None, seq))
     }
 
@@ -358,9 +358,9 @@ impl Databases {
         &mut self,
         db: DatabaseId,
         entry: Index,
-        seq: u64,
+        seq: VersionSeq,
     ) -> Result<(), BrokenInvariant> {
-        self.commit(db, |database| database.commit(Some(entry.0), seq))
+        self.commit(db, |database| database.commit(Some(entry), seq))
     }
 
     fn commit(

@@ -18,8 +18,8 @@ use std::time::Duration;
 use super::ConnectionId;
 use super::class::Fingerprint;
 use super::jobs::Observation;
-use crate::base::Time;
 use crate::base::limits::CONTENDED_STATEMENTS_MAX;
+use crate::base::{Time, VersionSeq};
 
 /// How long evidence of a conflict justifies reservations.
 const EVIDENCE_LASTS: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ pub enum Ending {
     /// A write has failed with `SQLITE_BUSY_SNAPSHOT`, since data that the transaction read has changed.
     Refused,
     /// The transaction has changed pages, and created this version.
-    Changed(u64),
+    Changed(VersionSeq),
     Unchanged,
 }
 
@@ -71,7 +71,7 @@ struct Contended {
     retries: u32,
     is_hot: bool,
     /// The version that the last transaction with a reservation made, and what that transaction had read.
-    last: Option<(u64, Vec<Observation>)>,
+    last: Option<(VersionSeq, Vec<Observation>)>,
     suspension: Suspension,
 }
 
@@ -82,7 +82,7 @@ impl Contended {
 
     /// A transaction with a reservation has made version `seq`. Without the reservation it would have been refused if
     /// its predecessor was not committed when it arrived, and one of its reads shows a change since the predecessor's.
-    fn handle_change(&mut self, seq: u64, open: Open, now: Time) {
+    fn handle_change(&mut self, seq: VersionSeq, open: Open, now: Time) {
         if let Some((predecessor, earlier)) = &self.last {
             let has_changed = |read: &Observation| {
                 earlier.iter().any(|old| old.statement == read.statement && old.rows != read.rows)
@@ -103,7 +103,7 @@ struct Open {
     first: Fingerprint,
     began: Time,
     /// The committed version at that time.
-    committed: u64,
+    committed: VersionSeq,
     is_retry: bool,
     /// It has asked for a reservation, and the evidence was not withdrawn while it waited.
     reserves: bool,
@@ -126,7 +126,7 @@ impl Forecasts {
         &mut self,
         conn: ConnectionId,
         first: Fingerprint,
-        committed: u64,
+        committed: VersionSeq,
         now: Time,
     ) -> bool {
         // The parameters of a retry may differ, for example by the time.

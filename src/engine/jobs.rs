@@ -1,5 +1,6 @@
 //! SQL requests and their results: plain data that travels to the thread with the connection, and back.
 
+use crate::base::VersionSeq;
 use crate::codec::client::Failure;
 use crate::session::{Reply, Sql};
 
@@ -43,13 +44,13 @@ pub enum Progress {
     Batch {
         messages: Vec<u8>,
         /// The version that the rows were read from.
-        read_seq: Option<u64>,
+        read_seq: Option<VersionSeq>,
     },
     /// Another connection has the write lock, or too much is uncommitted. The statement was reset without
     /// effect, though earlier ones of the same text may be done; it runs again when resumed.
     NeedsLock {
         /// See [`Outcome::changed_from`], for the earlier statements.
-        changed_from: Option<u64>,
+        changed_from: Option<VersionSeq>,
     },
 }
 
@@ -104,11 +105,11 @@ pub struct Outcome {
     /// The reply, if the client gets one.
     pub reply: Option<Reply>,
     /// The newest version that the request created.
-    pub published: Option<u64>,
+    pub published: Option<VersionSeq>,
     /// The first version of the request that changes a page: a log entry carries it.
-    pub changed_from: Option<u64>,
+    pub changed_from: Option<VersionSeq>,
     /// The newest version that the request read.
-    pub read_seq: Option<u64>,
+    pub read_seq: Option<VersionSeq>,
     /// Whether the request read data, or ended a transaction that did, without a later change of its own.
     pub only_read: bool,
     /// Whether the connection has the write lock.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::databases::{DatabaseId, Databases};
 use super::scheduler::ConnectionId;
 use crate::base::histogram::{Latencies, Latency};
-use crate::base::{BrokenInvariant, Index, Payload, Term, Time, limits};
+use crate::base::{BrokenInvariant, Index, Payload, Term, Time, VersionSeq, limits};
 use crate::codec::command::{encode_frames, with_commit_ids};
 use crate::pages::Database;
 
@@ -20,7 +20,7 @@ struct InFlight {
     index: Index,
     term: Term,
     db: DatabaseId,
-    seq: u64,
+    seq: VersionSeq,
     transactions: u32,
     since: Time,
 }
@@ -50,7 +50,7 @@ pub struct Proposer {
 pub struct Proposal {
     pub payload: Payload,
     db: DatabaseId,
-    seq: u64,
+    seq: VersionSeq,
     transactions: u32,
 }
 
@@ -122,7 +122,7 @@ impl Proposer {
     }
 
     /// The database's last version that is proposed and not committed.
-    fn last_in_flight(&self, db: DatabaseId) -> Option<u64> {
+    fn last_in_flight(&self, db: DatabaseId) -> Option<VersionSeq> {
         // This avoids a search through the proposals of all other databases.
         self.counts.get(&db)?;
         self.in_flight.iter().rfind(|flying| flying.db == db).map(|flying| flying.seq)
@@ -132,7 +132,8 @@ impl Proposer {
     fn finished(&self, db: DatabaseId, database: &Database) -> u64 {
         database
             .head_seq()
-            .saturating_sub(self.last_in_flight(db).unwrap_or_else(|| database.committed_seq()))
+            .0
+            .saturating_sub(self.last_in_flight(db).unwrap_or_else(|| database.committed_seq()).0)
     }
 
     /// When transactions have waited long enough for others.
@@ -315,7 +316,7 @@ mod tests {
     use crate::pages::{Changes, Page, View, WriterId};
 
     /// A database whose only transaction is in flight at index 5 of term 2, and that transaction's version.
-    fn proposed() -> (Proposer, Databases, Arc<Database>, u64) {
+    fn proposed() -> (Proposer, Databases, Arc<Database>, VersionSeq) {
         let database = Database::new(b"test", 4096, 3_040_001);
         let pinned = database.pin(View::Head);
         database.reserve(WriterId(1), &pinned).unwrap();

@@ -70,7 +70,7 @@ impl Core {
         for database in restored.databases {
             databases.insert(database);
         }
-        databases.note_snapshot(restored.snapshot.0.0);
+        databases.note_snapshot(restored.snapshot.0);
         consensus.set_snapshot_size(databases.size().bytes);
         let mut core = Self {
             consensus,

@@ -18,7 +18,7 @@ use super::{
     ApplyError, CommitDenied, CommitOutcome, Garbage, Page, Version, View, WriteLockError, WriterId,
 };
 use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{BrokenInvariant, CommitId, PageNo};
+use crate::base::{BrokenInvariant, CommitId, Index, PageNo, VersionSeq};
 use deltas::ChangeMasks;
 use first_page::FirstPage;
 
@@ -59,10 +59,10 @@ pub(super) struct Chain {
     /// Each speculative transaction, oldest first.
     records: VecDeque<Record>,
     /// The last version that was handed out in a group.
-    proposed_up_to: u64,
+    proposed_up_to: VersionSeq,
     /// Like `proposed_up_to`, but never lowered by a discard.
-    logged: u64,
-    next_seq: u64,
+    logged: VersionSeq,
+    next_seq: VersionSeq,
     /// The highest change counter of any version, or that any writer may have written.
     counter_max: u64,
     lock: Option<WriteLock>,
@@ -72,7 +72,7 @@ pub(super) struct Chain {
     is_damaged: bool,
     /// Limit of the bytes of pages that a transaction may change.
     transaction_max: u64,
-    discarded: VecDeque<(u64, u64, DiscardCause)>,
+    discarded: VecDeque<(VersionSeq, VersionSeq, DiscardCause)>,
     /// Pages held by `records`.
     pages_held: usize,
     recent: Recent,
@@ -86,7 +86,7 @@ impl Chain {
         Self {
             proposed_up_to: first.seq,
             logged: first.seq,
-            next_seq: first.seq + 1,
+            next_seq: first.seq.next(),
             counter_max: first.counter,
             committed: Arc::new(first),
             versions: VecDeque::new(),
@@ -216,7 +216,7 @@ impl Chain {
         }
 
         let seq = self.next_seq;
-        self.next_seq += 1;
+        self.next_seq = self.next_seq.next();
         self.masks.note(&pinned, seq, &finished);
         let before = self.head().n_pages;
         // Use the counter that SQLite wrote itself, so that it keeps its cache, unless a discarded transaction has used
@@ -257,7 +257,7 @@ impl Chain {
     fn discard_at_once(&mut self, mut version: Version, cause: DiscardCause) -> Arc<Version> {
         version.seq = self.next_seq;
         version.counter = self.fresh_counter();
-        self.next_seq += 1;
+        self.next_seq = self.next_seq.next();
         // Skip one more value, so that the counter which the next writer writes counts as used: it may equal this
         // version's.
         self.counter_max += 1;
@@ -288,7 +288,7 @@ impl Chain {
     }
 
     /// Checks that the transactions up to `seq` lead from the committed version to that version.
-    pub(super) fn check_links(&self, seq: u64) -> Result<(), BrokenInvariant> {
+    pub(super) fn check_links(&self, seq: VersionSeq) -> Result<(), BrokenInvariant> {
         const INVARIANT: &str = "each transaction builds on the one before it";
         let mut base_seq = self.committed.seq;
         let mut base_pages = self.committed.n_pages;
@@ -316,7 +316,7 @@ impl Chain {
     }
 
     /// Advances the committed version to `seq`, and returns garbage, which must be dropped without the mutex.
-    pub(super) fn commit_to(&mut self, seq: u64) -> Garbage {
+    pub(super) fn commit_to(&mut self, seq: VersionSeq) -> Garbage {
         let mut garbage = Garbage::default();
         if seq <= self.committed.seq {
             return garbage;
@@ -354,7 +354,7 @@ impl Chain {
     }
 
     pub(super) fn discard(&mut self) -> Garbage {
-        let range = (self.committed.seq + 1, self.next_seq - 1, DiscardCause::Lost);
+        let range = (self.committed.seq.next(), self.next_seq.prev(), DiscardCause::Lost);
         if range.0 <= range.1 && self.discarded.back() != Some(&range) {
             self.note_discarded(range);
         }
@@ -448,7 +448,7 @@ impl Chain {
     /// can no longer publish.
     fn finish_remote_version(&mut self) {
         self.proposed_up_to = self.next_seq;
-        self.next_seq += 1;
+        self.next_seq = self.next_seq.next();
         self.break_lock();
         self.debug_assert_invariants();
     }
@@ -492,14 +492,14 @@ impl Chain {
         if in_size { record.before += 1 } else { record.seq = self.committed.seq }
     }
 
-    fn note_discarded(&mut self, range: (u64, u64, DiscardCause)) {
+    fn note_discarded(&mut self, range: (VersionSeq, VersionSeq, DiscardCause)) {
         if self.discarded.len() == DISCARDED_RANGES_MAX {
             self.discarded.pop_front();
         }
         self.discarded.push_back(range);
     }
 
-    pub(super) fn discard_cause(&self, seq: u64) -> Option<DiscardCause> {
+    pub(super) fn discard_cause(&self, seq: VersionSeq) -> Option<DiscardCause> {
         self.discarded.iter().find(|(first, last, _)| (*first..=*last).contains(&seq)).map(|range| range.2)
     }
 
@@ -509,12 +509,12 @@ impl Chain {
     }
 
     /// The last log entry that may have changed the database, if version `seq` is the committed one; else 0.
-    pub(super) fn entry_of(&self, seq: u64) -> u64 {
+    pub(super) fn entry_of(&self, seq: VersionSeq) -> Index {
         // Entry 1 of each log is a configuration.
-        if self.committed.seq == seq { self.ids.entry().max(1) } else { 0 }
+        if self.committed.seq == seq { self.ids.entry().max(Index(1)) } else { Index(0) }
     }
 
-    pub(super) fn outcome(&mut self, id: CommitId, entry: u64) -> CommitOutcome {
+    pub(super) fn outcome(&mut self, id: CommitId, entry: Index) -> CommitOutcome {
         match self.records.iter().find(|record| record.id == Some(id)) {
             Some(record) => CommitOutcome::UnderWay(record.seq),
             None => self.ids.outcome(id, entry),
@@ -522,12 +522,12 @@ impl Chain {
     }
 
     /// The pages that differ between two versions; `None` if any page may differ.
-    pub(super) fn changed_between(&mut self, from: u64, to: u64) -> Option<Vec<PageNo>> {
+    pub(super) fn changed_between(&mut self, from: VersionSeq, to: VersionSeq) -> Option<Vec<PageNo>> {
         let newest = (self.head().seq, self.head().n_pages);
         self.recent.between(from, to, newest)
     }
 
-    pub(super) fn may_be_logged(&self, seq: u64) -> bool {
+    pub(super) fn may_be_logged(&self, seq: VersionSeq) -> bool {
         seq <= self.logged || self.records.binary_search_by_key(&seq, |record| record.seq).is_ok()
     }
 

@@ -17,7 +17,7 @@ use super::{
     ReadCheck, StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
 };
 use crate::base::limits::{SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
-use crate::base::{BrokenInvariant, CommitId, PageNo, lock};
+use crate::base::{BrokenInvariant, CommitId, Index, PageNo, VersionSeq, lock};
 pub use first_page::FirstPageUse;
 pub use watch::{CommittedVersion, ReplacedVersions};
 
@@ -54,7 +54,15 @@ impl Database {
         tree.set(PageNo(1), page1::base(page_size, sqlite_version));
         Self::with(
             name,
-            Version { seq: 0, n_pages: 1, page_size, counter: 1, changes: false, tree, access: None },
+            Version {
+                seq: VersionSeq(0),
+                n_pages: 1,
+                page_size,
+                counter: 1,
+                changes: false,
+                tree,
+                access: None,
+            },
         )
     }
 
@@ -86,7 +94,7 @@ impl Database {
         let counter = u64::from(page1::counter(first.as_slice()));
         Ok(Self::with(
             name,
-            Version { seq: 0, n_pages, page_size, counter, changes: false, tree, access: None },
+            Version { seq: VersionSeq(0), n_pages, page_size, counter, changes: false, tree, access: None },
         ))
     }
 
@@ -104,7 +112,7 @@ impl Database {
         Arc::new(Self {
             name: name.into(),
             page_size,
-            committed_seq: AtomicU64::new(first.seq),
+            committed_seq: AtomicU64::new(first.seq.0),
             watches: Mutex::default(),
             chain: Mutex::new(Chain::new(first)),
             pins: Pins::default(),
@@ -187,7 +195,7 @@ impl Database {
 
     /// The outcome of a client's commit. Once reported as lost, it stays lost. `entry` is the index of a log entry that
     /// precedes it, or 0.
-    pub fn commit_outcome(&self, id: CommitId, entry: u64) -> CommitOutcome {
+    pub fn commit_outcome(&self, id: CommitId, entry: Index) -> CommitOutcome {
         self.chain().outcome(id, entry)
     }
 
@@ -197,13 +205,13 @@ impl Database {
     }
 
     /// The last log entry that may have changed the database, if version `seq` is the committed one; else 0.
-    pub fn entry_of(&self, seq: u64) -> u64 {
+    pub fn entry_of(&self, seq: VersionSeq) -> Index {
         self.chain().entry_of(seq)
     }
 
     /// Records that another leader's log entry, which changes the database, is about to be applied. `ids` are the
     /// commits in it.
-    pub fn note_applied(&self, entry: u64, ids: impl IntoIterator<Item = CommitId>) {
+    pub fn note_applied(&self, entry: Index, ids: impl IntoIterator<Item = CommitId>) {
         self.keep_for_watches();
         let mut chain = self.chain();
         chain.ids().note_entry(entry);
@@ -211,7 +219,7 @@ impl Database {
     }
 
     /// Records that the database was restored from a snapshot at this log entry.
-    pub fn note_snapshot(&self, entry: u64) {
+    pub fn note_snapshot(&self, entry: Index) {
         self.chain().ids().note_snapshot(entry);
     }
 
@@ -252,29 +260,29 @@ impl Database {
     }
 
     /// The newest version's sequence number.
-    pub fn head_seq(&self) -> u64 {
+    pub fn head_seq(&self) -> VersionSeq {
         self.chain().head().seq
     }
 
     /// The committed version's sequence number. This takes no lock.
-    pub fn committed_seq(&self) -> u64 {
-        self.committed_seq.load(Ordering::SeqCst)
+    pub fn committed_seq(&self) -> VersionSeq {
+        VersionSeq(self.committed_seq.load(Ordering::SeqCst))
     }
 
     /// The pages that differ between two versions, ascending; `None` if any page may differ. Works for versions after
     /// the first call.
-    pub fn changed_between(&self, from: u64, to: u64) -> Option<Vec<PageNo>> {
+    pub fn changed_between(&self, from: VersionSeq, to: VersionSeq) -> Option<Vec<PageNo>> {
         self.chain().changed_between(from, to)
     }
 
     /// Whether this version was discarded, and so will never be committed. A reply that is held for it must
     /// not be sent then, even if the committed version is beyond it.
-    pub fn was_discarded(&self, seq: u64) -> bool {
+    pub fn was_discarded(&self, seq: VersionSeq) -> bool {
         self.chain().discard_cause(seq).is_some()
     }
 
     /// Whether this version may be in the log, committed or not, or will be. If not, it is lost permanently.
-    pub fn may_be_logged(&self, seq: u64) -> bool {
+    pub fn may_be_logged(&self, seq: VersionSeq) -> bool {
         self.chain().may_be_logged(seq)
     }
 
@@ -296,7 +304,7 @@ impl Database {
     /// # Panics
     /// If the version is neither committed nor speculative. An entry whose versions were discarded must be applied from
     /// its bytes.
-    pub fn commit(&self, entry: Option<u64>, seq: u64) -> Result<Garbage, BrokenInvariant> {
+    pub fn commit(&self, entry: Option<Index>, seq: VersionSeq) -> Result<Garbage, BrokenInvariant> {
         if entry.is_some() {
             self.keep_for_watches();
         }
@@ -316,7 +324,7 @@ impl Database {
     /// # Panics
     /// Also if the versions do not form a chain.
     #[cfg(any(test, feature = "test-doubles"))]
-    pub fn commit_to(&self, seq: u64) -> Garbage {
+    pub fn commit_to(&self, seq: VersionSeq) -> Garbage {
         self.commit(None, seq).unwrap_or_else(|broken| panic!("{broken}"))
     }
 
@@ -443,7 +451,7 @@ impl Database {
 
     /// All connections that have pinned a version now, with the version and a number that changes with each new
     /// pin of the connection.
-    pub fn pins(&self) -> Vec<(WriterId, u64, u64)> {
+    pub fn pins(&self) -> Vec<(WriterId, VersionSeq, u64)> {
         self.pins.seqs()
     }
 
@@ -453,8 +461,8 @@ impl Database {
     pub fn pins_beyond(
         &self,
         limit: u64,
-        counts: &dyn Fn(WriterId, u64) -> bool,
-    ) -> Vec<(WriterId, u64, u64)> {
+        counts: &dyn Fn(WriterId, VersionSeq) -> bool,
+    ) -> Vec<(WriterId, VersionSeq, u64)> {
         let page_bytes = u64::from(self.page_size);
         let limit = self.store.get().map_or(limit, |store| limit.min(store.unspilled_bytes_max()));
         let pages = usize::try_from(limit / page_bytes.max(1)).unwrap_or(usize::MAX);

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::entry_shape::EntryShape;
 use super::{Page, pending_page};
-use crate::base::{CommitId, PageNo};
+use crate::base::{CommitId, PageNo, VersionSeq};
 
 /// The changes of one finished transaction, kept until it is committed or discarded.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
-    pub(super) seq: u64,
+    pub(super) seq: VersionSeq,
     pub(super) counter: u64,
     /// Ascending, in stored form, none above `n_pages`.
     pub(super) pages: Vec<(PageNo, Page)>,
@@ -27,7 +27,7 @@ pub(super) struct Record {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The newest version when the entry is committed.
-    pub last_seq: u64,
+    pub last_seq: VersionSeq,
     /// Stored images, ascending. Empty: no change that another node could see, so no entry is needed.
     pub pages: Vec<(PageNo, Page)>,
     /// The page count afterwards.
@@ -117,7 +117,8 @@ mod tests {
                 prepared: None,
             }
         };
-        let merged = |second| merge([record(1, 3), record(2, second)].iter(), 512, 9).unwrap();
+        let merged =
+            |second| merge([record(VersionSeq(1), 3), record(VersionSeq(2), second)].iter(), 512, 9).unwrap();
         assert_eq!(merged(3).unwrap().transactions, 2);
         assert_eq!(merged(4).unwrap_err(), "page 1 expected, since 3 pages became 4");
     }

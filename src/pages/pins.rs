@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, Weak};
 use super::garbage::LARGE_PAGES;
 use super::store::StoreAccess;
 use super::{Garbage, Version, WriterId};
-use crate::base::lock;
+use crate::base::{VersionSeq, lock};
 
 const NONE: u64 = u64::MAX;
 
@@ -53,13 +53,13 @@ impl Pin {
     }
 
     /// Changes the sequence number of the pinned version, but not its pages. `None` means that nothing is pinned.
-    pub fn set_seq(&self, seq: Option<u64>) {
-        self.seq.store(seq.unwrap_or(NONE), Ordering::Release);
+    pub fn set_seq(&self, seq: Option<VersionSeq>) {
+        self.seq.store(seq.map_or(NONE, |seq| seq.0), Ordering::Release);
     }
 
     /// The sequence number of the pinned version, if there is one.
-    pub fn seq(&self) -> Option<u64> {
-        Some(self.seq.load(Ordering::Acquire)).filter(|seq| *seq != NONE)
+    pub fn seq(&self) -> Option<VersionSeq> {
+        Some(self.seq.load(Ordering::Acquire)).filter(|seq| *seq != NONE).map(VersionSeq)
     }
 
     /// Keeps the pinned version alive for the connection. `None` releases it.
@@ -80,7 +80,7 @@ impl Pin {
     }
 
     /// Takes version `seq` away from a reader that may be running. `None` if it has another one by now.
-    pub fn revoke(&self, seq: u64) -> Option<Garbage> {
+    pub fn revoke(&self, seq: VersionSeq) -> Option<Garbage> {
         lock(&self.kept).take_if(|kept| kept.seq() == seq).map(Garbage::of_reader)
     }
 
@@ -175,7 +175,7 @@ impl Pins {
     }
 
     /// All connections with a pin, the version of each, and the number of the pin.
-    pub(super) fn seqs(&self) -> Vec<(WriterId, u64, u64)> {
+    pub(super) fn seqs(&self) -> Vec<(WriterId, VersionSeq, u64)> {
         let found = |pin: &Arc<Pin>| Some((pin.who, pin.seq()?, pin.times.load(Ordering::Relaxed)));
         self.list().iter().filter_map(found).collect()
     }
@@ -191,8 +191,8 @@ impl Pins {
         &self,
         committed: &Arc<Version>,
         limit: usize,
-        counts: &dyn Fn(WriterId, u64) -> bool,
-    ) -> Vec<(WriterId, u64, usize)> {
+        counts: &dyn Fn(WriterId, VersionSeq) -> bool,
+    ) -> Vec<(WriterId, VersionSeq, usize)> {
         let mut old: Vec<(WriterId, Arc<Version>)> = self
             .versions()
             .filter(|(who, version)| version.seq() < committed.seq() && counts(*who, version.seq()))
@@ -222,10 +222,10 @@ mod tests {
     use super::super::tree::Tree;
     use super::super::{Page, Version, WriterId};
     use super::{Pinned, Pins};
-    use crate::base::{PageNo, Prng};
+    use crate::base::{PageNo, Prng, VersionSeq};
 
     /// The images in pinned versions that the committed one does not have, each counted at its newest pin.
-    fn kept(readers: &[(Pinned, Arc<Version>)], committed: &Version) -> Vec<(WriterId, u64, usize)> {
+    fn kept(readers: &[(Pinned, Arc<Version>)], committed: &Version) -> Vec<(WriterId, VersionSeq, usize)> {
         let mut old: Vec<_> = readers.iter().filter(|(_, version)| version.seq < committed.seq).collect();
         old.sort_by_key(|(place, version)| (std::cmp::Reverse(version.seq), place.pin.who));
         let mut images = BTreeSet::new();
@@ -248,7 +248,7 @@ mod tests {
             let mut readers = Vec::new();
             let tree = Tree::new();
             let mut committed = Arc::new(Version {
-                seq: 0,
+                seq: VersionSeq(0),
                 n_pages: 0,
                 page_size: 8,
                 counter: 0,
@@ -262,7 +262,7 @@ mod tests {
                 let pages: Vec<_> = changed.map(|no| (PageNo(no), Page::from_slice(&[1; 8]))).collect();
                 let next = Arc::make_mut(&mut committed);
                 next.advance(&pages, n_pages);
-                next.seq = step;
+                next.seq = VersionSeq(step);
                 if below(2) == 0 {
                     let place = pins.add(WriterId(below(10).into()));
                     place.pin().set(&committed);

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use super::Page;
-use crate::base::PageNo;
+use crate::base::{PageNo, VersionSeq};
 
 /// Page numbers kept for one database; older versions are forgotten.
 const NUMBERS_MAX: usize = 65_536;
@@ -16,7 +16,7 @@ const CHANGED_MAX: usize = 4096;
 
 #[derive(Debug)]
 struct Change {
-    seq: u64,
+    seq: VersionSeq,
     /// Page count of the version.
     n_pages: u32,
     pages: Box<[u32]>,
@@ -27,7 +27,7 @@ struct Change {
 #[derive(Debug, Default)]
 pub(super) struct Recent {
     /// The version before the oldest change; `None` while nothing is recorded.
-    base: Option<(u64, u32)>,
+    base: Option<(VersionSeq, u32)>,
     changes: VecDeque<Change>,
     numbers: usize,
     /// Numbers recorded since the last query.
@@ -36,7 +36,7 @@ pub(super) struct Recent {
 
 impl Recent {
     /// Records that version `seq` was added on top of the newest one.
-    pub(super) fn note(&mut self, seq: u64, n_pages: u32, pages: &[(PageNo, Page)]) {
+    pub(super) fn note(&mut self, seq: VersionSeq, n_pages: u32, pages: &[(PageNo, Page)]) {
         debug_assert!(self.changes.back().is_none_or(|last| last.seq < seq), "versions are noted in order");
         if self.base.is_none() {
             return;
@@ -62,13 +62,13 @@ impl Recent {
 
     /// Forgets the versions before `seq`, because they were discarded, or the database has another content. Without any
     /// query so far, nothing is recorded.
-    pub(super) fn restart(&mut self, seq: u64, n_pages: u32) {
+    pub(super) fn restart(&mut self, seq: VersionSeq, n_pages: u32) {
         if self.base.is_some() {
             self.begin(seq, n_pages);
         }
     }
 
-    fn begin(&mut self, seq: u64, n_pages: u32) {
+    fn begin(&mut self, seq: VersionSeq, n_pages: u32) {
         *self = Self { base: Some((seq, n_pages)), ..Self::default() };
     }
 
@@ -77,7 +77,12 @@ impl Recent {
     /// changes are recorded after the first query.
     ///
     /// Clients also apply the list to the versions in between, so it includes pages that were changed back.
-    pub(super) fn between(&mut self, from: u64, to: u64, newest: (u64, u32)) -> Option<Vec<PageNo>> {
+    pub(super) fn between(
+        &mut self,
+        from: VersionSeq,
+        to: VersionSeq,
+        newest: (VersionSeq, u32),
+    ) -> Option<Vec<PageNo>> {
         self.unasked = 0;
         let Some((base, base_pages)) = self.base else {
             self.begin(newest.0, newest.1);
@@ -91,7 +96,7 @@ impl Recent {
             return None;
         }
 
-        let after = |seq: u64| self.changes.partition_point(|change| change.seq <= seq);
+        let after = |seq: VersionSeq| self.changes.partition_point(|change| change.seq <= seq);
         let first = after(from);
         let end = after(to);
         let before = first.checked_sub(1).and_then(|at| self.changes.get(at));
@@ -122,7 +127,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::{CHANGED_MAX, NUMBERS_MAX, Recent};
-    use crate::base::{PageNo, Prng};
+    use crate::base::{PageNo, Prng, VersionSeq};
     use crate::pages::Page;
 
     fn pages(numbers: &[u32]) -> Vec<(PageNo, Page)> {
@@ -134,14 +139,15 @@ mod tests {
         let mut prng = Prng::for_commit(11);
         let mut recent = Recent::default();
         // Content of each page, by version; pages without content are zeros.
-        let mut versions: Vec<(u64, u32, BTreeMap<u32, u64>)> = vec![(0, 1, BTreeMap::new())];
-        recent.between(0, 0, (0, 1));
+        let mut versions: Vec<(VersionSeq, u32, BTreeMap<u32, VersionSeq>)> =
+            vec![(VersionSeq(0), 1, BTreeMap::new())];
+        recent.between(VersionSeq(0), VersionSeq(0), (VersionSeq(0), 1));
         let mut lists = 0;
-        let mut seq = 0;
-        let mut lost = 0;
+        let mut seq = VersionSeq(0);
+        let mut lost = VersionSeq(0);
         for _ in 0..3000 {
             let (head, mut n_pages, mut content) = versions.last().cloned().unwrap();
-            seq += 1;
+            seq = seq.next();
             if prng.below(20) == 0 && versions.len() > 10 {
                 // Some versions are lost with the leadership.
                 versions.truncate(versions.len() - 5);
@@ -186,64 +192,83 @@ mod tests {
     #[test]
     fn what_is_too_much_or_too_old_is_every_page() {
         let mut recent = Recent::default();
-        recent.note(1, 9, &pages(&[1]));
-        assert_eq!(recent.between(0, 1, (1, 9)), None, "recorded from here on");
-        assert_eq!(recent.between(1, 1, (1, 9)), Some(Vec::new()));
-        recent.note(2, 9, &pages(&[2, 1]));
-        assert_eq!(recent.between(1, 2, (2, 9)), Some(vec![PageNo(1), PageNo(2)]));
-        assert_eq!(recent.between(2, 1, (2, 9)), None);
+        recent.note(VersionSeq(1), 9, &pages(&[1]));
+        assert_eq!(
+            recent.between(VersionSeq(0), VersionSeq(1), (VersionSeq(1), 9)),
+            None,
+            "recorded from here on"
+        );
+        assert_eq!(recent.between(VersionSeq(1), VersionSeq(1), (VersionSeq(1), 9)), Some(Vec::new()));
+        recent.note(VersionSeq(2), 9, &pages(&[2, 1]));
+        assert_eq!(
+            recent.between(VersionSeq(1), VersionSeq(2), (VersionSeq(2), 9)),
+            Some(vec![PageNo(1), PageNo(2)])
+        );
+        assert_eq!(recent.between(VersionSeq(2), VersionSeq(1), (VersionSeq(2), 9)), None);
         let many: Vec<u32> = (1..=u32::try_from(CHANGED_MAX + 1).unwrap()).collect();
-        recent.note(3, 9999, &pages(&many));
-        assert_eq!(recent.between(2, 3, (3, 9999)), None);
-        for seq in 4..100_000 {
+        recent.note(VersionSeq(3), 9999, &pages(&many));
+        assert_eq!(recent.between(VersionSeq(2), VersionSeq(3), (VersionSeq(3), 9999)), None);
+        for seq in (4..100_000).map(VersionSeq) {
             recent.note(seq, 9999, &pages(&[1]));
-            if seq.is_multiple_of(1000) {
+            if seq.0.is_multiple_of(1000) {
                 assert_eq!(recent.between(seq, seq, (seq, 9999)), Some(Vec::new()));
             }
         }
         assert!(recent.changes.len() <= NUMBERS_MAX / 2);
-        assert_eq!(recent.between(4, 99_999, (99_999, 9999)), None);
-        assert_eq!(recent.between(99_000, 99_999, (99_999, 9999)), Some(vec![PageNo(1)]));
-        recent.restart(100_000, 5);
-        assert_eq!(recent.between(99_999, 100_000, (100_000, 5)), None);
+        assert_eq!(recent.between(VersionSeq(4), VersionSeq(99_999), (VersionSeq(99_999), 9999)), None);
+        assert_eq!(
+            recent.between(VersionSeq(99_000), VersionSeq(99_999), (VersionSeq(99_999), 9999)),
+            Some(vec![PageNo(1)])
+        );
+        recent.restart(VersionSeq(100_000), 5);
+        assert_eq!(recent.between(VersionSeq(99_999), VersionSeq(100_000), (VersionSeq(100_000), 5)), None);
     }
 
     #[test]
     fn nothing_is_recorded_any_more_once_nobody_asks() {
         let mut recent = Recent::default();
-        recent.between(0, 0, (0, 9));
-        (1..100_000).for_each(|seq| recent.note(seq, 9, &pages(&[1])));
+        recent.between(VersionSeq(0), VersionSeq(0), (VersionSeq(0), 9));
+        (1..100_000).map(VersionSeq).for_each(|seq| recent.note(seq, 9, &pages(&[1])));
         assert_eq!((recent.base, recent.changes.capacity()), (None, 0));
-        assert_eq!(recent.between(99_000, 99_999, (99_999, 9)), None, "such a version is known to nobody");
+        assert_eq!(
+            recent.between(VersionSeq(99_000), VersionSeq(99_999), (VersionSeq(99_999), 9)),
+            None,
+            "such a version is known to nobody"
+        );
     }
 
     #[test]
     fn recording_goes_on_after_a_version_that_is_too_large_to_record() {
         let mut recent = Recent::default();
-        recent.between(0, 0, (0, 99_999));
+        recent.between(VersionSeq(0), VersionSeq(0), (VersionSeq(0), 99_999));
         let many: Vec<u32> = (1..=u32::try_from(NUMBERS_MAX + 1).unwrap()).collect();
-        recent.note(1, 99_999, &pages(&many));
-        recent.note(2, 99_999, &pages(&[7]));
-        assert_eq!(recent.between(1, 2, (2, 99_999)), Some(vec![PageNo(7)]));
-        assert_eq!(recent.between(0, 2, (2, 99_999)), None);
+        recent.note(VersionSeq(1), 99_999, &pages(&many));
+        recent.note(VersionSeq(2), 99_999, &pages(&[7]));
+        assert_eq!(
+            recent.between(VersionSeq(1), VersionSeq(2), (VersionSeq(2), 99_999)),
+            Some(vec![PageNo(7)])
+        );
+        assert_eq!(recent.between(VersionSeq(0), VersionSeq(2), (VersionSeq(2), 99_999)), None);
     }
 
     #[test]
     fn a_query_collects_a_bounded_number_of_pages_even_if_they_repeat() {
         let mut recent = Recent::default();
-        recent.between(0, 0, (0, 9999));
+        recent.between(VersionSeq(0), VersionSeq(0), (VersionSeq(0), 9999));
         let changed = pages(&(1..=u32::try_from(CHANGED_MAX).unwrap()).collect::<Vec<_>>());
-        (1..=5).for_each(|seq| recent.note(seq, 9999, &changed));
-        let counts = [1, 0].map(|from| recent.between(from, 5, (5, 9999)).map(|found| found.len()));
+        (1..=5).map(VersionSeq).for_each(|seq| recent.note(seq, 9999, &changed));
+        let counts = [1, 0]
+            .map(VersionSeq)
+            .map(|from| recent.between(from, VersionSeq(5), (VersionSeq(5), 9999)).map(|found| found.len()));
         assert_eq!(counts, [Some(CHANGED_MAX), None]);
     }
 
     #[test]
     fn a_client_of_the_committed_version_keeps_its_cache_when_later_ones_are_discarded() {
         let mut recent = Recent::default();
-        recent.between(1, 1, (1, 9));
-        recent.note(2, 9, &pages(&[7]));
-        recent.restart(3, 9);
-        assert_eq!(recent.between(1, 1, (1, 9)), Some(Vec::new()));
+        recent.between(VersionSeq(1), VersionSeq(1), (VersionSeq(1), 9));
+        recent.note(VersionSeq(2), 9, &pages(&[7]));
+        recent.restart(VersionSeq(3), 9);
+        assert_eq!(recent.between(VersionSeq(1), VersionSeq(1), (VersionSeq(1), 9)), Some(Vec::new()));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{PageNo, Prng};
+use crate::base::{PageNo, Prng, VersionSeq};
 
 const SIZE: u32 = 512;
 const A: WriterId = WriterId(1);
@@ -32,7 +32,7 @@ fn changes(pinned: &Version, n_pages: u32, cookie: u8, pages: &[(u32, u8)]) -> C
 }
 
 /// One whole transaction of `who` on the newest version.
-fn write(db: &Database, who: WriterId, n_pages: u32, cookie: u8, pages: &[(u32, u8)]) -> u64 {
+fn write(db: &Database, who: WriterId, n_pages: u32, cookie: u8, pages: &[(u32, u8)]) -> VersionSeq {
     let pinned = db.pin(View::Head);
     db.reserve(who, &pinned).unwrap();
     let changes = changes(&pinned, n_pages, cookie, pages);
@@ -67,7 +67,7 @@ fn a_finished_transaction_is_seen_by_the_head_view_at_once_and_by_the_committed_
     let db = database();
     let seq = write(&db, A, 3, 1, &[(2, 7), (3, 8)]);
     assert_eq!((db.pin(View::Committed).n_pages(), db.pin(View::Head).n_pages()), (1, 3));
-    assert_eq!((db.committed_seq(), db.head_seq(), db.speculative_count()), (0, seq, 1));
+    assert_eq!((db.committed_seq(), db.head_seq(), db.speculative_count()), (VersionSeq(0), seq, 1));
     assert_eq!(db.speculative_bytes(), 3 * SIZE as usize);
     let before = db.pin(View::Committed);
     assert_eq!(take(&db).unwrap().last_seq, seq);
@@ -144,11 +144,11 @@ fn transactions_since_the_last_group_leave_as_one_with_the_last_image_of_each_pa
 fn a_transaction_that_changed_counters_only_makes_a_version_and_no_pages() {
     let db = database();
     let seq = write(&db, A, 1, 0, &[]);
-    assert_eq!(seq, 1);
+    assert_eq!(seq, VersionSeq(1));
     assert_eq!(db.pin(View::Head).counter(), 2, "else the writer's cache would be taken for another content");
     let group = take(&db).unwrap();
-    assert_eq!((group.last_seq, group.pages.len()), (1, 0));
-    db.commit_to(1);
+    assert_eq!((group.last_seq, group.pages.len()), (VersionSeq(1), 0));
+    db.commit_to(VersionSeq(1));
     assert_eq!(bytes(&db.pin(View::Committed)), bytes(&database().pin(View::Committed)));
 }
 
@@ -256,7 +256,7 @@ fn a_running_writer_loses_its_ground_with_the_speculation() {
     let own = db.publish(A, Arc::clone(&pinned), changes(&pinned, 2, 1, &[(2, 5)]));
     assert!(db.was_discarded(own.seq()));
     assert_eq!(own.held(PageNo(2)), Some(&page(5)), "its connection still reads what it wrote");
-    assert_eq!((db.head_seq(), db.pin(View::Head).n_pages(), take(&db)), (0, 1, None));
+    assert_eq!((db.head_seq(), db.pin(View::Head).n_pages(), take(&db)), (VersionSeq(0), 1, None));
     assert!(db.pin(View::Head).counter() > written && own.counter() > written);
     db.release(A);
     let seq = write(&db, B, 2, 1, &[(2, 6)]);
@@ -287,7 +287,7 @@ fn a_deletion_is_a_group_of_its_own_with_one_page() {
     let last = write(&db, A, 2, 7, &[(2, 4)]);
     let groups: Vec<_> = std::iter::from_fn(|| take(&db)).collect();
     assert_eq!(groups.iter().map(numbers).collect::<Vec<_>>(), [vec![1, 2, 3], vec![1], vec![1, 2]]);
-    assert_eq!(groups.iter().map(|group| group.last_seq).collect::<Vec<_>>(), [1, deleted, last]);
+    assert_eq!(groups.iter().map(|group| group.last_seq).collect::<Vec<_>>(), [VersionSeq(1), deleted, last]);
     assert_eq!(page1::page_count(groups[1].pages[0].1.as_slice()), 0);
     for group in &groups {
         replay(group, &follower);
@@ -422,7 +422,7 @@ fn random_history(seed: u64) {
     }
     pins.iter().for_each(|(pin, before)| assert_eq!(bytes(pin), *before, "seed {seed}"));
     db = database();
-    assert_eq!(db.head_seq(), 0);
+    assert_eq!(db.head_seq(), VersionSeq(0));
 }
 
 #[test]

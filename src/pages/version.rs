@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::store::{Caching, PageError, StoreAccess};
 use super::tree::{Found, Tree};
 use super::{Page, page1};
-use crate::base::{PageAddress, PageNo};
+use crate::base::{PageAddress, PageNo, VersionSeq};
 
 /// The number of evicted pages that are prefetched at a time, for a caller that reads a whole database.
 const PREFETCH_PAGES: u32 = 128;
@@ -15,7 +15,7 @@ const PREFETCH_PAGES: u32 = 128;
 /// One immutable state of a database, shared by all connections that pinned it.
 #[derive(Clone)]
 pub struct Version {
-    pub(super) seq: u64,
+    pub(super) seq: VersionSeq,
     pub(super) n_pages: u32,
     pub(super) page_size: u32,
     /// The change counter. It is wider than the one that SQLite sees, so that it never wraps.
@@ -46,7 +46,7 @@ impl Deref for PageRef<'_> {
 
 impl Version {
     /// Its sequence number among this database's versions, from 0 for a new database; never used twice.
-    pub fn seq(&self) -> u64 {
+    pub fn seq(&self) -> VersionSeq {
         self.seq
     }
 
@@ -260,7 +260,7 @@ pub fn prefetched_at(no: PageNo) -> Range<u32> {
 impl fmt::Debug for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Version")
-            .field("seq", &self.seq)
+            .field("seq", &self.seq.0)
             .field("n_pages", &self.n_pages)
             .field("counter", &self.counter)
             .finish_non_exhaustive()

@@ -46,7 +46,7 @@ use super::sql::cost::{Expected, StatementCosts};
 use super::sql::overruns::Overruns;
 use super::sql::pool::SqlPool;
 use super::sql::work::{SqlDone, SqlWork};
-use crate::base::{Entry, Event, Index, LogReadError, NodeId, PageNo, SnapshotFailure, Time};
+use crate::base::{Entry, Event, Index, LogReadError, NodeId, PageNo, SnapshotFailure, Time, VersionSeq};
 use crate::consensus::Probed;
 use crate::disk::DirectoryLock;
 use crate::disk::real::RealDisk;
@@ -103,7 +103,7 @@ pub enum Message {
     PagesRead {
         conn: ConnectionId,
         /// The database and the version.
-        of: (DatabaseId, u64),
+        of: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
     },
     /// From the thread of the page file.

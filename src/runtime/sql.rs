@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::Part;
+use crate::base::{Part, VersionSeq};
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage, WorkCounts};
@@ -73,10 +73,10 @@ pub struct SqlConn {
     first_view: View,
     refresh: Refresh,
     /// The newest version that the current request created or read.
-    published: Option<u64>,
-    read: Option<u64>,
+    published: Option<VersionSeq>,
+    read: Option<VersionSeq>,
     /// The first version of this request that changes a page.
-    changed_from: Option<u64>,
+    changed_from: Option<VersionSeq>,
     work: WorkCounts,
     /// The file of a client that runs SQLite itself.
     pages: Option<ClientFile>,

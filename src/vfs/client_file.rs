@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::control::Control;
 use super::write_set::commit_bytes;
-use crate::base::{CommitId, PageNo, Part, memory};
+use crate::base::{CommitId, PageNo, Part, VersionSeq, memory};
 use crate::pages::{Changes, CommitDenied, Database, Page, Version, View, WriteLockError, WriterId, page1};
 use crate::pages::{PAGE_NO_MAX, pending_page};
 
@@ -40,7 +40,7 @@ pub enum CommitError {
 pub struct ClientFile {
     control: Arc<Control>,
     /// The version of the current transaction, or of the last one.
-    seq: Option<u64>,
+    seq: Option<VersionSeq>,
 }
 
 impl ClientFile {
@@ -69,7 +69,7 @@ impl ClientFile {
     }
 
     /// Instance of the database and number of the current version.
-    pub fn current(&self) -> Option<(u64, u64)> {
+    pub fn current(&self) -> Option<(u64, VersionSeq)> {
         Some((self.control.database().instance(), self.seq?))
     }
 
@@ -263,7 +263,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::{ClientFile, CommitError};
-    use crate::base::PageNo;
+    use crate::base::{PageNo, VersionSeq};
     use crate::pages::{CommitDenied, Database, View, WriteLockError, WriterId, page1};
 
     const SIZE: usize = 512;
@@ -338,7 +338,7 @@ mod tests {
                 Err(CommitError::Invalid(text)) => assert!(text.contains(expected), "{text}"),
                 other => panic!("{expected}: {other:?}"),
             }
-            assert_eq!((database.lock_holder(), database.head_seq()), (None, 0));
+            assert_eq!((database.lock_holder(), database.head_seq()), (None, VersionSeq(0)));
         }
         assert_eq!(a.commit([1; 16], 1, &[], &[]), Err(CommitError::NoWriteLock));
     }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use super::VFS_NAME;
 use super::main_file::Code;
 use super::read_set::ReadSet;
-use crate::base::{PageNo, lock};
+use crate::base::{PageNo, VersionSeq, lock};
 use crate::pages::{CommitDenied, Database, Pin, Pinned, Version, View, WriteLockError, WriterId};
 
 const NONE: u64 = u64::MAX;
@@ -176,13 +176,13 @@ impl Control {
     }
 
     /// Takes the version that the last commit made.
-    pub fn take_published(&self) -> Option<u64> {
-        some(self.published.swap(NONE, Ordering::AcqRel))
+    pub fn take_published(&self) -> Option<VersionSeq> {
+        some(self.published.swap(NONE, Ordering::AcqRel)).map(VersionSeq)
     }
 
     /// Takes the first version since the last call that changes a page and was made here.
-    pub fn take_first_changed(&self) -> Option<u64> {
-        some(self.changed.swap(NONE, Ordering::AcqRel))
+    pub fn take_first_changed(&self) -> Option<VersionSeq> {
+        some(self.changed.swap(NONE, Ordering::AcqRel)).map(VersionSeq)
     }
 
     /// Whether transactions that ended without changing a page have read something since the last call. Then
@@ -193,12 +193,12 @@ impl Control {
     }
 
     /// Takes the last version that was read: a reply with its data must wait until it is committed.
-    pub fn take_read_seq(&self) -> Option<u64> {
-        some(self.read.swap(NONE, Ordering::AcqRel))
+    pub fn take_read_seq(&self) -> Option<VersionSeq> {
+        some(self.read.swap(NONE, Ordering::AcqRel)).map(VersionSeq)
     }
 
     /// The version that is pinned now, by a statement or transaction that has not ended.
-    pub fn pinned_seq(&self) -> Option<u64> {
+    pub fn pinned_seq(&self) -> Option<VersionSeq> {
         self.pinned.pin().seq()
     }
 
@@ -206,7 +206,7 @@ impl Control {
     /// one must.
     pub fn report_pin_again(&self) {
         if let Some(seq) = self.pinned_seq() {
-            self.read.store(seq, Ordering::Release);
+            self.read.store(seq.0, Ordering::Release);
             self.only_read.store(true, Ordering::Release);
         }
     }
@@ -304,14 +304,14 @@ impl Control {
         if self.schema_cookie.load(Ordering::Acquire) != u64::from(version.schema_cookie()) {
             self.schema_cookie.store(NONE, Ordering::Release);
         }
-        self.read.store(version.seq(), Ordering::Release);
+        self.read.store(version.seq().0, Ordering::Release);
         self.only_read.store(true, Ordering::Release);
     }
 
     /// Reports the pin as version `seq` from now on, although SQLite still reads the pages of the older version.
-    pub(super) fn note_renumbered(&self, seq: u64) {
+    pub(super) fn note_renumbered(&self, seq: VersionSeq) {
         self.pinned.pin().set_seq(Some(seq));
-        self.read.store(seq, Ordering::Release);
+        self.read.store(seq.0, Ordering::Release);
     }
 
     pub(super) fn note_unpinned(&self) {
@@ -320,10 +320,10 @@ impl Control {
 
     /// Records that a transaction has published this version, after all its reads.
     pub(super) fn note_published(&self, version: &Version) {
-        self.published.store(version.seq(), Ordering::Release);
+        self.published.store(version.seq().0, Ordering::Release);
         if version.changes_pages() {
             self.only_read.store(false, Ordering::Release);
-            let first = self.changed.load(Ordering::Acquire).min(version.seq());
+            let first = self.changed.load(Ordering::Acquire).min(version.seq().0);
             self.changed.store(first, Ordering::Release);
         }
     }
@@ -369,8 +369,8 @@ impl Drop for Control {
     }
 }
 
-fn some(seq: u64) -> Option<u64> {
-    (seq != NONE).then_some(seq)
+fn some(number: u64) -> Option<u64> {
+    (number != NONE).then_some(number)
 }
 
 thread_local! {

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use dqlite::base::{Entry, EntryKind, Index, NodeId, PageNo, Payload, Role, Term, Time};
+use dqlite::base::{Entry, EntryKind, Index, NodeId, PageNo, Payload, Role, Term, Time, VersionSeq};
 use dqlite::codec::command::Command;
 use dqlite::codec::membership::{Configuration, Server, SnapshotMeta};
 use dqlite::consensus::{self, Consensus};
@@ -178,7 +178,7 @@ fn a_node_starts_after_a_crash_while_a_snapshot_replaces_entries_that_a_full_dis
 }
 
 /// Commits a transaction that writes these pages beside page 1.
-fn write_pages(database: &Database, numbers: std::ops::RangeInclusive<u32>) -> u64 {
+fn write_pages(database: &Database, numbers: std::ops::RangeInclusive<u32>) -> VersionSeq {
     let pinned = database.pin(View::Head);
     let mut first = pinned.held(PageNo(1)).unwrap().as_slice().to_vec();
     first[200] = first[200].wrapping_add(1);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::PageNo;
+use crate::base::{PageNo, VersionSeq};
 use crate::engine::forecast::Forecasts;
 use crate::engine::scheduler::{ConnectionId, Timeouts, WriteQueue};
 use crate::pages::{Database, View, WriterId, page1};
@@ -18,7 +18,7 @@ pub struct DatabaseState {
     pub database: Arc<Database>,
     pub queue: WriteQueue,
     pub forecasts: Forecasts,
-    pub(super) held: VecDeque<(u64, ConnectionId)>,
+    pub(super) held: VecDeque<(VersionSeq, ConnectionId)>,
     /// This database's contribution to the total size of all databases.
     pub(super) counted_bytes: u64,
 }

@@ -82,7 +82,7 @@ fn a_commit_in_a_database_that_was_deleted_since_is_not_called_lost() {
     assert!(databases.get(db).unwrap().is_deleted());
     databases.forget_empty(db);
     let again = databases.open(b"test");
-    let outcome = databases.get(again).unwrap().database.commit_outcome(id, 4);
+    let outcome = databases.get(again).unwrap().database.commit_outcome(id, Index(4));
     assert_eq!(outcome, CommitOutcome::Unknown);
 }
 

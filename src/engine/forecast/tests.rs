@@ -30,7 +30,7 @@ impl Load {
     fn begin(&mut self, conn: u64, first: Fingerprint) -> bool {
         let conn = ConnectionId(conn);
         let committed = self.head.saturating_sub(self.overlaps.into());
-        self.forecasts.handle_first_read(conn, first, committed, self.now())
+        self.forecasts.handle_first_read(conn, first, VersionSeq(committed), self.now())
             && self.forecasts.handle_turn(conn, self.now())
     }
 
@@ -46,7 +46,7 @@ impl Load {
         self.forecasts.handle_read(ConnectionId(conn), Observation { statement: first.exact(), rows });
         self.head += 1;
         self.ms += 10;
-        self.forecasts.handle_end(ConnectionId(conn), Ending::Changed(self.head), self.now());
+        self.forecasts.handle_end(ConnectionId(conn), Ending::Changed(VersionSeq(self.head)), self.now());
         reserved
     }
 }
@@ -106,7 +106,7 @@ fn a_transaction_that_changes_nothing_ends_the_reservations_also_of_those_that_w
     let mut load = Load::default();
     let same = statement(QUERY, 0);
     load.run(1, same, Ending::Refused);
-    assert!(load.forecasts.handle_first_read(ConnectionId(3), same, 0, load.now()));
+    assert!(load.forecasts.handle_first_read(ConnectionId(3), same, VersionSeq(0), load.now()));
     assert!(load.run(2, same, Ending::Unchanged));
     assert!(!load.forecasts.handle_turn(ConnectionId(3), load.now()));
     load.ms = 1000;
@@ -121,7 +121,7 @@ fn wrong_reservations_become_rare_although_refusals_go_on() {
         let mut reserved = Vec::new();
         for ms in (0..30_000).step_by(250) {
             load.ms = ms;
-            load.forecasts.handle_first_read(ConnectionId(1), same, 0, load.now());
+            load.forecasts.handle_first_read(ConnectionId(1), same, VersionSeq(0), load.now());
             load.forecasts.handle_end(ConnectionId(1), Ending::Refused, load.now());
             if load.begin(2, same) {
                 reserved.push(ms);

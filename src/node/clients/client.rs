@@ -20,7 +20,7 @@ use std::sync::Arc;
 use super::context::Context;
 use super::linearizable_reads::{Confirmation, ReadQueue};
 use super::pages::{LastRequest, Program};
-use crate::base::Time;
+use crate::base::{Time, VersionSeq};
 use crate::codec::client::RowDetail;
 use crate::codec::client::activity::{ActiveConnection, State};
 use crate::codec::client::follow::Subscription;
@@ -118,7 +118,7 @@ struct Statements {
     preparing: Option<(u32, StatementClass)>,
     running: Option<StatementClass>,
     /// The first version of the current request that changes a page.
-    changed_from: Option<u64>,
+    changed_from: Option<VersionSeq>,
     cancellation: Option<cancel::Cancellation>,
 }
 
@@ -127,7 +127,7 @@ struct Statements {
 struct Transaction {
     stage: Stage,
     /// The newest version that provisional replies have shown.
-    provisional: Option<u64>,
+    provisional: Option<VersionSeq>,
     /// The client must begin or end a transaction before its statements run again.
     is_lost: bool,
     /// The transaction reads an old version that takes too much memory, and is being stopped.

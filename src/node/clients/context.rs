@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use crate::base::Time;
+use crate::base::{Time, VersionSeq};
 use crate::codec::client::{Failure, failure};
 use crate::codec::identity::ClusterIdentity;
 use crate::consensus::{Consensus, ConsensusError, ReadIndexId};
@@ -35,11 +35,11 @@ impl Context<'_> {
     }
 
     /// Whether this uncommitted version was discarded.
-    pub fn was_discarded(&self, db: DatabaseId, seq: u64) -> bool {
+    pub fn was_discarded(&self, db: DatabaseId, seq: VersionSeq) -> bool {
         self.databases.get(db).is_some_and(|state| state.database.was_discarded(seq))
     }
 
-    pub fn was_malformed(&self, db: DatabaseId, seq: u64) -> bool {
+    pub fn was_malformed(&self, db: DatabaseId, seq: VersionSeq) -> bool {
         self.databases.get(db).is_some_and(|state| state.database.was_malformed(seq))
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::Context;
-use crate::base::{PageNo, Time, Writer};
+use crate::base::{PageNo, Time, VersionSeq, Writer};
 use crate::codec::client::{Failure, Response, extension, failure};
 use crate::engine::databases::DatabaseState;
 use crate::engine::{ConnectionId, DatabaseId};
@@ -72,7 +72,7 @@ struct Image {
 #[derive(Debug, Default)]
 struct Replaced {
     /// The version up to which changes are known.
-    seen: u64,
+    seen: VersionSeq,
     /// Changed pages, which may have been sent.
     waiting: VecDeque<PageNo>,
     sent: BTreeSet<PageNo>,
@@ -228,7 +228,7 @@ impl Dumps {
     }
 
     /// Whether the client's dump has pinned this version.
-    pub fn reads(&self, conn: ConnectionId, db: DatabaseId, seq: u64) -> bool {
+    pub fn reads(&self, conn: ConnectionId, db: DatabaseId, seq: VersionSeq) -> bool {
         self.0
             .get(&conn)
             .is_some_and(|dump| dump.images.iter().any(|it| it.db == db && it.version.seq() == seq))
@@ -325,7 +325,7 @@ impl Dumps {
     pub fn handle_pages_read(
         &mut self,
         conn: ConnectionId,
-        version: (DatabaseId, u64),
+        version: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
         node: &mut Context<'_>,
     ) -> Result<Option<DumpStep>, PageError> {

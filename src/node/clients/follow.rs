@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::context::Context;
 use super::follower_reads::{check_follower_reads, not_leader};
-use crate::base::{Entry, Index, LogReadError, PageNo, Time};
+use crate::base::{Entry, Index, LogReadError, PageNo, Time, VersionSeq};
 use crate::codec::client::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
 use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
@@ -128,7 +128,7 @@ impl Streams {
     pub fn handle_pages_read(
         &mut self,
         conn: ConnectionId,
-        version: (DatabaseId, u64),
+        version: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
     ) {
         if let Some(stream) = self.by_client.get_mut(&conn) {

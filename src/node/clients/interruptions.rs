@@ -4,7 +4,7 @@
 use super::client::Client;
 use super::context::Context;
 use super::{ClientEvent, Clients, Closed, idle_programs};
-use crate::base::{Time, limits};
+use crate::base::{Time, VersionSeq, limits};
 use crate::codec::client::{Failure, failure};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::effect::Effect;
@@ -173,7 +173,7 @@ impl Clients {
 }
 
 /// Revokes the pin on version `seq` if `who` is a reader in this process. Returns whether it did.
-fn revoke_local_pin(who: WriterId, db: DatabaseId, seq: u64, node: &mut Context<'_>) -> bool {
+fn revoke_local_pin(who: WriterId, db: DatabaseId, seq: VersionSeq, node: &mut Context<'_>) -> bool {
     if who < WriterId::FIRST_LOCAL {
         return false;
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::context::Context;
-use crate::base::{Index, Time};
+use crate::base::{Index, Time, VersionSeq};
 use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PagesRequest};
 use crate::codec::client::{Failure, failure};
 use crate::engine::DatabaseId;
@@ -151,7 +151,7 @@ impl Program {
         if let Reply::Pages { set, .. } = reply
             && let Some(state) = database.and_then(|db| node.databases.get(db))
         {
-            set.entry = state.database.entry_of(set.version);
+            set.entry = state.database.entry_of(VersionSeq(set.version)).0;
             set.applied = node.replica.applied_index().0;
             set.leader = leadership(node);
         } else if self.asks_of_other_log && *reply == Reply::Failure(COMMIT_LOST) {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::Time;
+use crate::base::{Time, VersionSeq};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 pub use crate::node::config::ReaderLimits;
 
@@ -18,14 +18,14 @@ const CHECKS: u32 = 12;
 pub(super) struct Readers {
     limits: ReaderLimits,
     /// By connection, database and version: the number of the pin, and when it was first seen.
-    since: BTreeMap<(ConnectionId, DatabaseId, u64), (u64, Time)>,
+    since: BTreeMap<(ConnectionId, DatabaseId, VersionSeq), (u64, Time)>,
     /// Time of the next check; `None` while no version is pinned, and no statement can pin one.
     next: Option<Time>,
 }
 
 /// The pins above the allowed age at one check, by connection, database and version.
 pub(super) struct OldReaders {
-    pins: BTreeSet<(ConnectionId, DatabaseId, u64)>,
+    pins: BTreeSet<(ConnectionId, DatabaseId, VersionSeq)>,
     bytes_max: u64,
 }
 
@@ -79,7 +79,7 @@ impl OldReaders {
         file_bytes: u64,
         is_idle: impl Fn(ConnectionId) -> bool,
         databases: &Databases,
-    ) -> Vec<(ConnectionId, u64, u64)> {
+    ) -> Vec<(ConnectionId, VersionSeq, u64)> {
         let Some(state) = databases.get(db) else { return Vec::new() };
         let limit = self.bytes_max.max(state.committed_bytes() / 4);
         let is_old = |conn, seq| self.pins.contains(&(conn, db, seq));

@@ -6,7 +6,7 @@ use super::drain::{DrainStep, PlannedTransfer};
 use super::dump::DumpStep;
 use super::head_start::HeadStart;
 use super::{ClientEvent, Clients, follower_reads};
-use crate::base::{NodeId, PageNo, Role, Time, limits};
+use crate::base::{NodeId, PageNo, Role, Time, VersionSeq, limits};
 use crate::codec::client::{Failure, failure};
 use crate::consensus::LeaderLoss;
 use crate::engine::jobs::SqlRequest;
@@ -240,7 +240,7 @@ impl Clients {
     pub fn handle_pages_read(
         &mut self,
         conn: ConnectionId,
-        version: (DatabaseId, u64),
+        version: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
         node: &mut Context<'_>,
     ) {

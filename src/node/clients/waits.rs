@@ -117,7 +117,7 @@ impl Waits {
 /// floating-point number.
 pub(super) fn position_of(db: DatabaseId, node: &Context<'_>) -> u64 {
     let entry =
-        node.databases.get(db).map_or(1, |state| state.database.entry_of(state.database.committed_seq()));
+        node.databases.get(db).map_or(1, |state| state.database.entry_of(state.database.committed_seq()).0);
     let identity = node.identity.filter(|identity| identity.replaces_another());
     entry.max(1) + identity.map_or(0, |identity| (identity.id.0 % 4095 + 1) << 40)
 }

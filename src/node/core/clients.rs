@@ -1,7 +1,7 @@
 //! Routes the events of connections to the clients, and clients' requests about the cluster to their owners.
 
 use super::Core;
-use crate::base::{Entry, Event, Index, LogReadError, PageNo, Term, Time};
+use crate::base::{Entry, Event, Index, LogReadError, PageNo, Term, Time, VersionSeq};
 use crate::codec::client::{Failure, HEARTBEAT_TIMEOUT_MS, Response, failure};
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
@@ -148,7 +148,7 @@ impl Core {
     pub fn handle_pages_read(
         &mut self,
         conn: ConnectionId,
-        version: (DatabaseId, u64),
+        version: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
         now: Time,
     ) {

@@ -271,7 +271,7 @@ impl Core {
         // Clients with follower reads must open again: a name may stand for another database now.
         self.with_clients(now, |clients, node| clients.close_databases(Closed::All, node));
         let old = self.databases.restore(databases);
-        self.databases.note_snapshot(index.0);
+        self.databases.note_snapshot(index);
         self.clients.forget_all_empty(&mut self.databases);
         self.peers.handle_restored();
         self.replica.handle_restored((index, term));

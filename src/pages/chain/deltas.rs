@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Finished;
-use crate::base::PageNo;
+use crate::base::{PageNo, VersionSeq};
 use crate::pages::{Database, Version, page1};
 
 /// A page is divided into one block for each bit of a mask. The lowest bit stands for the first block.
@@ -23,16 +23,16 @@ const COMPARED_PAGES_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct ChangeMasks {
     /// The version before the oldest mask, and the newest version.
-    covered: Option<(u64, u64)>,
+    covered: Option<(VersionSeq, VersionSeq)>,
     /// Version, page and mask, oldest first.
-    masks: VecDeque<(u64, PageNo, u64)>,
+    masks: VecDeque<(VersionSeq, PageNo, u64)>,
     /// The number of versions and masks recorded since the last query.
     unasked: usize,
 }
 
 impl ChangeMasks {
     /// Records the transaction that turns `base` into version `seq`.
-    pub(super) fn note(&mut self, base: &Version, seq: u64, transaction: &Finished) {
+    pub(super) fn note(&mut self, base: &Version, seq: VersionSeq, transaction: &Finished) {
         let Some((mut first, last)) = self.covered else { return };
         let pages = &transaction.pages;
         self.unasked = self.unasked.saturating_add(pages.len() + 1);
@@ -42,7 +42,7 @@ impl ChangeMasks {
         }
         // Pages that are truncated may come back as zeros, without being written.
         let is_cut = transaction.n_pages < base.n_pages;
-        if (last, last + 1) != (base.seq, seq) || is_cut || pages.len() > COMPARED_PAGES_MAX {
+        if (last, last.next()) != (base.seq, seq) || is_cut || pages.len() > COMPARED_PAGES_MAX {
             self.masks.clear();
             self.covered = Some((seq, seq));
             return;
@@ -59,7 +59,7 @@ impl ChangeMasks {
         self.covered = Some((first, seq));
     }
 
-    fn between(&mut self, from: u64, to: u64, newest: u64) -> BTreeMap<PageNo, u64> {
+    fn between(&mut self, from: VersionSeq, to: VersionSeq, newest: VersionSeq) -> BTreeMap<PageNo, u64> {
         self.unasked = 0;
         let (first, last) = *self.covered.get_or_insert((newest, newest));
         let mut masks = BTreeMap::new();
@@ -84,7 +84,7 @@ fn compare(no: PageNo, old: &[u8], new: &[u8]) -> u64 {
 impl Database {
     /// The blocks that differ between two versions, for those changed pages of which that is known. Works for
     /// versions after the first call.
-    pub fn changed_blocks(&self, from: u64, to: u64) -> BTreeMap<PageNo, u64> {
+    pub fn changed_blocks(&self, from: VersionSeq, to: VersionSeq) -> BTreeMap<PageNo, u64> {
         let mut chain = self.chain();
         let newest = chain.head().seq;
         chain.masks.between(from, to, newest)
@@ -164,12 +164,12 @@ mod tests {
         let database = Database::new(b"test", 512, 3_040_001);
         let all: Vec<_> = (2..).map(|no| (no, 0)).take(COMPARED_PAGES_MAX + 1).collect();
         let first = write(&database, 100, &all).seq();
-        let last_two = || database.changed_blocks(database.head_seq() - 2, database.head_seq());
+        let last_two = || database.changed_blocks(database.head_seq().prev().prev(), database.head_seq());
         assert!(last_two_after(&database).is_empty(), "recorded from here on");
         for _ in 0..MASKS_MAX {
             assert_eq!(last_two_after(&database), [(PageNo(2), 0b101)].into());
         }
-        assert!(database.changed_blocks(first + 2, database.head_seq()).is_empty());
+        assert!(database.changed_blocks(first.next().next(), database.head_seq()).is_empty());
         write(&database, 100, &all);
         assert!(last_two().is_empty());
         (0..MASKS_MAX).for_each(|_| drop(write(&database, 100, &[(2, 0)])));

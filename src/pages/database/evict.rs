@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Database;
+use crate::base::VersionSeq;
 use crate::pages::chain::Chain;
 use crate::pages::store::{CacheShare, StoreAccess};
 use crate::pages::tree::Written;
@@ -50,7 +51,7 @@ impl Database {
 
     /// The connections whose pins keep more than `limit` bytes of the page file from being freed, counting the slots of
     /// all databases. Each comes with its version and that number of bytes.
-    pub fn pins_beyond_in_file(&self, limit: u64) -> Vec<(WriterId, u64, u64)> {
+    pub fn pins_beyond_in_file(&self, limit: u64) -> Vec<(WriterId, VersionSeq, u64)> {
         let waiting = |version: &Version| version.access.as_deref().map_or(0, StoreAccess::kept_bytes);
         let found = self.pins.versions().map(|(who, version)| (who, version.seq(), waiting(&version)));
         found.filter(|(.., bytes)| *bytes > limit).collect()
@@ -63,7 +64,7 @@ impl Database {
         let before = chain.committed().n_pages();
         let changed = change(&mut chain);
         debug_assert!(chain.committed().seq() >= self.committed_seq(), "the committed version only advances");
-        self.committed_seq.store(chain.committed().seq(), Ordering::SeqCst);
+        self.committed_seq.store(chain.committed().seq().0, Ordering::SeqCst);
         chain.restore_first_page();
         let has_shrunk = chain.committed().n_pages() < before / 2;
         drop(chain);

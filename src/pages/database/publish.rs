@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::{Database, IN_PLACE_PAGES_MAX};
 use crate::base::limits::GROUP_PAGES_MAX;
-use crate::base::{CommitId, PageNo};
+use crate::base::{CommitId, PageNo, VersionSeq};
 use crate::pages::chain::{DiscardCause, Finished, advanced};
 use crate::pages::entry_shape::EntryShape;
 use crate::pages::{Changes, Version, WriterId, page1, pending_page};
@@ -43,7 +43,7 @@ impl Database {
     }
 
     /// Whether this version was discarded because its transaction would have made a malformed log entry.
-    pub fn was_malformed(&self, seq: u64) -> bool {
+    pub fn was_malformed(&self, seq: VersionSeq) -> bool {
         self.chain().discard_cause(seq) == Some(DiscardCause::Malformed)
     }
 

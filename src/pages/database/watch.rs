@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 
 use super::Database;
-use crate::base::lock;
+use crate::base::{Index, lock};
 use crate::pages::{Version, View};
 
 /// Limit for the versions of one watch. A reader that needs a later one reads from the leader.
@@ -15,7 +15,7 @@ const REPLACED_MAX: usize = 64;
 pub struct CommittedVersion {
     pub version: Arc<Version>,
     /// The index of the last log entry that may have contributed to this version.
-    pub entry: u64,
+    pub entry: Index,
 }
 
 /// The versions that log entries have replaced since [`Database::watch`], oldest first.
@@ -39,7 +39,7 @@ impl Database {
     }
 
     /// The newest version without any entry after `index`, if it is still there.
-    pub fn pin_up_to(&self, index: u64, replaced: &ReplacedVersions) -> Option<CommittedVersion> {
+    pub fn pin_up_to(&self, index: Index, replaced: &ReplacedVersions) -> Option<CommittedVersion> {
         let newest = self.pin_committed();
         if newest.entry <= index {
             return Some(newest);
@@ -64,19 +64,20 @@ impl Database {
 #[cfg(test)]
 mod tests {
     use super::Database;
-    use crate::base::PageNo;
+    use crate::base::{Index, PageNo};
 
     #[test]
     fn a_watch_gives_the_version_at_an_entry_or_none_but_never_another() {
         let database = Database::new(b"a", 512, 1);
         let apply = |entry: u8| {
-            database.note_applied(entry.into(), []);
+            database.note_applied(Index(entry.into()), []);
             database.apply(&[(PageNo(2), &[entry; 512])]).unwrap();
         };
         apply(10);
         let replaced = database.watch();
         (12..=200).step_by(2).for_each(apply);
-        let at = |index| Some(database.pin_up_to(index, &replaced)?.version.held(PageNo(2))?.as_slice()[0]);
+        let at =
+            |index| Some(database.pin_up_to(Index(index), &replaced)?.version.held(PageNo(2))?.as_slice()[0]);
         assert_eq!(
             [9, 10, 13, 135, 150, 201].map(at),
             [None, Some(10), Some(12), Some(134), None, Some(200)]

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use super::memory_file::MemoryFile;
 use super::seeded_bugs::SeededBug;
 use super::{Caching, Import, PageStore, RetainedSlots};
-use crate::base::{PageAddress, PageNo, Prng, SLOT_BYTES, lock};
+use crate::base::{PageAddress, PageNo, Prng, SLOT_BYTES, VersionSeq, lock};
 use crate::disk::SimulatedDisk;
 use crate::pages::{
     Changes, CommitDenied, Database, MemoryBudget, Page, StoredPage, Version, View, WriteLockError, WriterId,
@@ -80,7 +80,7 @@ struct World {
     prng: Prng,
     value: u64,
     committed: Content,
-    speculative: VecDeque<(u64, Content)>,
+    speculative: VecDeque<(VersionSeq, Content)>,
     readers: Vec<(Arc<Version>, Content)>,
     /// The version for the next snapshot, which is written later.
     pinned: Option<(Arc<Version>, Content)>,

@@ -9,7 +9,7 @@ use dqlite_os::access::replica::{Bucket, PinState, PinnedVersion, VersionKey};
 
 use super::slot::{OpenDatabase, Slot};
 use super::{APPLY_WAIT, LocalReplica, has_tables};
-use crate::base::{PageNo, lock};
+use crate::base::{Index, PageNo, VersionSeq, lock};
 use crate::pages::{CommittedVersion, Database, ReplacedVersions, Version, View};
 
 /// A committed version, in the terms of the pages request.
@@ -111,7 +111,7 @@ impl LocalReader {
             return None;
         }
         let database = self.database()?;
-        let found = self.keep(&database, &database.pin_up_to(*entries.end(), &replaced)?)?;
+        let found = self.keep(&database, &database.pin_up_to(Index(*entries.end()), &replaced)?)?;
         self.includes = self.replica.applied().min(*entries.end());
         (found.digest == digest).then_some(LocalVersion { applied: *entries.end(), ..found })
     }
@@ -137,7 +137,9 @@ impl LocalReader {
     pub fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool {
         let Some(database) = self.database().filter(|it| it.instance() == id.0) else { return false };
         let head = database.pin(View::Head);
-        database.changed_between(id.1, head.seq()).is_some_and(|changed| !changed.contains(&PageNo(page)))
+        database
+            .changed_between(VersionSeq(id.1), head.seq())
+            .is_some_and(|changed| !changed.contains(&PageNo(page)))
             && copy_page(&head, page, out).is_ok()
     }
 
@@ -181,9 +183,9 @@ impl LocalReader {
         // A copy of the root, so that readers do not contend for one reference count.
         let version = Arc::new(Version::clone(&found.version));
         self.kept = Some(LocalVersion {
-            id: (database.instance(), version.seq()),
-            entry: found.entry,
-            applied: found.entry,
+            id: (database.instance(), version.seq().0),
+            entry: found.entry.0,
+            applied: found.entry.0,
             digest: version.digest(),
             n_pages: version.n_pages(),
             page_size: version.page_size(),
@@ -228,7 +230,7 @@ impl LocalReader {
     pub(super) fn version_with_addresses(&self, id: (u64, u64)) -> Option<Arc<Version>> {
         let slot = lock(&self.slot);
         let open = slot.as_ref().filter(|open| self.is_in_epoch() && open.database.instance() == id.0)?;
-        let kept = open.pin().kept().filter(|kept| kept.seq() == id.1)?;
+        let kept = open.pin().kept().filter(|kept| kept.seq() == VersionSeq(id.1))?;
         let committed = open.database.pin(View::Committed);
         Some(if committed.seq() == kept.seq() { committed } else { kept })
     }
@@ -238,8 +240,8 @@ impl LocalReader {
         let key = self.pinned()?.key;
         let is_related = (cached.id.0, cached.schema_epoch) == (key.id.0, key.schema_epoch);
         // The first query makes the database record its changes.
-        let changed =
-            self.database()?.changed_between(if is_related { cached.id.1 } else { key.id.1 }, key.id.1)?;
+        let from = if is_related { cached.id.1 } else { key.id.1 };
+        let changed = self.database()?.changed_between(VersionSeq(from), VersionSeq(key.id.1))?;
         let others = changed.into_iter().map(|page| page.0).filter(|page| *page != 1);
         if !is_related {
             return None;

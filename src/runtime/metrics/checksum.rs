@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::base::{PageNo, crc};
+use crate::base::{PageNo, VersionSeq, crc};
 use crate::pages::{Database, Page, PageError, Version};
 
 /// Number of pages between two checks for cancellation.
@@ -18,7 +18,7 @@ const PAGES_PER_CANCEL_CHECK: u32 = 256;
 pub struct Checksums {
     /// The version and its checksum, keyed by database instance, since the name of a deleted database may be
     /// reused.
-    known: BTreeMap<u64, (u64, u32)>,
+    known: BTreeMap<u64, (VersionSeq, u32)>,
     /// Number of computed checksums, for tests.
     made: u64,
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Job, SqlConn, StepOutcome, load};
-use crate::base::PageNo;
+use crate::base::{Index, PageNo, VersionSeq};
 use crate::codec::client::delta::{ALL_BLOCKS, BLOCKS, Delta};
 use crate::codec::client::pages::{Access, COMMIT_LOST, Leadership, PageSet, PagesRequest};
 use crate::codec::client::{Failure, failure};
@@ -57,6 +57,7 @@ impl SqlConn {
                     Ok(()) => {}
                     Err(error) => return without_lock(error, request),
                 }
+                let known = known.map(|(instance, seq)| (instance, VersionSeq(seq)));
                 let known = if access == Access::Upgrade { file.current() } else { known };
                 // End the transaction on failure: the client considers it not begun, so it will not end it.
                 begun(file, known, images_max, deltas).inspect_err(|_| file.end())
@@ -86,7 +87,7 @@ impl SqlConn {
                 file.end();
                 Ok(Reply::Empty)
             }
-            PagesRequest::Outcome { id, entry, .. } => match database.commit_outcome(id, entry) {
+            PagesRequest::Outcome { id, entry, .. } => match database.commit_outcome(id, Index(entry)) {
                 CommitOutcome::Committed => Ok(Reply::Empty),
                 // The reply waits for that version.
                 CommitOutcome::UnderWay(version) => {
@@ -137,7 +138,7 @@ pub(super) fn no_version() -> Failure {
 /// The response to a begun transaction: what has changed since the client's version, with some images or deltas.
 fn begun(
     file: &mut ClientFile,
-    known: Option<(u64, u64)>,
+    known: Option<(u64, VersionSeq)>,
     images_max: u64,
     takes_deltas: bool,
 ) -> Result<Reply, Failure> {
@@ -170,7 +171,7 @@ fn begun(
 /// they are larger than `images_max` images.
 fn as_deltas(
     database: &Database,
-    from: u64,
+    from: VersionSeq,
     version: &Version,
     changed: &[PageNo],
     images_max: u64,
@@ -212,7 +213,7 @@ fn send(
 ) -> Result<Reply, Failure> {
     let set = PageSet {
         instance: file.control().database().instance(),
-        version: version.seq(),
+        version: version.seq().0,
         // The node fills these in when the reply is sent: only then is the version committed.
         entry: 0,
         applied: 0,

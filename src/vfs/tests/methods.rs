@@ -9,7 +9,7 @@ use libsqlite3_sys as ffi;
 
 use super::file::{File, P, SIZE, vfs};
 use super::harness::{commit, database, image};
-use crate::base::PageNo;
+use crate::base::{PageNo, VersionSeq};
 use crate::pages::{CommitDenied, View, WriterId};
 use crate::vfs::{Control, with_binding};
 
@@ -55,7 +55,7 @@ fn without_a_lock_the_committed_state_is_read() {
     assert_eq!((file.pages(), file.read(16, 4)), (1, (0, vec![0x10, 0, 1, 1])));
     file.transaction(&[(2, 2)]);
     assert_eq!((file.pages(), file.read(P, 1).0), (1, ffi::SQLITE_IOERR_SHORT_READ));
-    db.commit_to(1);
+    db.commit_to(VersionSeq(1));
     assert_eq!((file.pages(), file.read(P, 1)), (2, (0, vec![2])));
 }
 
@@ -75,7 +75,7 @@ fn locks_pin_reserve_and_release() {
     // SAFETY: the file is open, the place is ours.
     assert_eq!((unsafe { method(b.raw(), &mut reserved) }, reserved), (0, 0));
     assert_eq!(a.unlock(ffi::SQLITE_LOCK_SHARED), 0);
-    assert_eq!((db.lock_holder(), a.control.pinned_seq()), (None, Some(0)));
+    assert_eq!((db.lock_holder(), a.control.pinned_seq()), (None, Some(VersionSeq(0))));
     assert_eq!((b.lock(ffi::SQLITE_LOCK_RESERVED), b.unlock(0)), (0, 0));
     assert_eq!((db.lock_holder(), b.control.pinned_seq()), (None, None));
     assert_eq!((a.unlock(0), a.unlock(0), a.lock(77)), (0, 0, ffi::SQLITE_IOERR_LOCK));
@@ -108,7 +108,7 @@ fn a_write_is_private_until_the_commit_point_and_gone_after_a_rollback() {
     assert_eq!((a.pages(), b.pages()), (2, 1));
     let (_, first) = a.read(0, 100);
     assert_eq!(first[18..20], [1, 1], "page 1 was shown when a part of it was overwritten");
-    assert_eq!((a.unlock(ffi::SQLITE_LOCK_SHARED), a.pages(), db.head_seq()), (0, 1, 0));
+    assert_eq!((a.unlock(ffi::SQLITE_LOCK_SHARED), a.pages(), db.head_seq()), (0, 1, VersionSeq(0)));
     assert_eq!(a.read(P - 3, 3), (0, vec![0, 0, 0]));
     a.unlock(0);
     a.transaction(&[(2, 7)]);
@@ -170,15 +170,15 @@ fn a_truncation_cuts_and_what_grows_again_is_zeros() {
 fn the_commit_point_publishes_what_was_written_and_nothing_else() {
     let db = database();
     let mut file = File::main(&db, 1);
-    assert_eq!((file.sync(), file.commit(), db.head_seq()), (0, 0, 0), "no transaction");
+    assert_eq!((file.sync(), file.commit(), db.head_seq()), (0, 0, VersionSeq(0)), "no transaction");
     file.begin();
-    assert_eq!((file.sync(), file.commit(), db.head_seq()), (0, 0, 0), "nothing written");
+    assert_eq!((file.sync(), file.commit(), db.head_seq()), (0, 0, VersionSeq(0)), "nothing written");
     file.write(P, &[5; SIZE]);
     db.set_writable(Err(CommitDenied::Full));
     assert_eq!(file.sync(), ffi::SQLITE_FULL);
     db.set_writable(Ok(()));
     assert_eq!((file.sync(), file.commit(), file.commit()), (0, 0, 0));
-    assert_eq!((db.head_seq(), file.control.take_published()), (1, Some(1)));
+    assert_eq!((db.head_seq(), file.control.take_published()), (VersionSeq(1), Some(VersionSeq(1))));
     assert_eq!((file.pages(), file.read(P, 1)), (2, (0, vec![5])), "its own version, before any unlock");
     // Discarded after the last check: the commit point still cannot fail.
     file.unlock(0);
@@ -186,7 +186,7 @@ fn the_commit_point_publishes_what_was_written_and_nothing_else() {
     file.write(P, &[6; SIZE]);
     assert_eq!(file.sync(), 0);
     db.discard_speculative();
-    assert_eq!((file.commit(), db.head_seq()), (0, 0));
+    assert_eq!((file.commit(), db.head_seq()), (0, VersionSeq(0)));
     assert!(db.was_discarded(file.control.take_published().unwrap()));
     file.unlock(0);
     shared(&mut file);

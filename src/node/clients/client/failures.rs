@@ -1,6 +1,7 @@
 //! Requests and transactions that end early: interrupts, rollbacks by the node, and the failures that clients get then.
 
 use super::{ActiveClient, Queued, SqlState};
+use crate::base::VersionSeq;
 use crate::codec::client::{Failure, failure};
 use crate::engine::jobs::{LostTransaction, SqlRequest};
 use crate::node::effect::Effect;
@@ -81,7 +82,7 @@ impl ActiveClient<'_, '_> {
     /// The failure for a request that a lost leadership stopped. It is "not leader" only where no part of the
     /// request is in the log: then the client can safely send the request to the next leader. `changed_from` is the
     /// request's first version that changes a page.
-    pub(super) fn lost_request(&self, changed_from: Option<u64>) -> Failure {
+    pub(super) fn lost_request(&self, changed_from: Option<VersionSeq>) -> Failure {
         let state = self.client.database.and_then(|db| self.node.databases.get(db));
         let logged = |seq| state.is_none_or(|state| state.database.may_be_logged(seq));
         if changed_from.is_some_and(logged) { failure::LEADERSHIP_LOST } else { failure::NOT_LEADER }

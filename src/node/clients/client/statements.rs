@@ -2,6 +2,7 @@
 //! of the version that its reply depends on.
 
 use super::{ActiveClient, SqlState};
+use crate::base::VersionSeq;
 use crate::codec::client::{Failure, failure};
 use crate::consensus::ReadIndexId;
 use crate::engine::activity::CallKind;
@@ -192,7 +193,7 @@ impl ActiveClient<'_, '_> {
     fn queue_again(
         &mut self,
         db: DatabaseId,
-        changed_from: Option<u64>,
+        changed_from: Option<VersionSeq>,
         holder: Option<(ConnectionId, bool)>,
     ) {
         self.client.transaction.is_stopping = false;
@@ -216,7 +217,7 @@ impl ActiveClient<'_, '_> {
     }
 
     /// A query has paused with full messages of rows.
-    fn hold_rows(&mut self, db: DatabaseId, messages: Vec<u8>, read_seq: Option<u64>) {
+    fn hold_rows(&mut self, db: DatabaseId, messages: Vec<u8>, read_seq: Option<VersionSeq>) {
         self.client.sql = SqlState::HoldsReply(Reply::RowsPart(messages));
         self.client.silent_since = None;
         let holds_lock = self.node.holds_lock(self.conn, db);
@@ -259,7 +260,12 @@ impl ActiveClient<'_, '_> {
     }
 
     /// Sends the reply, or holds it until the versions that it has read and made are committed.
-    fn hold_or_send(&mut self, db: DatabaseId, versions: (Option<u64>, Option<u64>), keeps_lock: bool) {
+    fn hold_or_send(
+        &mut self,
+        db: DatabaseId,
+        versions: (Option<VersionSeq>, Option<VersionSeq>),
+        keeps_lock: bool,
+    ) {
         let seq = self.version_to_await(db, versions, keeps_lock);
         match seq.map_or(Hold::Committed, |seq| self.node.databases.hold(db, seq, self.conn)) {
             Hold::Committed => self.send_held(),

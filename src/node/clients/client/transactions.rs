@@ -12,6 +12,7 @@
 //! when they write.
 
 use super::{ActiveClient, SqlState};
+use crate::base::VersionSeq;
 use crate::codec::client::failure;
 use crate::consensus::{Reads, SeededBug};
 use crate::engine::DatabaseId;
@@ -124,15 +125,15 @@ impl ActiveClient<'_, '_> {
     pub(super) fn version_to_await(
         &mut self,
         db: DatabaseId,
-        (read, published): (Option<u64>, Option<u64>),
+        (read, published): (Option<VersionSeq>, Option<VersionSeq>),
         keeps_lock: bool,
-    ) -> Option<u64> {
+    ) -> Option<VersionSeq> {
         let provisional = &mut self.client.transaction.provisional;
         let mut earlier = provisional.take();
         if self.node.consensus.has_bug(SeededBug::ProvisionalEnd) {
             earlier = None;
         }
-        let is_lost = |seq: &u64| self.node.was_discarded(db, *seq);
+        let is_lost = |seq: &VersionSeq| self.node.was_discarded(db, *seq);
         if let Some(lost) = published.filter(is_lost).or(earlier.filter(is_lost)) {
             return Some(lost);
         }

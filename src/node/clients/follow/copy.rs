@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::entry::OutgoingEntry;
 use super::stream::{BATCH_BYTES, Selection};
-use crate::base::PageNo;
+use crate::base::{PageNo, VersionSeq};
 use crate::codec::client::follow::{IMAGE_BYTES_MAX, Record};
 use crate::codec::client::{Failure, failure};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
@@ -21,7 +21,7 @@ use crate::pages::{Freelist, Page, PageError, Version, View, page1};
 
 /// Consecutive pages of one version.
 struct PageRun {
-    version: (DatabaseId, u64),
+    version: (DatabaseId, VersionSeq),
     name: Vec<u8>,
     page_size: u32,
     page_count: u32,
@@ -58,7 +58,7 @@ impl InitialCopy {
 
     pub fn handle_read(
         &mut self,
-        version: (DatabaseId, u64),
+        version: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
     ) {
         if let Some(run) = self.run.as_mut().filter(|run| run.version == version && run.pages.is_none()) {

@@ -8,7 +8,7 @@ use super::entry::{Loaded, OutgoingEntry, fingerprint};
 use super::log_reader::LogReader;
 use super::times::CommitTimes;
 use super::{check_current, check_history, check_position, compacted, other_history, own_history};
-use crate::base::{Entry, Index, LogReadError, PageNo, Time};
+use crate::base::{Entry, Index, LogReadError, PageNo, Time, VersionSeq};
 use crate::codec::client::follow::{HEARTBEAT_MS, Record, Subscription};
 use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
@@ -135,7 +135,7 @@ impl Stream {
 
     pub fn handle_pages_read(
         &mut self,
-        version: (DatabaseId, u64),
+        version: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
     ) {
         if let Phase::Copying(copy) = &mut self.phase {

@@ -1,7 +1,7 @@
 //! Internal errors: the node becomes unavailable, gives the reason, and has its last events at hand.
 
 use super::*;
-use crate::base::BrokenInvariant;
+use crate::base::{BrokenInvariant, VersionSeq};
 use crate::consensus::SeededBug;
 
 /// A node that has committed a row, and then met `contradiction`. Returns why it is unavailable, and its
@@ -56,7 +56,7 @@ fn in_the_engine() {
 fn in_the_page_store() {
     let (text, told) = after(|world| {
         let database = Arc::clone(&world.databases[&A]);
-        let changed = std::panic::AssertUnwindSafe(|| database.commit_to(999));
+        let changed = std::panic::AssertUnwindSafe(|| database.commit_to(VersionSeq(999)));
         assert!(std::panic::catch_unwind(changed).is_err());
         world.core.handle_gone(A, world.now);
         world.collect();

@@ -1,6 +1,7 @@
 //! Linearizable reads: which replies a leader holds back until a second voter has answered a label.
 
 use super::*;
+use crate::base::VersionSeq;
 use crate::codec::client::failure;
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::peer::{AppendEntries, AppendResult};
@@ -73,7 +74,7 @@ impl World {
 }
 
 fn read() -> Outcome {
-    Outcome { reply: Some(result(0)), read_seq: Some(0), only_read: true, ..Outcome::default() }
+    Outcome { reply: Some(result(0)), read_seq: Some(VersionSeq(0)), only_read: true, ..Outcome::default() }
 }
 
 const NOTHING: [&str; 0] = [];
@@ -225,7 +226,7 @@ fn whoever_is_told_that_this_node_does_not_lead_finds_nothing_of_the_request() {
     world.end_job(read());
     world.exec(running, "INSERT INTO t VALUES(1); INSERT INTO t VALUES(2)");
     world.exec(queued, "UPDATE t SET a = 3");
-    let logged = world.databases[&A].committed_seq() + 1;
+    let logged = world.databases[&A].committed_seq().next();
 
     world.peer_says(2, 0, Index(0));
     world.leads(2);

@@ -1,6 +1,7 @@
 //! Cases in which a client must still get its reply, and a correct one.
 
 use super::*;
+use crate::base::VersionSeq;
 use crate::codec::client::failure;
 
 impl World {
@@ -118,7 +119,7 @@ fn a_text_of_which_one_write_was_lost_is_refused_though_the_last_one_stands() {
     world.open(A);
     world.exec(A, "INSERT INTO t VALUES(1); INSERT INTO t VALUES(2)");
     let database = Arc::clone(&world.databases[&A]);
-    let lost = database.head_seq() + 1;
+    let lost = database.head_seq().next();
     let request = world.jobs.pop_front().unwrap();
     world.jobs.push_back(request.clone());
     world.run_write(false);
@@ -304,7 +305,8 @@ fn after_a_panic_in_the_page_store_the_node_serves_nobody_and_says_why() {
     let database = Arc::clone(&world.databases[&A]);
     world.exec(A, "UPDATE t SET a = 1");
     world.jobs.pop_front().unwrap();
-    let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| database.commit_to(999)));
+    let panicked =
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| database.commit_to(VersionSeq(999))));
     assert!(panicked.is_err() && database.is_broken());
     // In the order of the event loop after a panic of an SQL thread: first the socket, then the connection.
     world.core.handle_gone(A, world.now);
@@ -324,7 +326,8 @@ fn a_panic_in_the_page_store_counts_too_where_sqlite_returned_an_error() {
     world.open(B);
     let database = Arc::clone(&world.databases[&A]);
     world.exec(A, "UPDATE t SET a = 1");
-    let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| database.commit_to(999)));
+    let panicked =
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| database.commit_to(VersionSeq(999))));
     assert!(panicked.is_err() && database.is_broken());
     world.end_job(Outcome { reply: Some(result(0)), ..Outcome::default() });
     assert!(world.core.unavailable().is_some_and(|text| text.contains("panicked")));

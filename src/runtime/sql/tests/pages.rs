@@ -86,7 +86,7 @@ fn page_1_comes_along_with_a_transaction_even_if_too_many_pages_have_changed() {
         images.iter().map(|image| image.starts_with(b"SQLite format 3")).collect::<Vec<_>>()
     };
     images(None, 0);
-    let known = Some((database.instance(), database.committed_seq()));
+    let known = Some((database.instance(), database.committed_seq().0));
     exec(&mut open(&database, 2), "INSERT INTO t VALUES(1, zeroblob(20000))");
     database.commit_to(database.head_seq());
     assert_eq!(images(known, 2), [true]);

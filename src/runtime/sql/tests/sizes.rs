@@ -1,7 +1,7 @@
 //! Sizes that the log or a snapshot could not hold: of pages, and of databases that grow without being written.
 
 use super::*;
-use crate::base::PageNo;
+use crate::base::{PageNo, VersionSeq};
 use crate::codec::command::encode_frames;
 use crate::pages::{WriteLockError, WriterId};
 use crate::vfs::{ClientFile, CommitError};
@@ -23,7 +23,7 @@ fn every_page_size_is_read_and_either_fits_the_log_or_is_refused_in_words() {
         }
         let mut file = ClientFile::new(Arc::clone(&database), WriterId(2));
         assert_eq!(file.write(), Err(WriteLockError::Denied(CommitDenied::PageSize)));
-        assert_eq!(database.head_seq(), 0);
+        assert_eq!(database.head_seq(), VersionSeq(0));
     }
 }
 

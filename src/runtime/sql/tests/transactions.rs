@@ -275,14 +275,14 @@ fn a_transaction_publishes_once_at_its_end() {
     );
     assert_eq!((outcome.published, outcome.holds_lock), (None, true));
     let outcome = run(&mut conn, "COMMIT");
-    assert_eq!((outcome.published, outcome.holds_lock), (Some(before + 1), false));
-    assert_eq!(database.head_seq(), before + 1);
+    assert_eq!((outcome.published, outcome.holds_lock), (Some(before.next()), false));
+    assert_eq!(database.head_seq(), before.next());
     let outcome = run(&mut conn, "BEGIN IMMEDIATE; COMMIT");
     assert_eq!(outcome.published, None, "an empty transaction makes no version");
     exec(&mut conn, "SAVEPOINT outer; INSERT INTO t VALUES(3, 3)");
     assert!(conn.control.holds_lock());
     exec(&mut conn, "RELEASE outer");
-    assert_eq!(database.head_seq(), before + 2);
+    assert_eq!(database.head_seq(), before.next().next());
 }
 
 #[test]
