@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 use super::context::Context;
 use crate::codec::client::pages::PagesRequest;
 use crate::consensus::{ReadIndexId, SeededBug};
+use crate::engine::class::StatementClass;
 use crate::engine::jobs::{Outcome, Stage};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::session::Sql;
@@ -134,12 +135,12 @@ impl Confirmation {
         self.pinned &= matches!(std::mem::take(&mut self.reply), Wait::Nothing | Wait::Confirmed);
     }
 
-    /// A request starts on the client's connection. Its statement `writes`, or `bounds` a transaction.
+    /// A request starts on the client's connection.
     pub fn handle_started(
         &mut self,
         db: DatabaseId,
         sql: &Sql,
-        (writes, bounds): (bool, bool),
+        class: StatementClass,
         reads: &mut ReadQueue,
         node: &mut Context<'_>,
     ) {
@@ -153,9 +154,9 @@ impl Confirmation {
                 | PagesRequest::Outcome { .. }
                 | PagesRequest::Load(_),
             ) => self.begin_read(reads, node),
-            Sql::Exec { .. } | Sql::ExecSql { .. } if bounds => Wait::Undecided,
+            Sql::Exec { .. } | Sql::ExecSql { .. } if class.bounds => Wait::Undecided,
             Sql::Prepare { .. } => Wait::Undecided,
-            _ if writes || self.pinned || node.holds_lock(self.conn, db) => Wait::Undecided,
+            _ if class.writes || self.pinned || node.holds_lock(self.conn, db) => Wait::Undecided,
             _ => self.begin_read(reads, node),
         };
     }

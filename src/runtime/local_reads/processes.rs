@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dqlite_os::access::replica::{
-    Newness, PinState, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel, VersionKey,
+    Newness, PinState, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel, VersionId, VersionKey,
 };
 use dqlite_os::threads::{Demand, allowance};
 
@@ -230,13 +230,13 @@ impl ProcessSession {
         Some(ReplicaAnswer::Pinned { version, changed, images })
     }
 
-    fn locate(&mut self, id: (u64, u64), pages: &[u32]) -> Option<ReplicaAnswer> {
+    fn locate(&mut self, id: VersionId, pages: &[u32]) -> Option<ReplicaAnswer> {
         let version = self.reader.version_with_addresses(id)?;
         self.locator.as_mut()?.locate(&version, pages)
     }
 
     /// The images of the first pages, up to the limit or to one that cannot be read.
-    fn read(&self, id: (u64, u64), pages: &[u32], bytes_max: usize) -> Result<Vec<u8>, String> {
+    fn read(&self, id: VersionId, pages: &[u32], bytes_max: usize) -> Result<Vec<u8>, String> {
         let version =
             self.reader.pinned().filter(|it| it.key.id == id).ok_or("the version is no longer kept")?;
         let size = version.page_size as usize;

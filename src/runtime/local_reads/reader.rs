@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_os::access::replica::{Bucket, PinState, PinnedVersion, VersionKey};
+use dqlite_os::access::replica::{Bucket, PinState, PinnedVersion, VersionId, VersionKey};
 
 use super::slot::{OpenDatabase, Slot};
 use super::{APPLY_WAIT, LocalReplica, has_tables};
@@ -15,8 +15,7 @@ use crate::pages::{CommittedVersion, Database, ReplacedVersions, Version, View};
 /// A committed version, in the terms of the pages request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalVersion {
-    /// The database's instance, and the version's number.
-    pub id: (u64, u64),
+    pub id: VersionId,
     /// The database had this content from log entry `entry` to `applied`.
     pub entry: u64,
     pub applied: u64,
@@ -134,11 +133,11 @@ impl LocalReader {
     }
 
     /// Copies a page of this node's version `id`, committed or not, if no later version has changed that page.
-    pub fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool {
-        let Some(database) = self.database().filter(|it| it.instance() == id.0) else { return false };
+    pub fn read_unchanged(&self, id: VersionId, page: u32, out: &mut [u8]) -> bool {
+        let Some(database) = self.database().filter(|it| it.instance() == id.instance) else { return false };
         let head = database.pin(View::Head);
         database
-            .changed_between(VersionSeq(id.1), head.seq())
+            .changed_between(VersionSeq(id.number), head.seq())
             .is_some_and(|changed| !changed.contains(&PageNo(page)))
             && copy_page(&head, page, out).is_ok()
     }
@@ -183,7 +182,7 @@ impl LocalReader {
         // A copy of the root, so that readers do not contend for one reference count.
         let version = Arc::new(Version::clone(&found.version));
         self.kept = Some(LocalVersion {
-            id: (database.instance(), version.seq().0),
+            id: VersionId { instance: database.instance(), number: version.seq().0 },
             entry: found.entry.0,
             applied: found.entry.0,
             digest: version.digest(),
@@ -227,10 +226,11 @@ impl LocalReader {
 
     /// The pinned version, if it has this ID. While it is the committed one, it has the addresses of pages
     /// that were evicted since.
-    pub(super) fn version_with_addresses(&self, id: (u64, u64)) -> Option<Arc<Version>> {
+    pub(super) fn version_with_addresses(&self, id: VersionId) -> Option<Arc<Version>> {
         let slot = lock(&self.slot);
-        let open = slot.as_ref().filter(|open| self.is_in_epoch() && open.database.instance() == id.0)?;
-        let kept = open.pin().kept().filter(|kept| kept.seq() == VersionSeq(id.1))?;
+        let open =
+            slot.as_ref().filter(|open| self.is_in_epoch() && open.database.instance() == id.instance)?;
+        let kept = open.pin().kept().filter(|kept| kept.seq() == VersionSeq(id.number))?;
         let committed = open.database.pin(View::Committed);
         Some(if committed.seq() == kept.seq() { committed } else { kept })
     }
@@ -238,10 +238,10 @@ impl LocalReader {
     /// The pages in which the pinned version differs from `cached`; `None` if they are unknown.
     pub(super) fn changed_since(&self, cached: VersionKey) -> Option<Vec<u32>> {
         let key = self.pinned()?.key;
-        let is_related = (cached.id.0, cached.schema_epoch) == (key.id.0, key.schema_epoch);
+        let is_related = (cached.id.instance, cached.schema_epoch) == (key.id.instance, key.schema_epoch);
         // The first query makes the database record its changes.
-        let from = if is_related { cached.id.1 } else { key.id.1 };
-        let changed = self.database()?.changed_between(VersionSeq(from), VersionSeq(key.id.1))?;
+        let from = if is_related { cached.id.number } else { key.id.number };
+        let changed = self.database()?.changed_between(VersionSeq(from), VersionSeq(key.id.number))?;
         let others = changed.into_iter().map(|page| page.0).filter(|page| *page != 1);
         if !is_related {
             return None;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dqlite::admin::{LocalReader, LocalReplica, LocalVersion};
+use dqlite_os::access::replica::VersionId;
 use dqlite_vfs_core::{LocalNode, Replica, ReplicaReader, ReplicaVersion};
 
 pub fn own_node(replica: Arc<LocalReplica>) -> Option<Arc<LocalNode>> {
@@ -77,7 +78,7 @@ impl ReplicaReader for Adapter<LocalReader> {
         self.0.read(page, out)
     }
 
-    fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool {
+    fn read_unchanged(&self, id: VersionId, page: u32, out: &mut [u8]) -> bool {
         self.0.read_unchanged(id, page, out)
     }
 }

@@ -12,7 +12,7 @@ mod pin_state;
 mod read_state;
 
 pub use channel::ReplicaChannel;
-pub use message::{Newness, PinnedVersion, ReplicaAnswer, ReplicaCall, VersionKey};
+pub use message::{Newness, PinnedVersion, ReplicaAnswer, ReplicaCall, VersionId, VersionKey};
 pub use page_file::{ADDRESSES_PER_BLOCK, PageFileReader};
 pub use pin_state::PinState;
 pub use read_state::{Bucket, Field, ReadState};

@@ -91,7 +91,7 @@ impl Exclusive {
             Some(is_same) => !is_same,
             // Leaders of earlier releases send no digest, and version numbers are only comparable on one
             // leader.
-            None => last.id.0 == now.id.0 && last.id.1 != now.id.1,
+            None => last.id.instance == now.id.instance && last.id.number != now.id.number,
         };
         if !std::mem::replace(&mut self.last, version).zip(version).is_some_and(differs) {
             return Ok(());

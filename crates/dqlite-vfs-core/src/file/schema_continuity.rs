@@ -14,7 +14,7 @@ pub(super) enum Origin {
 
 impl From<ReplicaVersion> for Origin {
     fn from(version: ReplicaVersion) -> Self {
-        Self::Replica(version.id.0, version.schema_epoch)
+        Self::Replica(version.id.instance, version.schema_epoch)
     }
 }
 
@@ -63,6 +63,8 @@ impl SchemaContinuity {
 
 #[cfg(test)]
 mod tests {
+    use dqlite_os::access::replica::VersionId;
+
     use super::Origin::{Replica, Session};
     use super::SchemaContinuity;
     use crate::ReplicaVersion;
@@ -81,7 +83,7 @@ mod tests {
             (Session(1), 7, false),
         ] {
             let version = ReplicaVersion {
-                id: (0, 0),
+                id: VersionId { instance: 0, number: 0 },
                 entries: (1, 1),
                 digest,
                 n_pages: 2,

@@ -173,7 +173,7 @@ impl Source {
             self.continuity.note_proof(origin, theirs);
         } else if is_at_leader
             && !self.continuity.knows(origin)
-            && let Some(own) = self.local.peek().filter(|own| own.id.0 == version.id.0)
+            && let Some(own) = self.local.peek().filter(|own| own.id.instance == version.id.instance)
         {
             self.continuity.note_proof(own.into(), version);
         }

@@ -40,7 +40,7 @@ impl Changes {
     ) -> Option<Self> {
         let version = log.version().filter(|version| version.leadership() == Some(leadership))?;
         Some(Self {
-            number: version.id.1,
+            number: version.id.number,
             n_pages: version.n_pages,
             changed: log.changed_since(kept),
             pending,

@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use dqlite_os::access::replica::VersionId;
+
 use crate::base::platform::Uptime;
 use crate::local::node::{Attachment, LocalNode, Positions};
 use crate::local::replica::ReplicaReader;
@@ -26,7 +28,7 @@ pub struct LocalReads {
     version: Option<ReplicaVersion>,
     freshness: Freshness,
     /// Page 1, which each transaction reads, and the ID of its version.
-    first: (Vec<u8>, Option<(u64, u64)>),
+    first: (Vec<u8>, Option<VersionId>),
     /// The most recently read page other than page 1.
     buffer: Vec<u8>,
     begins: u64,

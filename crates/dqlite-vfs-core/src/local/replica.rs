@@ -5,6 +5,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use dqlite_os::access::replica::VersionId;
+
 use crate::pages::version::ReplicaVersion;
 
 /// One run of a node.
@@ -58,5 +60,5 @@ pub trait ReplicaReader: Send {
     /// Copies a page of the pinned version. Fails if the node has revoked that version.
     fn read(&self, page: u32, out: &mut [u8]) -> Result<(), String>;
     /// Copies a page of any version, while one is pinned. Returns false if a later one may have changed the page.
-    fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool;
+    fn read_unchanged(&self, id: VersionId, page: u32, out: &mut [u8]) -> bool;
 }

@@ -59,8 +59,11 @@ impl ChangeLog {
         // A step that is cut short here exceeds the limit, and so leaves at once.
         let pages: Vec<_> = changed.chain(added).take(NUMBERS_MAX + 1).collect();
         self.numbers += pages.len();
-        debug_assert!(self.steps.back().is_none_or(|step| step.from < last.id.1), "steps are oldest first");
-        self.steps.push_back(Step { from: last.id.1, cause, pages });
+        debug_assert!(
+            self.steps.back().is_none_or(|step| step.from < last.id.number),
+            "steps are oldest first"
+        );
+        self.steps.push_back(Step { from: last.id.number, cause, pages });
         while (self.numbers > NUMBERS_MAX || self.steps.len() > STEPS_MAX)
             && let Some(oldest) = self.steps.pop_front()
         {
@@ -70,7 +73,7 @@ impl ChangeLog {
 
     /// The pages that may have changed since the version with this number. `None` if any may have.
     pub fn changed_since(&self, number: u64) -> Option<BTreeSet<u32>> {
-        let newest = self.version?.id.1;
+        let newest = self.version?.id.number;
         if number >= newest {
             return (number == newest).then(BTreeSet::new);
         }

@@ -5,6 +5,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use dqlite_os::access::replica::VersionId;
+
 use crate::pages::version::Version;
 
 /// Limit for the versions that may become the anchor.
@@ -22,7 +24,7 @@ pub struct VersionHistory {
     /// Recent versions with their steps, oldest first.
     versions: VecDeque<(Version, u64)>,
     /// The ID of a version on the local node, and the step at which the session had its content.
-    anchor: Option<((u64, u64), u64)>,
+    anchor: Option<(VersionId, u64)>,
 }
 
 impl VersionHistory {
@@ -50,15 +52,17 @@ impl VersionHistory {
     /// Advances the anchor, given the local node's committed version. If that node is the leader, it knows
     /// all of the session's versions by their IDs.
     pub fn move_anchor(&mut self, local: &Version) {
-        let found = self.versions.iter().rev().find_map(|(version, step)| match version.id.0 == local.id.0 {
-            true => Some((version.id, *step)),
-            false => version.matches(local).then_some((local.id, *step)),
+        let found = self.versions.iter().rev().find_map(|(version, step)| {
+            match version.id.instance == local.id.instance {
+                true => Some((version.id, *step)),
+                false => version.matches(local).then_some((local.id, *step)),
+            }
         });
         self.anchor = found.or(self.anchor);
     }
 
     /// A version of the local node in which this page is as in the current version.
-    pub fn source_of(&self, page: u32) -> Option<(u64, u64)> {
+    pub fn source_of(&self, page: u32) -> Option<VersionId> {
         let (id, step) = self.anchor?;
         self.changed.get(&page).is_none_or(|changed| *changed <= step).then_some(id)
     }
@@ -66,11 +70,13 @@ impl VersionHistory {
 
 #[cfg(test)]
 mod tests {
+    use dqlite_os::access::replica::VersionId;
+
     use super::{Version, VersionHistory};
     use crate::ReplicaVersion;
 
     fn version(node: u64, entry: u64, digest: u64) -> Version {
-        let id = (node, entry);
+        let id = VersionId { instance: node, number: entry };
         let entries = (entry, entry);
         ReplicaVersion { id, entries, digest, n_pages: 9, page_size: 512, schema_epoch: 0 }.into()
     }
@@ -88,9 +94,17 @@ mod tests {
         };
         assert_eq!(sources(version(2, 11, 99)), [None; 2], "the same entry of another history");
         assert_eq!(sources(version(2, 7, 11)), [None; 2], "a digest alone");
-        assert_eq!(sources(version(2, 11, 11)), [Some((2, 11)), None]);
-        assert_eq!(sources(version(2, 13, 13)), [Some((2, 11)), None], "the anchor stays");
-        assert_eq!(sources(version(1, 10, 10)), [Some((1, 12)); 2], "the local node leads");
+        assert_eq!(sources(version(2, 11, 11)), [Some(VersionId { instance: 2, number: 11 }), None]);
+        assert_eq!(
+            sources(version(2, 13, 13)),
+            [Some(VersionId { instance: 2, number: 11 }), None],
+            "the anchor stays"
+        );
+        assert_eq!(
+            sources(version(1, 10, 10)),
+            [Some(VersionId { instance: 1, number: 12 }); 2],
+            "the local node leads"
+        );
 
         let mut shorter = version(1, 13, 13);
         shorter.n_pages = 2;

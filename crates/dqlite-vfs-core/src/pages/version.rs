@@ -3,13 +3,14 @@
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use dqlite_os::access::replica::VersionId;
 use dqlite_wire::{Identity, PageSet};
 
 /// A committed version of a database on the local node.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaVersion {
-    /// The database's instance number in this run of the node, and the version number.
-    pub id: (u64, u64),
+    /// Valid during this run of the node.
+    pub id: VersionId,
     /// The first and the last log entry at which the database is known to have had this content.
     pub entries: (u64, u64),
     /// Identifies the content, and is the same on every node.
@@ -25,8 +26,8 @@ pub struct ReplicaVersion {
 /// A version of the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// The database's instance number in one run of the leader, and the version number.
-    pub id: (u64, u64),
+    /// Valid during one run of the leader.
+    pub id: VersionId,
     /// The last log entry that may have changed the database; 0 if it is not known.
     entry: u64,
     /// The last log entry that the leader had applied.
@@ -39,8 +40,8 @@ pub struct Version {
 
 impl From<&PageSet> for Version {
     fn from(set: &PageSet) -> Self {
-        let PageSet { version: id, entry, applied, identity, n_pages, page_size, .. } = *set;
-        Self { id, entry, applied, identity, n_pages, page_size }
+        let PageSet { version: (instance, number), entry, applied, identity, n_pages, page_size, .. } = *set;
+        Self { id: VersionId { instance, number }, entry, applied, identity, n_pages, page_size }
     }
 }
 
@@ -60,7 +61,7 @@ impl Version {
 
     /// The database's instance, and the term and run of its leader.
     pub fn leadership(&self) -> Option<(u64, u64, u64)> {
-        self.identity.map(|identity| (self.id.0, identity.term, identity.run))
+        self.identity.map(|identity| (self.id.instance, identity.term, identity.run))
     }
 
     /// Whether both are of one database during one leadership.
@@ -85,7 +86,7 @@ impl Version {
     /// is still trusted.
     pub fn changed_in_group(&self, n_pages: u32) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1 << 63);
-        let id = (self.id.0, NEXT.fetch_add(1, Ordering::Relaxed));
+        let id = VersionId { instance: self.id.instance, number: NEXT.fetch_add(1, Ordering::Relaxed) };
         Self { id, entry: 0, n_pages, ..*self }
     }
 
@@ -94,8 +95,8 @@ impl Version {
         let Identity { digest, term, run } = self.identity.unwrap_or(Identity { digest: 0, term: 0, run: 0 });
         let Self { id, entry, applied, identity, n_pages, page_size } = self;
         [
-            id.0,
-            id.1,
+            id.instance,
+            id.number,
             entry,
             applied,
             identity.is_some().into(),
@@ -110,7 +111,7 @@ impl Version {
     pub fn from_words(words: [u64; 10]) -> Option<Self> {
         let [instance, number, entry, applied, has_identity, digest, term, run, n_pages, page_size] = words;
         Some(Self {
-            id: (instance, number),
+            id: VersionId { instance, number },
             entry,
             applied,
             identity: (has_identity == 1).then_some(Identity { digest, term, run }),
@@ -151,11 +152,20 @@ impl Version {
 
 #[cfg(test)]
 mod tests {
+    use dqlite_os::access::replica::VersionId;
+
     use super::{Identity, Version};
 
     fn version((entry, applied): (u64, u64), digest: Option<u64>) -> Version {
         let identity = digest.map(|digest| Identity { digest, term: 2, run: 3 });
-        Version { id: (1, 2), entry, applied, identity, n_pages: 1, page_size: 4096 }
+        Version {
+            id: VersionId { instance: 1, number: 2 },
+            entry,
+            applied,
+            identity,
+            n_pages: 1,
+            page_size: 4096,
+        }
     }
 
     #[test]

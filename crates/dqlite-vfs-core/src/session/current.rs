@@ -71,8 +71,9 @@ impl CurrentVersion {
         self.version
     }
 
+    /// The instance and the number of the version, as the client protocol has them.
     pub fn id(&self) -> Option<(u64, u64)> {
-        self.version.map(|version| version.id)
+        self.version.map(|version| (version.id.instance, version.id.number))
     }
 
     pub fn cache(&self) -> &Cache {

@@ -1,6 +1,7 @@
 //! The life of a statement: it waits for the write lock, runs on an SQL thread, and then waits for the commit
 //! of the version that its reply depends on.
 
+use super::transactions::ReplyVersions;
 use super::{ActiveClient, SqlState};
 use crate::base::VersionSeq;
 use crate::codec::client::{Failure, failure};
@@ -98,10 +99,10 @@ impl ActiveClient<'_, '_> {
         self.check_quarantine(db, &sql)?;
         self.client.statements.running = self.classify(db, &sql);
         let client = &mut *self.client;
-        let StatementClass { writes, bounds, .. } = client.statements.running.unwrap_or_default();
+        let mut class = client.statements.running.unwrap_or_default();
         // SQLite refuses the writes of a read-only client, without the write lock.
-        let writes = writes && !client.is_read_only();
-        if writes && !leads {
+        class.writes &= !client.is_read_only();
+        if class.writes && !leads {
             return Err(failure::NOT_LEADER);
         }
         self.counters.statements += 1;
@@ -109,9 +110,9 @@ impl ActiveClient<'_, '_> {
             client.program.handle_request(request, is_draining, self.node);
             client.transaction.is_lost &= request.continues_transaction();
         }
-        client.confirmation.handle_started(db, &sql, (writes, bounds), self.reads, self.node);
+        client.confirmation.handle_started(db, &sql, class, self.reads, self.node);
         // A statement that will probably be refused does not wait for the write lock.
-        if !writes || client.transaction.is_lost {
+        if !class.writes || client.transaction.is_lost {
             self.run_read(db, sql);
         } else if let Some(state) = self.node.databases.get_mut(db) {
             let request = SqlRequest::Client(sql);
@@ -227,7 +228,7 @@ impl ActiveClient<'_, '_> {
             return self.stop_rows();
         }
         self.client.confirmation.handle_rows(holds_lock, self.reads, self.node);
-        self.hold_or_send(db, (read_seq, None), holds_lock);
+        self.hold_or_send(db, ReplyVersions { read: read_seq, published: None }, holds_lock);
     }
 
     fn finish(&mut self, db: DatabaseId, mut outcome: Outcome) {
@@ -253,19 +254,15 @@ impl ActiveClient<'_, '_> {
             Some(reply) => {
                 self.client.sql = SqlState::HoldsReply(reply);
                 let keeps_lock = outcome.stage == Stage::Writing && !outcome.released_lock;
-                self.hold_or_send(db, (outcome.read_seq, outcome.published), keeps_lock);
+                let versions = ReplyVersions { read: outcome.read_seq, published: outcome.published };
+                self.hold_or_send(db, versions, keeps_lock);
             }
             None => self.needs_poll = true,
         }
     }
 
     /// Sends the reply, or holds it until the versions that it has read and made are committed.
-    fn hold_or_send(
-        &mut self,
-        db: DatabaseId,
-        versions: (Option<VersionSeq>, Option<VersionSeq>),
-        keeps_lock: bool,
-    ) {
+    fn hold_or_send(&mut self, db: DatabaseId, versions: ReplyVersions, keeps_lock: bool) {
         let seq = self.version_to_await(db, versions, keeps_lock);
         match seq.map_or(Hold::Committed, |seq| self.node.databases.hold(db, seq, self.conn)) {
             Hold::Committed => self.send_held(),

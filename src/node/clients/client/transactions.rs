@@ -22,6 +22,15 @@ use crate::engine::jobs::{Outcome, SqlRequest, Stage};
 use crate::node::effect::Effect;
 use crate::session::{Reply, Sql};
 
+/// The versions on which a reply depends.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ReplyVersions {
+    /// The newest version that the request has read.
+    pub(super) read: Option<VersionSeq>,
+    /// The version that the request's commit has made.
+    pub(super) published: Option<VersionSeq>,
+}
+
 impl ActiveClient<'_, '_> {
     /// Runs a statement that does not look like a write. The first read of a transaction may wait for a reservation
     /// before.
@@ -119,13 +128,13 @@ impl ActiveClient<'_, '_> {
         state.queue.end_reservation(conn);
     }
 
-    /// The version that a reply must wait for, among those that the request has `read` and `published`.
+    /// The version that a reply must wait for.
     /// `keeps_lock`: the connection had or took the write lock, and has kept the lock. A discarded version
     /// takes precedence, so that the reply fails.
     pub(super) fn version_to_await(
         &mut self,
         db: DatabaseId,
-        (read, published): (Option<VersionSeq>, Option<VersionSeq>),
+        ReplyVersions { read, published }: ReplyVersions,
         keeps_lock: bool,
     ) -> Option<VersionSeq> {
         let provisional = &mut self.client.transaction.provisional;

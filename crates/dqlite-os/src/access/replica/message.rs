@@ -11,11 +11,19 @@ pub enum Newness {
     Matching { entries: (u64, u64), digest: u64 },
 }
 
+/// Identifies a version of a database within one run of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct VersionId {
+    /// The instance of the database.
+    pub instance: u64,
+    /// The version's sequence number in that instance.
+    pub number: u64,
+}
+
 /// Identifies the content of a database until the node restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VersionKey {
-    /// The database's instance, and the version's number.
-    pub id: (u64, u64),
+    pub id: VersionId,
     pub schema_epoch: u64,
 }
 
@@ -47,16 +55,16 @@ pub enum ReplicaCall {
     /// The reader has pages of `cached`.
     Pin { newness: Newness, cached: VersionKey },
     /// Pages of the pinned version, which has this ID. The answer has at least the first.
-    Read { id: (u64, u64), pages: Vec<u32> },
+    Read { id: VersionId, pages: Vec<u32> },
     /// A page of any version, if no later one has changed it.
-    ReadUnchanged { id: (u64, u64), page: u32 },
+    ReadUnchanged { id: VersionId, page: u32 },
     /// Answered once the entry is applied, or after a moment.
     Wait { index: u64 },
     /// The leader's address.
     Leader,
     /// As [`Self::Read`], but answered with [`ReplicaAnswer::Addresses`] if the first page is in the page file. Only for a
     /// node that publishes a [`super::Field::AddressGeneration`].
-    Locate { id: (u64, u64), pages: Vec<u32> },
+    Locate { id: VersionId, pages: Vec<u32> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,17 +93,17 @@ impl ReplicaCall {
             Self::Watch => vec![1],
             Self::Hint { ref leader, index, term } => return (vec![2, index, term], leader.as_bytes()),
             Self::Pin { newness, cached: VersionKey { id, schema_epoch } } => match newness {
-                Newness::Local => vec![3, id.0, id.1, schema_epoch, 0],
-                Newness::Leased => vec![3, id.0, id.1, schema_epoch, 1],
+                Newness::Local => vec![3, id.instance, id.number, schema_epoch, 0],
+                Newness::Leased => vec![3, id.instance, id.number, schema_epoch, 1],
                 Newness::Matching { entries, digest } => {
-                    vec![3, id.0, id.1, schema_epoch, 2, entries.0, entries.1, digest]
+                    vec![3, id.instance, id.number, schema_epoch, 2, entries.0, entries.1, digest]
                 }
             },
-            Self::Read { id, ref pages } => with_pages(vec![4, id.0, id.1], pages),
-            Self::ReadUnchanged { id, page } => vec![5, id.0, id.1, page.into()],
+            Self::Read { id, ref pages } => with_pages(vec![4, id.instance, id.number], pages),
+            Self::ReadUnchanged { id, page } => vec![5, id.instance, id.number, page.into()],
             Self::Wait { index } => vec![6, index],
             Self::Leader => vec![7],
-            Self::Locate { id, ref pages } => with_pages(vec![8, id.0, id.1], pages),
+            Self::Locate { id, ref pages } => with_pages(vec![8, id.instance, id.number], pages),
         };
         (words, &[])
     }
@@ -107,23 +115,25 @@ impl ReplicaCall {
             [0] => Self::Open(text),
             [1] => Self::Watch,
             [2, index, term] => Self::Hint { leader: text, index, term },
-            [3, instance, seq, schema_epoch, ref newness @ ..] => Self::Pin {
+            [3, instance, number, schema_epoch, ref newness @ ..] => Self::Pin {
                 newness: match *newness {
                     [0] => Newness::Local,
                     [1] => Newness::Leased,
                     [2, first, last, digest] => Newness::Matching { entries: (first, last), digest },
                     _ => return None,
                 },
-                cached: VersionKey { id: (instance, seq), schema_epoch },
+                cached: VersionKey { id: VersionId { instance, number }, schema_epoch },
             },
-            [4, instance, seq, ref pages @ ..] => Self::Read { id: (instance, seq), pages: pages_in(pages)? },
-            [5, instance, seq, page] => {
-                Self::ReadUnchanged { id: (instance, seq), page: page.try_into().ok()? }
+            [4, instance, number, ref pages @ ..] => {
+                Self::Read { id: VersionId { instance, number }, pages: pages_in(pages)? }
+            }
+            [5, instance, number, page] => {
+                Self::ReadUnchanged { id: VersionId { instance, number }, page: page.try_into().ok()? }
             }
             [6, index] => Self::Wait { index },
             [7] => Self::Leader,
-            [8, instance, seq, ref pages @ ..] => {
-                Self::Locate { id: (instance, seq), pages: pages_in(pages)? }
+            [8, instance, number, ref pages @ ..] => {
+                Self::Locate { id: VersionId { instance, number }, pages: pages_in(pages)? }
             }
             _ => return None,
         })
@@ -137,7 +147,8 @@ impl ReplicaAnswer {
             Self::Bytes(bytes) => (vec![1], bytes),
             Self::Pinned { version, changed, images } => {
                 let PinnedVersion { key, epoch, entry, includes, digest, n_pages, page_size } = *version;
-                let mut words = vec![2, key.id.0, key.id.1, key.schema_epoch, epoch, entry, includes, digest];
+                let mut words =
+                    vec![2, key.id.instance, key.id.number, key.schema_epoch, epoch, entry, includes, digest];
                 words.extend([n_pages, page_size, changed.is_some().into()].map(u64::from));
                 (with_pages(words, changed.as_deref().unwrap_or_default()), images)
             }
@@ -149,11 +160,11 @@ impl ReplicaAnswer {
         Some(match *words {
             [0] => Self::Failed(String::from_utf8(bytes).ok()?),
             [1] => Self::Bytes(bytes),
-            [2, instance, seq, schema_epoch, epoch, entry, includes, digest, ref rest @ ..] => {
+            [2, instance, number, schema_epoch, epoch, entry, includes, digest, ref rest @ ..] => {
                 let [n_pages, page_size @ 512..=65536, is_listed, ref changed @ ..] = *pages_in(rest)? else {
                     return None;
                 };
-                let key = VersionKey { id: (instance, seq), schema_epoch };
+                let key = VersionKey { id: VersionId { instance, number }, schema_epoch };
                 let version = PinnedVersion { key, epoch, entry, includes, digest, n_pages, page_size };
                 Self::Pinned { version, changed: (is_listed == 1).then(|| changed.to_vec()), images: bytes }
             }

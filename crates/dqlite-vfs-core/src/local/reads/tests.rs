@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
+use dqlite_os::access::replica::VersionId;
+
 use super::{
     Attachment, Floor, Freshness, LocalNode, LocalReads, Positions, ReplicaReader, ReplicaVersion, Target,
     Version,
@@ -48,7 +50,14 @@ struct Reader {
 impl ReplicaReader for Reader {
     fn pin(&mut self) -> Option<ReplicaVersion> {
         let entries = (APPLIED, APPLIED);
-        Some(ReplicaVersion { id: (1, 1), entries, digest: 2, n_pages: 2, page_size: 512, schema_epoch: 0 })
+        Some(ReplicaVersion {
+            id: VersionId { instance: 1, number: 1 },
+            entries,
+            digest: 2,
+            n_pages: 2,
+            page_size: 512,
+            schema_epoch: 0,
+        })
     }
     fn pin_leased(&mut self) -> Option<ReplicaVersion> {
         let pinned = self.pin();
@@ -65,7 +74,7 @@ impl ReplicaReader for Reader {
         out.fill(0xff);
         Err("no pages".to_owned())
     }
-    fn read_unchanged(&self, _: (u64, u64), _: u32, _: &mut [u8]) -> bool {
+    fn read_unchanged(&self, _: VersionId, _: u32, _: &mut [u8]) -> bool {
         false
     }
 }
@@ -138,7 +147,7 @@ fn a_failed_read_of_page_1_discards_the_cached_image() {
     let old = Reader::default().pin().unwrap();
     let mut local = LocalReads {
         node: Attachment::with_reader(LocalNode::new(CutOff).unwrap(), CutOff.reader("app")),
-        version: Some(ReplicaVersion { id: (1, 2), ..old }),
+        version: Some(ReplicaVersion { id: VersionId { instance: 1, number: 2 }, ..old }),
         first: (vec![1; 512], Some(old.id)),
         ..LocalReads::default()
     };

@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dqlite_os::access::replica::{Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall};
+use dqlite_os::access::replica::{
+    Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall, VersionId,
+};
 
 use super::link::{Link, WRITER_TIMEOUT};
 use super::links::LinkSet;
@@ -124,7 +126,7 @@ impl ReplicaReader for SharedReader {
         self.link.borrow_mut().as_mut().ok_or("no transaction is open")?.current().read(&self.node, page, out)
     }
 
-    fn read_unchanged(&self, id: (u64, u64), page: u32, out: &mut [u8]) -> bool {
+    fn read_unchanged(&self, id: VersionId, page: u32, out: &mut [u8]) -> bool {
         let read = |link: &mut Link| {
             if link.kept(&self.node)?.key.id == id {
                 return link.read(&self.node, page, out).ok();

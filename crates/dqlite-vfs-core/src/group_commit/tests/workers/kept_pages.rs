@@ -75,7 +75,7 @@ impl Leader {
     }
 
     fn changed_since(&self, known: Option<Version>) -> Option<Vec<u32>> {
-        let number = known.filter(|known| known.id.0 == self.leadership.0)?.id.1;
+        let number = known.filter(|known| known.id.instance == self.leadership.0)?.id.number;
         let later = self.states.iter().filter(|state| state.number > number);
         (number >= self.lists_from || number == self.head().number)
             .then(|| later.flat_map(|state| state.changed.clone()).collect())
