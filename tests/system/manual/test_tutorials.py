@@ -78,6 +78,13 @@ def lock_example():
     ]
 
 
+def readme_cluster():
+    """The shell waits for each start in its own log, so it gets a copy of the nodes' logs. `status` shows the release in progress."""
+    text = re.sub(r"2>(n\d\.log)", r"2> >(tee \1 >&2)", section("README.md", "Run a cluster"))
+    release = re.search(r"^## Release (\d+)", (ROOT / "CHANGELOG.md").read_text(), re.M)[1]
+    return re.sub(r"(?<=GiB  )\d+$", release, text, flags=re.M)
+
+
 def first_cluster(with_downloads):
     """The tutorial, and then the other pages on its cluster. Those that count the databases come before those that add some."""
     tutorial = (ROOT / "docs/start/first-cluster.md").read_text()
@@ -121,7 +128,7 @@ def export_tutorial():
 def tutorials(with_downloads):
     applications = [text for name, text in sections("docs/coding/applications.md").items() if with_downloads or name not in NEED_DOWNLOADS]
     return {
-        "readme": section("README.md", "Run a cluster") + sections("docs/reference/sql-shell.md")[""],
+        "readme": readme_cluster() + sections("docs/reference/sql-shell.md")[""],
         "first-cluster": first_cluster(with_downloads),
         "applications": "\n".join(applications),
         "export": export_tutorial(),
