@@ -142,13 +142,6 @@ fn look(path: &Path, id: NodeId, report: &mut impl FnMut(Subject, String)) -> Re
     if let Some(record) = records::read_outvoted(&mut disk) {
         report(Subject::Damage, outvoted::describe(&record));
     }
-    if loaded.last_index.0 > 0
-        && records::is_being_erased(&mut disk).map_err(|error| format!("io: {error}"))?
-    {
-        return Err(
-            "it is joining a cluster under a new ID, and a part of its former log may be erased".to_owned()
-        );
-    }
     match records::settle_divergence(&mut disk, loaded.last_index).map_err(|error| format!("io: {error}"))? {
         Some(reason) => Err(format!("its history has diverged from the cluster's: {reason}")),
         None => Ok(()),

@@ -64,7 +64,7 @@ impl Consensus {
         let leader = Leader::new(!config.seed);
         let divergence = restored.divergence.take();
         let lineage = restored.lineage;
-        let inheritance = Inheritance::of(&restored, config.id)?;
+        let inheritance = Inheritance::of(&restored, config.id);
         let (replica, start) = RaftReplica::new(config, restored, clock.tick())?;
         let mut consensus = Self {
             stalls: StallDetector::new(&replica),

@@ -31,31 +31,21 @@ pub(super) enum Inheritance {
 
 impl Inheritance {
     /// Examines the directory in which node `id` starts.
-    ///
-    /// # Errors
-    /// A part of this node's own log may have been erased.
-    pub(super) fn of(restored: &Restored, id: NodeId) -> Result<Self, String> {
+    pub(super) fn of(restored: &Restored, id: NodeId) -> Self {
         let from = restored.voted_for;
         let is_alone =
             |members: &Configuration| matches!(members.servers.as_slice(), [only] if only.id == from);
         let mut changes = restored.entries.iter().filter(|entry| entry.kind == EntryKind::Change);
         // Lost entries may have listed this node.
-        let is_inherited = (restored.is_being_erased || shows_whole_term(restored))
+        let is_inherited = from != id
+            && (restored.is_being_erased || shows_whole_term(restored))
             && restored.lacks.is_none()
             && is_alone(&restored.configuration)
             && restored.snapshot.as_ref().is_none_or(|snapshot| is_alone(&snapshot.configuration))
             && changes.all(|entry| {
                 Configuration::decode(&entry.payload.contiguous()).is_ok_and(|it| is_alone(&it))
             });
-        if is_inherited && from != id {
-            Ok(Self::Inherited { from, may_erase: false })
-        } else if is_inherited && restored.is_being_erased {
-            Err("this directory was joining a cluster under another ID, and a part of its log may be erased: \
-                 start the node under that ID, or use the copy of the log in the newest folder dropped-N"
-                .to_owned())
-        } else {
-            Ok(Self::None)
-        }
+        if is_inherited { Self::Inherited { from, may_erase: false } } else { Self::None }
     }
 
     pub(super) fn allow_erasing(&mut self, allows: bool) {

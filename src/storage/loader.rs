@@ -17,7 +17,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
 
-use super::records::{FoundLog, History, RecoveryEntry};
+use super::records::{self, FoundLog, History, RecoveryEntry};
 use crate::base::{Entry, EntryKind, Index, NodeId, PageAddress, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::disk::{Disk, is_full};
@@ -35,6 +35,10 @@ pub use read::{log as read_log, snapshot as read_snapshot};
 /// Advice for a directory that cannot be repaired. It may hold the only copy of the data.
 const ADVICE: &str =
     "restore the file, or replace this node if the others have a leader; else keep its files";
+
+/// The refusal of a lone node whose directory has begun to join a cluster under another ID.
+const HALF_ERASED: &str = "this directory was joining a cluster under a new ID, and a part of its log may be erased: \
+    start the node under that ID, or use the copy of the log in the newest folder dropped-N";
 
 /// Options of a start.
 #[derive(Clone, Copy, Debug)]
@@ -151,7 +155,7 @@ pub struct Loaded<P = Arc<[u8]>> {
     pub notes: Vec<String>,
     /// Term and index of the last entry that this node had and lost, if its log is still shorter than that.
     pub lacks: Option<(Term, Index)>,
-    /// The recovery that voids the directory's [records](super::records), if no node has started since.
+    /// The recovery that voids the directory's [records], if no node has started since.
     pub recovery: Option<RecoveryEntry>,
     /// The last of the lost entries that this recovery gives up.
     pub given_up: Option<Index>,
@@ -350,6 +354,14 @@ fn load_for<D: Disk, P: LoadedPage>(
         let newest = lack.as_ref().map_or(&logged, |lack| &lack.configuration);
         let last = lack.as_ref().map_or(plan.last_index(), |lack| lack.last.1);
         vote::check_lost(options.id, newest, last, snapshot_index, history)?;
+    }
+    let is_alone_in_log = matches!(logged.servers.as_slice(), [only] if only.id == options.id);
+    if purpose.is_start()
+        && is_alone_in_log
+        && history.recovery().is_none()
+        && records::is_being_erased(disk)?
+    {
+        return Err(LoadError::new(HALF_ERASED));
     }
 
     // Repairs begin only after the last reason to refuse, so a refused start leaves the files for the

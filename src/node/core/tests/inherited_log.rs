@@ -7,7 +7,7 @@ use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Role, Term, Time};
 use crate::codec::identity::{ClusterIdentity, Origin};
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{AppendEntries, AppendResult, Message, RequestVote, encode};
-use crate::consensus::{self, Consensus, Restored};
+use crate::consensus::Restored;
 use crate::engine::ConnectionId;
 use crate::node::effect::IdentityEffect;
 use crate::node::{Core, Effect};
@@ -125,16 +125,6 @@ fn an_interrupted_erasure_goes_on_although_the_entries_of_the_last_term_are_gone
     core.handle_copied(Ok(()), NOW);
     assert_eq!(steps(&effects(&mut core)), ["copy"]);
     assert_eq!(steps(&heartbeat(&mut core, 2, NOW)), ["erase"]);
-}
-
-#[test]
-fn a_half_erased_log_does_not_start_under_its_old_id() {
-    let start = |is_being_erased| {
-        let config = consensus::Config { id: NodeId(LONE), ..called().config.consensus.clone() };
-        Consensus::new(config, Restored { is_being_erased, ..log(&[&[LONE]]) }, NOW).err()
-    };
-    assert_eq!(start(false), None);
-    assert!(start(true).unwrap().contains("a part of its log may be erased"));
 }
 
 #[test]

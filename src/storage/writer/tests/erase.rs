@@ -4,6 +4,7 @@ use super::script::{load, survivals};
 use super::*;
 use crate::disk::simulated::{Fault, Survival};
 use crate::format::names::CLUSTER_ID;
+use crate::storage::loader::{self, LoadOptions, Loaded};
 use crate::storage::records;
 
 /// The directory of node 1 in term 3, with 30 entries and these snapshots.
@@ -19,6 +20,11 @@ fn lone_directory(snapshots: &[u64]) -> (SimulatedDisk, DirectoryWriter<Simulate
     (disk, writer)
 }
 
+fn load_as(disk: &mut SimulatedDisk, id: NodeId) -> Result<Loaded, String> {
+    let options = LoadOptions { auto_recovery: false, id, wall_ns: 7 };
+    loader::prepare(disk).and_then(|()| loader::load(disk, &options)).map_err(|error| error.to_string())
+}
+
 /// Cuts the power at each operation of an erasure. Returns the first directory that is neither empty nor still node 1's.
 fn find_flaw(snapshots: &[u64], ignored: Option<&str>) -> Option<String> {
     for number in 0.. {
@@ -32,7 +38,7 @@ fn find_flaw(snapshots: &[u64], ignored: Option<&str>) -> Option<String> {
             let found = names(&after);
             let has_identity = found.iter().any(|name| name == CLUSTER_ID);
             let is_marked = records::is_being_erased(&mut after).unwrap();
-            let is_right = load(&mut after, false).is_ok_and(|loaded| {
+            let is_right = load_as(&mut after, NodeId(2)).is_ok_and(|loaded| {
                 let is_empty = loaded.last_index == Index(0);
                 let is_whole = loaded.last_index == Index(30);
                 let is_inherited = has_identity
@@ -72,6 +78,16 @@ fn each_sync_of_an_erasure_is_needed() {
     for class in classes {
         assert!(find_flaw(&[12, 25], Some(&class)).is_some(), "{class}");
     }
+}
+
+#[test]
+fn a_half_erased_log_starts_only_under_a_new_id() {
+    let (mut disk, _writer) = lone_directory(&[12]);
+    load_as(&mut disk.fork(1), NodeId(1)).unwrap();
+    records::begin_erasure(&mut disk).unwrap();
+    let refusal = load_as(&mut disk, NodeId(1)).err().unwrap();
+    assert!(refusal.contains("a part of its log may be erased"), "{refusal}");
+    assert_eq!(load_as(&mut disk, NodeId(2)).unwrap().last_index, Index(30));
 }
 
 #[test]
