@@ -14,11 +14,23 @@ PAGE = "reference/benchmarks.md"
 BLUE, LIGHT_BLUE, YELLOW, GREY = "#2a6f97", "#89c2d9", "#c9a227", "#7a7a7a"
 CHARACTER_WIDTH = 7
 LONGEST_BAR = 400
+# The page's words for a group or a load. The names themselves select loads on the command line, so they stay as released.
+TITLES: dict[str, str] = {
+    "Juju-like, 0 ms": "Juju-like, no network delay",
+    "Juju-like, 2 ms": "Juju-like, 2 ms round trip",
+    "a tenth writes": "10% writes",
+    "the same, numbers in the text": "sum of 5,000 rows, with literals instead of parameters",
+}
 
 # The rate of each library, by its label.
 Rates = dict[str, float]
 # A title, and the rates of each load.
 Chart = tuple[str, list[tuple[str, Rates]]]
+
+
+def row_title(name: str) -> str:
+    """The title in the page's tables for a name of the form "group: load"."""
+    return ": ".join(TITLES.get(part, part) for part in name.split(": "))
 
 
 def colour(label: str) -> str:

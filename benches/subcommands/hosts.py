@@ -118,7 +118,7 @@ def run(bench: Bench) -> None:
     for name, sides in measure(bench, [*ours, c]):
         times = [[it["ms"] for it in turns] for turns in sides]
         ratios = [ratio(side, times[-1]) for side in times[:-1]]
-        short.row(name, *map(median, times), *ratios)
+        short.row(pages.row_title(name) if options.write else name, *map(median, times), *ratios)
         for label, turns, relative in zip(labels, sides, [*ratios, "1"]):
             full.row(name, label, relative, *("unknown" if turns[0][key] is None else median(it[key] for it in turns) for key in FIGURES))
     if short:

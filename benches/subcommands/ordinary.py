@@ -91,7 +91,7 @@ def summary(file: str, loads: dict[str, Rounds], ratios: dict[str, float]) -> st
     losses = Table("load", "time, relative to C", live=False)
     for name in sorted(ratios, key=lambda it: -ratios[it]):
         if ratios[name] >= LOSS:
-            losses.row(name, ratio(values(loads[name], "ours"), values(loads[name], "C")))
+            losses.row(pages.row_title(name), ratio(values(loads[name], "ours"), values(loads[name], "C")))
     mean = f"**The geometric mean is {statistics.geometric_mean(ratios.values()):.2f} of C's time.** [{file}.csv](../data/{file}.csv) has all loads."
     return f"{mean}\nThese take at least {LOSS} times as long as on C:\n\n{losses}\n" if losses else f"{mean}\nNone takes {LOSS} times as long as on C.\n"
 
