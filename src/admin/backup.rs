@@ -156,6 +156,7 @@ mod tests {
             lacks: None,
             recovery: None,
             ends_with_recovery: false,
+            is_being_erased: false,
             given_up: None,
             notes: Vec::new(),
         }

@@ -93,8 +93,6 @@ fn load_with<D: SharedDisk>(
         records::settle_divergence(disk, loaded.last_index).map_err(|error| format!("io: {error}"))?;
     let mut restored = restored(loaded, options.bootstrapped)?;
     restored.consensus.divergence = divergence;
-    restored.consensus.is_being_erased =
-        records::is_being_erased(disk).map_err(|error| format!("io: {error}"))?;
     // A newly bootstrapped log ignores the records of the previous one.
     if !options.bootstrapped {
         restored.consensus.lineage = records::read_lineage(disk).map_err(|error| format!("io: {error}"))?;
@@ -229,7 +227,7 @@ pub fn restored<P: Clone + Into<StoredPage>>(
         lacks: loaded.lacks,
         ends_with_recovery: loaded.ends_with_recovery,
         divergence: None,
-        is_being_erased: false,
+        is_being_erased: loaded.is_being_erased,
         lineage: Lineage::default(),
     };
     Ok(RestoredNode { consensus, snapshot: place, databases })

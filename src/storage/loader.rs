@@ -31,6 +31,7 @@ use choice::{Start, choose};
 
 pub use bootstrap::{RESTORED_AT, begin_with, bootstrap, check, make_new, prepare};
 pub use read::{log as read_log, snapshot as read_snapshot};
+pub(super) use vote::stored_term;
 
 /// Advice for a directory that cannot be repaired. It may hold the only copy of the data.
 const ADVICE: &str =
@@ -38,7 +39,8 @@ const ADVICE: &str =
 
 /// The refusal of a lone node whose directory has begun to join a cluster under another ID.
 const HALF_ERASED: &str = "this directory was joining a cluster under a new ID, and a part of its log may be erased: \
-    start the node under that ID, or use the copy of the log in the newest folder dropped-N";
+    start the node under that ID, or use the copy of the log in the newest folder dropped-N; \
+    if the log has been restored or used since, delete the file erasing";
 
 /// Options of a start.
 #[derive(Clone, Copy, Debug)]
@@ -161,6 +163,8 @@ pub struct Loaded<P = Arc<[u8]>> {
     pub given_up: Option<Index>,
     /// Whether the last entry is that of a recovery, even if a node has started since.
     pub ends_with_recovery: bool,
+    /// Whether a crash has interrupted the erasure of this log.
+    pub is_being_erased: bool,
 }
 
 impl<P> Loaded<P> {
@@ -355,12 +359,11 @@ fn load_for<D: Disk, P: LoadedPage>(
         let last = lack.as_ref().map_or(plan.last_index(), |lack| lack.last.1);
         vote::check_lost(options.id, newest, last, snapshot_index, history)?;
     }
-    let is_alone_in_log = matches!(logged.servers.as_slice(), [only] if only.id == options.id);
-    if purpose.is_start()
-        && is_alone_in_log
+    let is_being_erased = purpose.is_start()
+        && plan.last_index() > Index(0)
         && history.recovery().is_none()
-        && records::is_being_erased(disk)?
-    {
+        && records::is_being_erased(disk, stored.term)?;
+    if is_being_erased && matches!(logged.servers.as_slice(), [only] if only.id == options.id) {
         return Err(LoadError::new(HALF_ERASED));
     }
 
@@ -387,6 +390,9 @@ fn load_for<D: Disk, P: LoadedPage>(
     let mut current = stored;
     if purpose.is_start() {
         current = vote::store(disk, &files, stored, highest_term, &mut plan.notes)?;
+        if !is_being_erased {
+            records::forget_erasure(disk)?;
+        }
         history
             .void_records(disk, FoundLog { files: &log, plan: &plan, configuration: newest, highest_term })?;
     }
@@ -417,6 +423,7 @@ fn load_for<D: Disk, P: LoadedPage>(
         recovery: history.recovery(),
         given_up,
         ends_with_recovery: matches!(history, History::Begins(_) | History::Resumes),
+        is_being_erased,
         entries: plan.entries,
         snapshot,
     })

@@ -49,8 +49,8 @@ const OUTVOTED: &str = "outvoted";
 /// The file that names the history which the log belongs to. A cluster that was never recovered has none.
 pub(super) const LINEAGE: &str = "log-history";
 
-/// The file that says that the erasure of an inherited log has begun. It repeats the identity of that log, so it never
-/// counts for a later one.
+/// The file that says that the erasure of an inherited log has begun. It has the stored term and the identity of that
+/// log, so it counts neither for another log, nor after a release that ignores the file has been elected on this one.
 const ERASING: &str = "erasing";
 
 /// The files of this module that have fixed names.
@@ -266,15 +266,23 @@ pub fn settle_divergence<D: Disk>(disk: &mut D, last_index: Index) -> io::Result
 }
 
 /// Records durably that the log is about to be erased.
-pub(super) fn begin_erasure<D: Disk>(disk: &mut D) -> io::Result<()> {
+pub(super) fn begin_erasure<D: Disk>(disk: &mut D, term: Term) -> io::Result<()> {
     let identity = read(disk, CLUSTER_ID)?.unwrap_or_default();
-    write(disk, ERASING, &identity)
+    write(disk, ERASING, &format!("{term}\n{identity}"))
 }
 
-/// Whether an erasure of this log has begun and not ended.
-pub fn is_being_erased<D: Disk>(disk: &mut D) -> io::Result<bool> {
-    let Some(identity) = read(disk, ERASING)? else { return Ok(false) };
-    Ok(read(disk, CLUSTER_ID)? == Some(identity))
+/// Whether an erasure of this log has begun and not ended. `term` is the stored term.
+pub(super) fn is_being_erased<D: Disk>(disk: &mut D, term: Term) -> io::Result<bool> {
+    let Some(text) = read(disk, ERASING)? else { return Ok(false) };
+    let Some((recorded, identity)) = text.split_once('\n') else { return Ok(false) };
+    Ok(recorded.parse().is_ok_and(|recorded| term <= Term(recorded))
+        && read(disk, CLUSTER_ID)?.as_deref() == Some(identity))
+}
+
+/// Durably deletes the record of an erasure, if there is one.
+pub(super) fn forget_erasure<D: Disk>(disk: &mut D) -> io::Result<()> {
+    // Sync before the log changes. Otherwise a crash can bring the record back, and it then counts for the new log.
+    if delete(disk, |name| name == ERASING)? { disk.sync_dir() } else { Ok(()) }
 }
 
 pub(super) fn encode_lineage(lineage: Lineage) -> String {

@@ -11,6 +11,7 @@ use crate::format::metadata::Metadata;
 use crate::format::names::{self, FileName};
 use crate::format::recovery::Listing;
 use crate::format::segment::{Before, SEGMENT_HEADER, encode_batch};
+use crate::storage::records;
 use crate::storage::snapshots::FinishedSnapshot;
 
 /// The index of a restored cluster's snapshot. At index 1 it would match the first entry of a new node with a bootstrap
@@ -75,6 +76,7 @@ pub fn bootstrap<D: Disk>(disk: &mut D, id: NodeId, address: &str) -> Result<boo
     encode_batch(&[entry], Before::Durable, &mut segment);
 
     prepare(disk)?;
+    records::forget_erasure(disk)?;
     write_whole(disk, &names::closed_name(Index(1), Index(1)), &segment)?;
     if !unfinished {
         let version = found.map_or(0, |found| found.version).saturating_add(1);

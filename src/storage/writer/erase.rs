@@ -5,8 +5,8 @@ use crate::base::{Index, NodeId, Term};
 use crate::disk::Disk;
 use crate::format::names;
 use crate::storage::io::StorageError;
-use crate::storage::records;
 use crate::storage::snapshots::complete_snapshots;
+use crate::storage::{loader, records};
 
 impl<D: Disk> DirectoryWriter<D> {
     /// Deletes the log, its snapshots and its records, and stores term 1 without a vote. A crash leaves no log, or a
@@ -20,7 +20,8 @@ impl<D: Disk> DirectoryWriter<D> {
         self.finish_current()?;
         // Sync before the first deletion. Otherwise a crash can bring an open segment back after a shorter log.
         self.io.sync_changed_names()?;
-        records::begin_erasure(self.io.disk()).map_err(|error| self.io.fail(error.to_string()))?;
+        let term = loader::stored_term(self.io.disk()).map_err(|error| self.io.fail(error.to_string()))?;
+        records::begin_erasure(self.io.disk(), term).map_err(|error| self.io.fail(error.to_string()))?;
         while let Some((first, last)) = self.closed.pop_back() {
             self.io.unlink(&names::closed_name(first, last))?;
             // Sync before the files in front of it are deleted. Otherwise a crash can leave a gap in the log.
@@ -29,13 +30,15 @@ impl<D: Disk> DirectoryWriter<D> {
         for snapshot in complete_snapshots(&self.io.list()?) {
             self.io.unlink(&names::snapshot_meta_name(snapshot))?;
             self.io.unlink(&names::snapshot_name(snapshot))?;
+            // Sync before a newer snapshot is deleted. Otherwise a crash can leave only an older one, with other members.
+            self.io.sync_dir()?;
         }
         self.next_index = Index(1);
         self.snapshot_index = Index(0);
         self.snapshot_is_table = false;
 
-        // A start takes the highest term and vote of both files. So the first write makes the deletions durable while the
-        // vote still counts. With term 0, a node with a bootstrap ID would found a cluster.
+        // A start takes the highest term and vote of both files. With term 0, a node with a bootstrap ID would found a
+        // cluster.
         for _ in names::METADATA {
             self.set_metadata(Term(1), NodeId(0))?;
         }

@@ -3,9 +3,9 @@
 use super::script::{load, survivals};
 use super::*;
 use crate::disk::simulated::{Fault, Survival};
-use crate::format::names::CLUSTER_ID;
+use crate::format::names::{CLUSTER_ID, METADATA, closed_name};
 use crate::storage::loader::{self, LoadOptions, Loaded};
-use crate::storage::records;
+use crate::storage::records::{self, RecoveryEntry};
 
 /// The directory of node 1 in term 3, with 30 entries and these snapshots.
 fn lone_directory(snapshots: &[u64]) -> (SimulatedDisk, DirectoryWriter<SimulatedDisk>) {
@@ -37,12 +37,12 @@ fn find_flaw(snapshots: &[u64], ignored: Option<&str>) -> Option<String> {
             after.crash(survival);
             let found = names(&after);
             let has_identity = found.iter().any(|name| name == CLUSTER_ID);
-            let is_marked = records::is_being_erased(&mut after).unwrap();
             let is_right = load_as(&mut after, NodeId(2)).is_ok_and(|loaded| {
                 let is_empty = loaded.last_index == Index(0);
                 let is_whole = loaded.last_index == Index(30);
                 let is_inherited = has_identity
-                    && (is_whole || is_marked)
+                    && (is_whole || loaded.is_being_erased)
+                    && loaded.snapshot.as_ref().map(|it| it.meta.index.0) == snapshots.last().copied()
                     && loaded.voted_for == NodeId(1)
                     && loaded.configuration.servers.len() == 1;
                 let is_new =
@@ -84,20 +84,67 @@ fn each_sync_of_an_erasure_is_needed() {
 fn a_half_erased_log_starts_only_under_a_new_id() {
     let (mut disk, _writer) = lone_directory(&[12]);
     load_as(&mut disk.fork(1), NodeId(1)).unwrap();
-    records::begin_erasure(&mut disk).unwrap();
+    records::begin_erasure(&mut disk, Term(3)).unwrap();
     let refusal = load_as(&mut disk, NodeId(1)).err().unwrap();
     assert!(refusal.contains("a part of its log may be erased"), "{refusal}");
-    assert_eq!(load_as(&mut disk, NodeId(2)).unwrap().last_index, Index(30));
+    let loaded = load_as(&mut disk, NodeId(2)).unwrap();
+    assert_eq!((loaded.last_index, loaded.is_being_erased), (Index(30), true));
+
+    disk.unlink(METADATA[0]).unwrap();
+    assert_eq!(load_as(&mut disk, NodeId(1)).err(), Some(refusal), "without the stored term");
+}
+
+/// Starts node 1, and checks that the record of the erasure neither counts nor stays.
+fn assert_forgets_erasure(disk: &mut SimulatedDisk) {
+    assert!(!load_as(disk, NodeId(1)).unwrap().is_being_erased);
+    disk.crash(Survival::Nothing);
+    assert!(!names(disk).iter().any(|name| name == "erasing"));
+}
+
+/// The directory of node 1, in which an erasure has begun.
+fn half_erased() -> (SimulatedDisk, DirectoryWriter<SimulatedDisk>) {
+    let (mut disk, writer) = lone_directory(&[12]);
+    records::begin_erasure(&mut disk, Term(3)).unwrap();
+    (disk, writer)
+}
+
+#[test]
+fn an_erasure_is_forgotten_after_an_election_under_a_release_that_ignores_it() {
+    let (mut disk, mut writer) = half_erased();
+    writer.set_metadata(Term(4), NodeId(1)).unwrap();
+    assert_forgets_erasure(&mut disk);
+}
+
+#[test]
+fn an_erasure_is_forgotten_once_the_log_has_been_deleted() {
+    for bootstraps in [false, true] {
+        let (mut disk, _writer) = half_erased();
+        for name in names(&disk).iter().filter(|name| !records::FILES.contains(&name.as_str())) {
+            disk.unlink(name).unwrap();
+        }
+        assert!(!bootstraps || loader::bootstrap(&mut disk, NodeId(1), "@1").unwrap());
+        assert_forgets_erasure(&mut disk);
+    }
+}
+
+#[test]
+fn an_erasure_is_forgotten_after_a_recovery() {
+    let (mut disk, mut writer) = half_erased();
+    writer.close().unwrap();
+    let members = load_as(&mut disk, NodeId(2)).unwrap().configuration;
+    let mut file = disk.create(&closed_name(Index(31), Index(31))).unwrap();
+    disk.write_at(&mut file, 0, &RecoveryEntry::segment(Index(31), &members, Term(1))).unwrap();
+    disk.sync(&mut file).unwrap();
+    assert_forgets_erasure(&mut disk);
+    // The first start has ended before an election, and before the identity was replaced.
+    load_as(&mut disk, NodeId(1)).unwrap();
 }
 
 #[test]
 fn the_record_of_an_erasure_does_not_count_for_another_clusters_log() {
-    let (mut disk, _writer) = lone_directory(&[]);
-    assert!(!records::is_being_erased(&mut disk).unwrap());
-    records::begin_erasure(&mut disk).unwrap();
-    assert!(records::is_being_erased(&mut disk).unwrap());
+    let (mut disk, _writer) = half_erased();
     records::write(&mut disk, CLUSTER_ID, "another identity\n").unwrap();
-    assert!(!records::is_being_erased(&mut disk).unwrap());
+    assert_forgets_erasure(&mut disk);
 }
 
 #[test]
