@@ -197,6 +197,10 @@ impl Machine {
     /// Whether a new client gets its answer within this time.
     fn answers_within(&mut self, statement: Statement, time: Duration) -> bool {
         let client = self.add(statement);
+        self.is_answered_within(client, time)
+    }
+
+    fn is_answered_within(&mut self, client: usize, time: Duration) -> bool {
         let end = self.now.after(time);
         while self.answers[client] == 0 && self.now < end {
             self.step();
@@ -453,7 +457,8 @@ fn under_any_load_of_reads_a_write_starts_at_once_and_all_work_ends_once_it_is_i
             machine.run_for(ms(prng.below(300)));
             let write = machine.add(read(9, Duration::ZERO).expected(statement.estimate.cost).writing());
             assert!(machine.runs.values().any(|run| run.client == write), "a write waits");
-            machine.run_for(ms(1));
+            // The write may still wait for a processor, and would then take the place of the next write.
+            assert!(machine.is_answered_within(write, ms(1_000)), "a write does not end");
         }
         (0..machine.clients.len()).for_each(|client| machine.interrupt(client));
         machine.run_for(ms(1_000));
