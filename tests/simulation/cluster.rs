@@ -85,6 +85,8 @@ pub struct Cluster {
     /// The node that a dial reaches in place of the one that is meant.
     misdirected: BTreeMap<(usize, usize), usize>,
     links: BTreeMap<(usize, usize), Link>,
+    /// Whether sound links lose some snapshots too.
+    loses_snapshots: bool,
     connections: u64,
     history: History,
     /// Clients, each with the index of its node.
@@ -119,6 +121,7 @@ impl Cluster {
             breaks: BTreeMap::new(),
             misdirected: BTreeMap::new(),
             links: BTreeMap::new(),
+            loses_snapshots: true,
             connections: 0,
             history: History::default(),
             clients: Vec::new(),
@@ -402,6 +405,8 @@ impl Cluster {
     /// Soon all nodes must have the same database: some need a snapshot first, or learn with the next message what is
     /// committed.
     fn compare(&mut self) -> Result<(), String> {
+        // The leader doubles its pause after each lost snapshot, so a series of losses would outlast the patience.
+        self.loses_snapshots = false;
         for _ in 0..PATIENCE {
             let images = self.images()?;
             if images.iter().all(|image| *image == images[0]) {

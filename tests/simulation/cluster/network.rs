@@ -99,7 +99,7 @@ impl Cluster {
                 source.read_to_end(&mut bytes).unwrap();
                 bytes
             });
-        let lost = self.is_cut(from, to) || self.below(4) == 0;
+        let lost = self.is_cut(from, to) || (self.below(4) == 0 && self.loses_snapshots);
         let result = sent.map(|bytes| {
             let arriving = if lost { bytes.len() / 2 } else { bytes.len() };
             self.deliver_apart(from, to, &bytes[..arriving]);
