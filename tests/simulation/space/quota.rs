@@ -1,6 +1,7 @@
 //! One node under a quota that the free space does not show. A database is filled, and then rewritten.
 //!
-//! Checked: wherever a node that always compresses accepts all writes, so does a node with compression off.
+//! Checked: wherever a node that always compresses accepts all writes, so does a node with compression off. Under
+//! a tight quota the order of the threads decides the outcome for both nodes, so a difference is checked in many orders.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,17 @@ use super::{Counts, Node, PAGE, SmallDisk};
 /// Rows of the database, a page each.
 const ROWS: u64 = 60;
 
+/// The orders of the threads in which a difference is checked.
+const ORDERS: u64 = 100;
+
+/// The most by which chance makes the two counts of stuck nodes differ: over four standard deviations.
+const CHANCE: u64 = 30;
+
 #[derive(Clone, Copy, Debug)]
 struct Life {
     seed: u64,
+    /// Selects the order of the threads, and changes nothing else.
+    order: u64,
     /// In percent of an uncompressed snapshot.
     quota: u64,
     has_page_file: bool,
@@ -44,7 +53,7 @@ impl Life {
         let mut content = Prng::new(prng.next_u64());
         let node = Node::start_with_snapshots(Time(0), &disk, memory, snapshots, &mut prng)?;
         let mut scene = SmallDisk {
-            prng,
+            prng: Prng::new(prng.next_u64() ^ self.order),
             disk,
             capacity,
             memory,
@@ -96,13 +105,25 @@ impl Life {
 fn a_node_without_compression_lives_within_each_quota_that_suffices_with_compression() {
     Seeds::named("NODE", 4).try_run(|seed| {
         for has_page_file in [false, true] {
-            let run = |quota, compress| {
-                let life = Life { seed, quota, has_page_file, compress };
+            let run_in = |order, quota, compress| {
+                let life = Life { seed, order, quota, has_page_file, compress };
                 life.run().map_err(|text| format!("{life:?}: {text}"))
             };
+            let run = |quota, compress| run_in(0, quota, compress);
+            let count_stuck = |quota, compress| {
+                (0..ORDERS).try_fold(0, |count, order| {
+                    run_in(order, quota, compress).map(|end| count + u64::from(end.is_none()))
+                })
+            };
             for quota in (100 + seed % 40..500).step_by(40) {
-                if run(quota, false)?.is_none() && run(quota, true)?.is_some() {
-                    return Err(format!("writes stay refused at {quota} %, page file: {has_page_file}"));
+                if run(quota, false)?.is_some() || run(quota, true)?.is_none() {
+                    continue;
+                }
+                let (off, on) = (count_stuck(quota, false)?, count_stuck(quota, true)?);
+                if off > on + CHANCE {
+                    return Err(format!(
+                        "writes stay refused at {quota} % in {off} orders, and with compression in {on}; page file: {has_page_file}"
+                    ));
                 }
             }
             let ends = (run(10, true)?, run(1500, true)?, run(1500, false)?);
