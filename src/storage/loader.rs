@@ -348,8 +348,11 @@ fn load_for<D: Disk, P: LoadedPage>(
     let last_term = last.or(snapshot.as_ref().map(|snapshot| snapshot.meta.term)).unwrap_or_default();
     let highest_term = highest_term(&plan.entries, snapshot.as_ref());
     let newest = (&logged, configuration_index);
-    let history =
-        History::find(disk, FoundLog { files: &log, plan: &plan, configuration: newest, highest_term })?;
+    let found = FoundLog { files: &log, plan: &plan, configuration: newest, highest_term };
+    let history = History::find(disk, found)?;
+    let is_being_erased =
+        purpose.is_start() && records::is_being_erased(disk, found, history, stored.voted_for)?;
+    let history = if is_being_erased && history.recovery().is_some() { History::Same } else { history };
     let marks = if history.recovery().is_some() { &[][..] } else { &listing.lacking };
     let remains = loss::Remains { marks, configuration: &logged, last_term, stored_term: stored.term };
     let lack = loss::check(disk, &remains, &mut plan, options, purpose)?;
@@ -359,10 +362,6 @@ fn load_for<D: Disk, P: LoadedPage>(
         let last = lack.as_ref().map_or(plan.last_index(), |lack| lack.last.1);
         vote::check_lost(options.id, newest, last, snapshot_index, history)?;
     }
-    let is_being_erased = purpose.is_start()
-        && plan.last_index() > Index(0)
-        && history.recovery().is_none()
-        && records::is_being_erased(disk, stored.term)?;
     if is_being_erased && matches!(logged.servers.as_slice(), [only] if only.id == options.id) {
         return Err(LoadError::new(HALF_ERASED));
     }

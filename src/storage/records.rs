@@ -21,7 +21,7 @@ use std::io::{self, ErrorKind};
 use dqlite_formats::cluster::{ClusterId, moves};
 
 use super::identity::{self, LoadedLog};
-use crate::base::{self, Entry, EntryKind, Index, Lineage, Payload, Term, crc};
+use crate::base::{self, Entry, EntryKind, Index, Lineage, NodeId, Payload, Term, crc};
 use crate::codec::client::verify::Outvoted;
 use crate::codec::membership::Configuration;
 use crate::disk::{Disk, is_no_space};
@@ -50,7 +50,7 @@ const OUTVOTED: &str = "outvoted";
 pub(super) const LINEAGE: &str = "log-history";
 
 /// The file that says that the erasure of an inherited log has begun. It has the stored term and the identity of that
-/// log, so it counts neither for another log, nor after a release that ignores the file has been elected on this one.
+/// log, so it counts neither for another log, nor after a release that ignores the file has written in a later term.
 const ERASING: &str = "erasing";
 
 /// The files of this module that have fixed names.
@@ -271,11 +271,25 @@ pub(super) fn begin_erasure<D: Disk>(disk: &mut D, term: Term) -> io::Result<()>
     write(disk, ERASING, &format!("{term}\n{identity}"))
 }
 
-/// Whether an erasure of this log has begun and not ended. `term` is the stored term.
-pub(super) fn is_being_erased<D: Disk>(disk: &mut D, term: Term) -> io::Result<bool> {
+/// Whether an erasure of this log has begun and not ended.
+///
+/// An erasure can shorten the log to an old recovery's entry, which then looks like a new recovery. So only two
+/// recoveries end the erasure: one that has recorded itself here, and one that lists other members than `voted_for`.
+pub(super) fn is_being_erased<D: Disk>(
+    disk: &mut D,
+    found: FoundLog<'_>,
+    history: History,
+    voted_for: NodeId,
+) -> io::Result<bool> {
     let Some(text) = read(disk, ERASING)? else { return Ok(false) };
-    let Some((recorded, identity)) = text.split_once('\n') else { return Ok(false) };
-    Ok(recorded.parse().is_ok_and(|recorded| term <= Term(recorded))
+    let Some((term, identity)) = text.split_once('\n') else { return Ok(false) };
+    let has_other_members =
+        !matches!(found.configuration.0.servers.as_slice(), [only] if only.id == voted_for);
+    let is_recovered = history.recovery().is_some()
+        && (has_other_members || identity::own_recovery(disk, found.loaded())?.is_some());
+    Ok(found.plan.last_index() > Index(0)
+        && !is_recovered
+        && term.parse().is_ok_and(|term| found.highest_term <= Term(term))
         && read(disk, CLUSTER_ID)?.as_deref() == Some(identity))
 }
 

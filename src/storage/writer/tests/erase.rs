@@ -2,8 +2,10 @@
 
 use super::script::{load, survivals};
 use super::*;
+use crate::codec::identity::ClusterIdentity;
 use crate::disk::simulated::{Fault, Survival};
-use crate::format::names::{CLUSTER_ID, METADATA, closed_name};
+use crate::format::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, METADATA, closed_name};
+use crate::storage::identity::{self, LoadedLog};
 use crate::storage::loader::{self, LoadOptions, Loaded};
 use crate::storage::records::{self, RecoveryEntry};
 
@@ -101,6 +103,11 @@ fn assert_forgets_erasure(disk: &mut SimulatedDisk) {
     assert!(!names(disk).iter().any(|name| name == "erasing"));
 }
 
+fn assert_is_refused_as_half_erased(disk: &mut SimulatedDisk) {
+    let refusal = load_as(disk, NodeId(1)).err().unwrap_or_default();
+    assert!(refusal.contains("a part of its log may be erased"), "{refusal}");
+}
+
 /// The directory of node 1, in which an erasure has begun.
 fn half_erased() -> (SimulatedDisk, DirectoryWriter<SimulatedDisk>) {
     let (mut disk, writer) = lone_directory(&[12]);
@@ -109,10 +116,18 @@ fn half_erased() -> (SimulatedDisk, DirectoryWriter<SimulatedDisk>) {
 }
 
 #[test]
-fn an_erasure_is_forgotten_after_an_election_under_a_release_that_ignores_it() {
+fn an_erasure_is_forgotten_once_a_release_that_ignores_it_has_written_in_a_later_term() {
     let (mut disk, mut writer) = half_erased();
     writer.set_metadata(Term(4), NodeId(1)).unwrap();
+    writer.append(&[vec![entry(31, 4, 400)]]).unwrap();
     assert_forgets_erasure(&mut disk);
+}
+
+#[test]
+fn an_erasure_is_remembered_after_a_leader_has_only_raised_the_term() {
+    let (mut disk, mut writer) = half_erased();
+    writer.set_metadata(Term(4), NodeId(0)).unwrap();
+    assert_is_refused_as_half_erased(&mut disk);
 }
 
 #[test]
@@ -127,17 +142,44 @@ fn an_erasure_is_forgotten_once_the_log_has_been_deleted() {
     }
 }
 
-#[test]
-fn an_erasure_is_forgotten_after_a_recovery() {
+/// A half-erased directory whose log ends with the entry of a recovery that sets these members.
+fn ending_in_recovery(members: &Configuration) -> SimulatedDisk {
     let (mut disk, mut writer) = half_erased();
     writer.close().unwrap();
-    let members = load_as(&mut disk, NodeId(2)).unwrap().configuration;
     let mut file = disk.create(&closed_name(Index(31), Index(31))).unwrap();
-    disk.write_at(&mut file, 0, &RecoveryEntry::segment(Index(31), &members, Term(1))).unwrap();
+    disk.write_at(&mut file, 0, &RecoveryEntry::segment(Index(31), members, Term(1))).unwrap();
     disk.sync(&mut file).unwrap();
+    disk
+}
+
+#[test]
+fn an_erasure_goes_on_when_it_has_reached_an_old_recovery() {
+    let mut disk = ending_in_recovery(&alone("@1"));
+    assert_is_refused_as_half_erased(&mut disk);
+    let loaded = load_as(&mut disk, NodeId(2)).unwrap();
+    assert_eq!((loaded.last_index, loaded.is_being_erased), (Index(31), true));
+    assert_eq!(records::read(&mut disk, CLUSTER_ID).unwrap().as_deref(), Some("identity\n"));
+}
+
+#[test]
+fn an_erasure_is_forgotten_after_a_recovery_that_has_recorded_itself() {
+    let members = alone("@1");
+    let mut disk = ending_in_recovery(&members);
+    let entry = RecoveryEntry::new(Index(31), &members);
+    let log = LoadedLog { entries: &[], configuration: (&members, Index(1)) };
+    let made = ClusterIdentity::provisional(None, &[NodeId(1)], entry.provisional_id());
+    let text = identity::after_recover(&mut disk, made, entry, log).unwrap();
+    records::write(&mut disk, CLUSTER_ID_AFTER_RECOVER, &text).unwrap();
     assert_forgets_erasure(&mut disk);
     // The first start has ended before an election, and before the identity was replaced.
     load_as(&mut disk, NodeId(1)).unwrap();
+}
+
+#[test]
+fn an_erasure_is_forgotten_after_a_recovery_with_other_members() {
+    let mut members = alone("@1");
+    members.servers[0].id = NodeId(2);
+    assert_forgets_erasure(&mut ending_in_recovery(&members));
 }
 
 #[test]
