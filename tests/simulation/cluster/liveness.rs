@@ -9,6 +9,10 @@ const PERIOD: Duration = Duration::from_secs(5);
 const PERIODS_MAX: usize = 100;
 const STEADY_PERIODS: usize = 4;
 
+/// The longest time in which each node gets one step on average. With a fixed pace, five nodes would each work so
+/// rarely that many periods pass without a commit.
+const ROUND_MILLIS_MAX: u64 = 120;
+
 impl Cluster {
     pub fn run_with_bad_minority(&mut self) -> Result<(), String> {
         self.begin()?;
@@ -32,7 +36,7 @@ impl Cluster {
         for _ in 0..PERIODS_MAX {
             let before = self.history.mark() + self.commits.history.mark();
             self.move_clients(|_| true)?;
-            self.serve_for(PERIOD, 40)?;
+            self.serve_for(PERIOD, ROUND_MILLIS_MAX / count as u64)?;
             steady = if self.history.mark() + self.commits.history.mark() > before { steady + 1 } else { 0 };
             if steady == STEADY_PERIODS {
                 bad.iter().for_each(|place| self.node(*place).is_log_stalled = false);
