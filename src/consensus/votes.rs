@@ -1,7 +1,7 @@
 //! Requests for votes, and their answers.
 //!
 //! Pre-votes are answered here, not by raft-rs, following the C library's rules: the response echoes the request's term
-//! and changes no state. raft-rs would refuse a pre-vote for term T if the node has already voted in T, but it must be
+//! and binds nobody. raft-rs would refuse a pre-vote for term T if the node has already voted in T, but it must be
 //! granted. Otherwise, if the node voted for itself and has the shorter log, neither node could ever be elected.
 //!
 //! A node grants votes whatever its own role is, whereas the C library's stand-bys and spares refuse. A C cluster is
@@ -236,6 +236,13 @@ impl Elections {
             replica.answer(answer);
             if granted {
                 self.failover.handle_vote_granted(now);
+            }
+            // A C voter refuses pre-votes below its term, but only echoes their term. If its log also lags, neither node
+            // can win. So its request stands in for the refusal that would have named its term.
+            let hidden = Term(request.term.0.saturating_sub(1));
+            if !refused && !granted && hidden.0 > term.0.saturating_add(1) {
+                let refusal = VoteResult { term: hidden, granted: false, pre_vote: Some(true) };
+                self.handle_vote_result(replica, from, refusal, now);
             }
         } else if refused {
             // raft-rs must not see the request. It knows nothing of promises or lost entries, and could grant

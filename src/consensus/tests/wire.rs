@@ -293,6 +293,27 @@ fn a_server_without_leader_tells_its_term_to_one_that_is_two_terms_behind() {
 }
 
 #[test]
+fn a_candidate_learns_a_later_term_from_the_pre_vote_of_a_voter_with_a_shorter_log() {
+    let mut node = pre_candidate(4);
+    // Node 9 is no voter, and a voter of term 5 would grant this node's pre-vote.
+    for (from, asked, term) in [(9, 9, 4), (2, 6, 4), (2, 7, 6)] {
+        node.receive(from, Message::RequestVote(asks(from, asked, (0, 0), true)));
+        assert_eq!(node.consensus.term(), Term(term), "node {from} asks for term {asked}");
+    }
+}
+
+#[test]
+fn a_pre_vote_of_a_later_term_disturbs_neither_a_leader_nor_a_candidate_that_waits_for_votes() {
+    let mut candidate = pre_candidate(1);
+    candidate.receive(2, vote(2, true, Some(true)));
+    candidate.persist_all();
+    for mut node in [leader(), candidate] {
+        node.receive(3, Message::RequestVote(asks(3, 9, (0, 0), true)));
+        assert_eq!(node.consensus.term(), Term(2));
+    }
+}
+
+#[test]
 fn refused_pre_votes_do_not_raise_the_term() {
     let mut node = pre_candidate(4);
     node.receive(2, vote(5, false, Some(true)));

@@ -69,6 +69,12 @@ impl CNode {
         matches!(self.role, Role::Candidate { disrupt: true, .. })
     }
 
+    /// Whether it has no leader, and has voted for this candidate. Each such vote postpones its own campaign, by which
+    /// alone the other voters would learn its term.
+    pub(in crate::consensus::tests) fn waits_for(&self, candidate: u64) -> bool {
+        matches!(self.role, Role::Follower) && self.leader == 0 && self.disk.stored.vote == NodeId(candidate)
+    }
+
     fn tally(&mut self, voter: u64) {
         let majority = self.in_force.configuration.voters().count() / 2;
         let Role::Candidate { pre_vote, disrupt, votes } = &mut self.role else { return };

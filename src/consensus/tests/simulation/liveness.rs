@@ -134,10 +134,13 @@ impl Simulation {
         let leaders = self.leaders();
         for id in (1..=self.count()).filter(|id| !majority.contains(id)) {
             let is_obeyed = c_voters.iter().any(|to| !self.net.cuts.contains_key(&(id, **to)));
+            let is_awaited = c_voters
+                .iter()
+                .any(|voter| matches!(&self.place(**voter).server, Server::CNode(it) if it.waits_for(id)));
             let place = self.place(id);
             let disrupts = have_writes_stopped
                 && is_obeyed
-                && matches!(&place.server, Server::CNode(it) if it.disrupts());
+                && matches!(&place.server, Server::CNode(it) if it.disrupts() || is_awaited);
             if place.kind != Kind::Ours && (was_stuck || disrupts || leaders.contains(&id)) {
                 place.defect = Some(Defect::Off);
                 self.kill(id);

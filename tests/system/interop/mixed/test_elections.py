@@ -56,6 +56,28 @@ def test_every_node_can_lead(tapped, often):
     load.finish()
 
 
+@pytest.mark.row(2)
+@assignments(MIXED, long=["ours-bookworm-sid", "ours-trixie-sid"])
+def test_the_longer_log_wins_beside_a_c_voter_of_a_much_later_term(tapped):
+    """A C candidate that reaches only one voter raises that voter's term with each round."""
+    cluster = tapped().form()
+    load = Load(cluster)
+    cluster.transfer(1)
+    load.write(10)
+    cluster.stop(2)
+    load.write(10)
+    cluster.kill(1, 3)
+    for path in cluster[2].directory.glob("metadata[12]"):
+        stored = path.read_bytes()
+        path.write_bytes(stored[:16] + (44).to_bytes(8, "little") + stored[24:])
+    cluster.start(1)
+    cluster.start(2)
+    assert cluster.leader_id() == 1
+    load.write(10)
+    cluster.start(3)
+    load.finish()
+
+
 @pytest.mark.row(3)
 @assignments(MIXED)
 def test_leadership_moves_between_all_pairs(tapped, often):
