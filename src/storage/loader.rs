@@ -31,7 +31,7 @@ use choice::{Start, choose};
 
 pub use bootstrap::{RESTORED_AT, begin_with, bootstrap, check, make_new, prepare};
 pub use read::{log as read_log, snapshot as read_snapshot};
-pub(super) use vote::stored_term;
+pub(super) use vote::stored_vote;
 
 /// Advice for a directory that cannot be repaired. It may hold the only copy of the data.
 const ADVICE: &str =
@@ -40,7 +40,7 @@ const ADVICE: &str =
 /// The refusal of a lone node whose directory has begun to join a cluster under another ID.
 const HALF_ERASED: &str = "this directory was joining a cluster under a new ID, and a part of its log may be erased: \
     start the node under that ID, or use the copy of the log in the newest folder dropped-N; \
-    if the log has been restored or used since, delete the file erasing";
+    if the log has been restored, recovered or used since, delete the file erasing";
 
 /// Options of a start.
 #[derive(Clone, Copy, Debug)]
@@ -350,8 +350,7 @@ fn load_for<D: Disk, P: LoadedPage>(
     let newest = (&logged, configuration_index);
     let found = FoundLog { files: &log, plan: &plan, configuration: newest, highest_term };
     let history = History::find(disk, found)?;
-    let is_being_erased =
-        purpose.is_start() && records::is_being_erased(disk, found, history, stored.voted_for)?;
+    let is_being_erased = purpose.is_start() && records::is_being_erased(disk, found, history)?;
     let history = if is_being_erased && history.recovery().is_some() { History::Same } else { history };
     let marks = if history.recovery().is_some() { &[][..] } else { &listing.lacking };
     let remains = loss::Remains { marks, configuration: &logged, last_term, stored_term: stored.term };

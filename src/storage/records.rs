@@ -49,8 +49,8 @@ const OUTVOTED: &str = "outvoted";
 /// The file that names the history which the log belongs to. A cluster that was never recovered has none.
 pub(super) const LINEAGE: &str = "log-history";
 
-/// The file that says that the erasure of an inherited log has begun. It has the stored term and the identity of that
-/// log, so it counts neither for another log, nor after a release that ignores the file has written in a later term.
+/// The file that says that the erasure of an inherited log has begun. It has the stored term, the only member and the
+/// identity of that log. So it counts neither for another log, nor after a release that ignores it has written in a later term.
 const ERASING: &str = "erasing";
 
 /// The files of this module that have fixed names.
@@ -266,30 +266,31 @@ pub fn settle_divergence<D: Disk>(disk: &mut D, last_index: Index) -> io::Result
 }
 
 /// Records durably that the log is about to be erased.
-pub(super) fn begin_erasure<D: Disk>(disk: &mut D, term: Term) -> io::Result<()> {
+pub(super) fn begin_erasure<D: Disk>(disk: &mut D, term: Term, member: NodeId) -> io::Result<()> {
     let identity = read(disk, CLUSTER_ID)?.unwrap_or_default();
-    write(disk, ERASING, &format!("{term}\n{identity}"))
+    write(disk, ERASING, &format!("{term} {member}\n{identity}"))
 }
 
 /// Whether an erasure of this log has begun and not ended.
 ///
 /// An erasure can shorten the log to an old recovery's entry, which then looks like a new recovery. So only two
-/// recoveries end the erasure: one that has recorded itself here, and one that lists other members than `voted_for`.
+/// recoveries end the erasure: one that has recorded itself here, and one that lists other members.
 pub(super) fn is_being_erased<D: Disk>(
     disk: &mut D,
     found: FoundLog<'_>,
     history: History,
-    voted_for: NodeId,
 ) -> io::Result<bool> {
     let Some(text) = read(disk, ERASING)? else { return Ok(false) };
-    let Some((term, identity)) = text.split_once('\n') else { return Ok(false) };
+    let Some((numbers, identity)) = text.split_once('\n') else { return Ok(false) };
+    let numbers: Vec<u64> = numbers.split(' ').map_while(|word| word.parse().ok()).collect();
+    let &[term, member] = numbers.as_slice() else { return Ok(false) };
     let has_other_members =
-        !matches!(found.configuration.0.servers.as_slice(), [only] if only.id == voted_for);
+        !matches!(found.configuration.0.servers.as_slice(), [only] if only.id == NodeId(member));
     let is_recovered = history.recovery().is_some()
         && (has_other_members || identity::own_recovery(disk, found.loaded())?.is_some());
     Ok(found.plan.last_index() > Index(0)
         && !is_recovered
-        && term.parse().is_ok_and(|term| found.highest_term <= Term(term))
+        && found.highest_term <= Term(term)
         && read(disk, CLUSTER_ID)?.as_deref() == Some(identity))
 }
 

@@ -30,10 +30,10 @@ pub(super) fn read<D: Disk>(disk: &mut D, files: &[(String, u64)]) -> Result<Opt
     metadata::latest(read(first)?, read(second)?).map_err(damaged)
 }
 
-/// The term in the newest metadata; 0 without any.
-pub(in crate::storage) fn stored_term<D: Disk>(disk: &mut D) -> Result<Term, LoadError> {
+/// The term and the vote in the newest metadata; 0 without any.
+pub(in crate::storage) fn stored_vote<D: Disk>(disk: &mut D) -> Result<(Term, NodeId), LoadError> {
     let files = disk.list()?;
-    Ok(read(disk, &files)?.map_or(Term(0), |metadata| metadata.term))
+    Ok(read(disk, &files)?.map(|metadata| (metadata.term, metadata.voted_for)).unwrap_or_default())
 }
 
 /// Makes the metadata durable for a start, with a term no lower than the log's `highest`. Returns it.

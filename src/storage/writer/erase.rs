@@ -20,8 +20,10 @@ impl<D: Disk> DirectoryWriter<D> {
         self.finish_current()?;
         // Sync before the first deletion. Otherwise a crash can bring an open segment back after a shorter log.
         self.io.sync_changed_names()?;
-        let term = loader::stored_term(self.io.disk()).map_err(|error| self.io.fail(error.to_string()))?;
-        records::begin_erasure(self.io.disk(), term).map_err(|error| self.io.fail(error.to_string()))?;
+        let (term, member) =
+            loader::stored_vote(self.io.disk()).map_err(|error| self.io.fail(error.to_string()))?;
+        records::begin_erasure(self.io.disk(), term, member)
+            .map_err(|error| self.io.fail(error.to_string()))?;
         while let Some((first, last)) = self.closed.pop_back() {
             self.io.unlink(&names::closed_name(first, last))?;
             // Sync before the files in front of it are deleted. Otherwise a crash can leave a gap in the log.

@@ -86,7 +86,7 @@ fn each_sync_of_an_erasure_is_needed() {
 fn a_half_erased_log_starts_only_under_a_new_id() {
     let (mut disk, _writer) = lone_directory(&[12]);
     load_as(&mut disk.fork(1), NodeId(1)).unwrap();
-    records::begin_erasure(&mut disk, Term(3)).unwrap();
+    records::begin_erasure(&mut disk, Term(3), NodeId(1)).unwrap();
     let refusal = load_as(&mut disk, NodeId(1)).err().unwrap();
     assert!(refusal.contains("a part of its log may be erased"), "{refusal}");
     let loaded = load_as(&mut disk, NodeId(2)).unwrap();
@@ -111,7 +111,7 @@ fn assert_is_refused_as_half_erased(disk: &mut SimulatedDisk) {
 /// The directory of node 1, in which an erasure has begun.
 fn half_erased() -> (SimulatedDisk, DirectoryWriter<SimulatedDisk>) {
     let (mut disk, writer) = lone_directory(&[12]);
-    records::begin_erasure(&mut disk, Term(3)).unwrap();
+    records::begin_erasure(&mut disk, Term(3), NodeId(1)).unwrap();
     (disk, writer)
 }
 
@@ -159,6 +159,13 @@ fn an_erasure_goes_on_when_it_has_reached_an_old_recovery() {
     let loaded = load_as(&mut disk, NodeId(2)).unwrap();
     assert_eq!((loaded.last_index, loaded.is_being_erased), (Index(31), true));
     assert_eq!(records::read(&mut disk, CLUSTER_ID).unwrap().as_deref(), Some("identity\n"));
+}
+
+#[test]
+fn an_erasure_that_has_reached_an_old_recovery_is_remembered_without_the_vote() {
+    let mut disk = ending_in_recovery(&alone("@1"));
+    METADATA.iter().for_each(|name| drop(disk.unlink(name)));
+    assert_is_refused_as_half_erased(&mut disk);
 }
 
 #[test]
