@@ -26,7 +26,7 @@ use super::last_majority::LastMajority;
 use super::membership::is_voter;
 use super::outbound::TRANSFER_CONTEXT;
 use super::promise::Promise;
-use super::recovery::{OwnRecovery, RecoveredVotes};
+use super::recovery::{OwnRecovery, RecoveredVotes, steps};
 use super::replica::{RaftReplica, raft_message};
 use super::seeded_bugs::SeededBug;
 use crate::base::{Index, NodeId, Term, Time};
@@ -238,9 +238,11 @@ impl Elections {
                 self.failover.handle_vote_granted(now);
             }
             // A C voter refuses pre-votes below its term, but only echoes their term. If its log also lags, neither node
-            // can win. So its request stands in for the refusal that would have named its term.
+            // can win. So its request stands in for the refusal that would have named its term. A stray machine can send
+            // such requests too, and must not pass its term off as a recovery of this cluster.
             let hidden = Term(request.term.0.saturating_sub(1));
-            if !refused && !granted && hidden.0 > term.0.saturating_add(1) {
+            let is_ahead = hidden.0 > term.0.saturating_add(1) && steps(hidden) == steps(term);
+            if !refused && !granted && is_ahead {
                 let refusal = VoteResult { term: hidden, granted: false, pre_vote: Some(true) };
                 self.handle_vote_result(replica, from, refusal, now);
             }

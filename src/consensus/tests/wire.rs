@@ -295,8 +295,8 @@ fn a_server_without_leader_tells_its_term_to_one_that_is_two_terms_behind() {
 #[test]
 fn a_candidate_learns_a_later_term_from_the_pre_vote_of_a_voter_with_a_shorter_log() {
     let mut node = pre_candidate(4);
-    // Node 9 is no voter, and a voter of term 5 would grant this node's pre-vote.
-    for (from, asked, term) in [(9, 9, 4), (2, 6, 4), (2, 7, 6)] {
+    // Node 9 is no voter, a voter of term 5 would grant this node's pre-vote, and a million is the term of a recovery.
+    for (from, asked, term) in [(9, 9, 4), (2, 6, 4), (2, 1_000_001, 4), (2, 7, 6)] {
         node.receive(from, Message::RequestVote(asks(from, asked, (0, 0), true)));
         assert_eq!(node.consensus.term(), Term(term), "node {from} asks for term {asked}");
     }

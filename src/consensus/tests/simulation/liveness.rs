@@ -134,9 +134,13 @@ impl Simulation {
         let leaders = self.leaders();
         for id in (1..=self.count()).filter(|id| !majority.contains(id)) {
             let is_obeyed = c_voters.iter().any(|to| !self.net.cuts.contains_key(&(id, **to)));
-            let is_awaited = c_voters
-                .iter()
-                .any(|voter| matches!(&self.place(**voter).server, Server::CNode(it) if it.waits_for(id)));
+            // One of our voters that hears the candidate learns each term from it, and must win without help.
+            let is_hidden =
+                majority.iter().all(|to| c_voters.contains(&to) || self.net.cuts.contains_key(&(id, *to)));
+            let is_awaited = is_hidden
+                && c_voters.iter().any(
+                    |voter| matches!(&self.place(**voter).server, Server::CNode(it) if it.waits_for(id)),
+                );
             let place = self.place(id);
             let disrupts = have_writes_stopped
                 && is_obeyed
