@@ -207,7 +207,7 @@ release-test: all programs package-parts
 	$(CARGO) $(TEST) --test rust_release_4 --test embed --no-run
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/releases
 
-LAST_RELEASE := 56e39b70
+LAST_RELEASE := 73929763
 
 # Makes HEAD a release: records its samples and interfaces, and raises the number for the work that follows.
 .PHONY: release

@@ -39,7 +39,7 @@ pub use rows::{Rows, RowsEnd, RowsWriter};
 pub use value::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params};
 
 /// The number of this project's release, which the report has. `make release` raises it, and the version of the crates.
-pub const RELEASE: u32 = 11;
+pub const RELEASE: u32 = 12;
 
 /// The version of the C library whose API this one has. Nodes, programs, pkg-config and Debian's packages report it.
 pub const C_API_VERSION: &str = "1.18.7";
