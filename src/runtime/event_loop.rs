@@ -365,6 +365,7 @@ impl EventLoop {
                 self.forget_sql(conn, now);
             }
             Message::Sql(SqlDone::Closed { conn }) => self.forget_sql(conn, now),
+            Message::Sql(SqlDone::Waiting) => self.pool.handle_waiting(now),
             Message::Disk(done) => self.handle_disk(done, now),
             Message::PagesRead { conn, of, result } => self.core.handle_pages_read(conn, of, result, now),
             Message::PageFile(event) => self.core.handle_page_event(event, now),

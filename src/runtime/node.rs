@@ -381,6 +381,7 @@ fn wait_for_start<T>(started: &crossbeam_channel::Receiver<T>) {
 /// Starts the threads that run SQL. They step the event loop with their results; results of reads are only posted.
 fn start_sql_pool(size: PoolSize, clock: Clock, handle: &LoopHandle) -> std::io::Result<SqlPool> {
     set_progress_hook(super::event_loop::inline::handle_progress);
+    crate::sqlite::set_slice_hook(super::sql::slice::handle_progress);
     let report = handle.clone();
     let mailbox = handle.mailbox.clone();
     let step = move |done| report.deliver(Message::Sql(done));

@@ -47,6 +47,8 @@ pub(super) struct StatementEffects {
     pub(super) writes_local_rows: bool,
     /// It reads a table that shows the database's header.
     pub(super) reads_header: bool,
+    /// The functions that it calls and the tables that it reads, in lower case.
+    pub(super) names: Vec<Box<[u8]>>,
     /// The depth bound of its text.
     pub(super) depth: Depth,
     /// It is a ROLLBACK TO a savepoint.
@@ -59,6 +61,15 @@ pub(super) struct StatementEffects {
     pub(super) sets_deferral: bool,
     /// It sets this PRAGMA without effect, and returns the value that remains in force.
     pub(super) ignored_setting: Option<&'static str>,
+}
+
+impl StatementEffects {
+    pub(super) fn add_name(&mut self, name: &[u8]) {
+        // SQLite reports a table once for each column, so the last name is the likeliest.
+        if !self.names.iter().rev().any(|known| known.eq_ignore_ascii_case(name)) {
+            self.names.push(name.to_ascii_lowercase().into());
+        }
+    }
 }
 
 /// A statement that begins or ends a transaction, or may.
@@ -75,7 +86,11 @@ thread_local! {
 
 /// Records an action that SQLite reports to the authorizer. ROLLBACK TO is not a boundary: the transaction continues.
 pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>, database: Option<&[u8]>) {
-    super::repeatable::record(action, first, second);
+    match action {
+        ffi::SQLITE_READ => record_name(first),
+        ffi::SQLITE_FUNCTION => record_name(second),
+        _ => {}
+    }
     record_change(action, first, second);
     let savepoint = match action {
         ffi::SQLITE_INSERT | ffi::SQLITE_UPDATE | ffi::SQLITE_DELETE if database == Some(b"main") => {
@@ -113,6 +128,11 @@ pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>,
         _ => return,
     };
     EFFECTS.with_borrow_mut(|effects| effects.boundary = Some(Boundary { savepoint }));
+}
+
+fn record_name(name: Option<&[u8]>) {
+    let Some(name) = name else { return };
+    EFFECTS.with_borrow_mut(|effects| effects.add_name(name));
 }
 
 /// Records an action after which statements may compile differently. That includes any that a later SQLite adds.

@@ -58,8 +58,9 @@ impl Shared {
         // Only the thread that has the connection writes this.
         let ticks = self.ticks.load(Ordering::Relaxed) + 1;
         self.ticks.store(ticks, Ordering::Relaxed);
-        let exceeds_limit = ticks.is_multiple_of(TICKS_PER_CALL) && !self.handle_progress();
-        let is_interrupted = self.interrupted.load(Ordering::Relaxed);
+        let is_call = ticks.is_multiple_of(TICKS_PER_CALL);
+        let exceeds_limit = is_call && !self.handle_progress();
+        let is_interrupted = is_call && interrupt::gives_way() || self.interrupted.load(Ordering::Relaxed);
         let stops = (exceeds_limit || is_interrupted) && interrupt::may_stop();
         if stops && is_interrupted {
             interrupt::note_stopped();

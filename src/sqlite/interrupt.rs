@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::ptr::null_mut;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use libsqlite3_sys as ffi;
@@ -24,6 +25,24 @@ thread_local! {
     static STEPPING: Cell<Option<Stepping>> = const { Cell::new(None) };
     /// An interrupt has stopped SQLite on this thread.
     static STOPPED: Cell<bool> = const { Cell::new(false) };
+}
+
+static SLICE_HOOK: OnceLock<fn() -> bool> = OnceLock::new();
+
+/// Sets the function that running statements call often, on their own threads. It may wait, and it returns whether the statement must
+/// fail as if it were interrupted. The first call of this function wins.
+pub fn set_slice_hook(hook: fn() -> bool) {
+    SLICE_HOOK.get_or_init(|| hook);
+}
+
+/// Whether the statement that this thread steps has been interrupted.
+pub fn is_step_interrupted() -> bool {
+    STEPPING.get().is_some_and(Stepping::is_interrupted)
+}
+
+/// Calls the slice hook, if a statement runs that may be stopped.
+pub(super) fn gives_way() -> bool {
+    STEPPING.get().is_some() && may_stop() && SLICE_HOOK.get().is_some_and(|hook| hook())
 }
 
 impl Stepping {
@@ -92,7 +111,8 @@ pub(super) fn stops_compiling() -> bool {
 /// Called after many page reads. `count(*)` and `integrity_check` read whole tables without a call of the progress
 /// handler, so only `sqlite3_interrupt` stops them. Its effect ends with the statement if no other one runs.
 pub(super) fn handle_many_reads() {
-    let Some(stepping) = STEPPING.get().filter(|it| it.is_interrupted() && it.is_running()) else { return };
+    let must_stop = |it: &Stepping| gives_way() || it.is_interrupted() && it.is_running();
+    let Some(stepping) = STEPPING.get().filter(must_stop) else { return };
     // SAFETY: the statement is live, so its connection is open, and this thread uses it.
     unsafe {
         let db = ffi::sqlite3_db_handle(stepping.statement);

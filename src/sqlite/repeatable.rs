@@ -1,9 +1,8 @@
 //! Whether a query may run a second time unnoticed, and whether the pages that it reads decide its result.
 #![expect(unsafe_code, reason = "calls SQLite")]
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::ffi::{CStr, c_int};
+use std::ffi::CStr;
 
 use libsqlite3_sys as ffi;
 
@@ -23,23 +22,6 @@ const OWN_MODULES: &str = "bytecode carray dbstat fts3 fts3tokenize fts4 fts4aux
 const VIRTUAL_TABLES: &[u8] =
     b"SELECT name FROM sqlite_master WHERE type = 'table' AND rootpage = 0 UNION ALL \
                                 SELECT name FROM sqlite_temp_master WHERE type = 'table' AND rootpage = 0";
-
-thread_local! {
-    /// The functions and tables of the statement that this thread compiles for a second run.
-    static USED: RefCell<Option<BTreeSet<Vec<u8>>>> = const { RefCell::new(None) };
-}
-
-/// Records an action that SQLite reports to the authorizer.
-pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>) {
-    let name = match action {
-        ffi::SQLITE_READ => first,
-        ffi::SQLITE_FUNCTION => second,
-        _ => return,
-    };
-    USED.with_borrow_mut(|used| {
-        used.as_mut().zip(name).map(|(used, name)| used.insert(name.to_ascii_lowercase()))
-    });
-}
 
 /// Whether this table exposes the database's size or header, which can change even if no page that a query reads does.
 pub(super) fn shows_header(table: &[u8]) -> bool {
@@ -108,18 +90,12 @@ impl Conn {
         (functions.ok()? > 0 && modules.is_ok()).then_some(HostFunctions { names, has_tables })
     }
 
-    /// Compiles a query for a second run. `None` means that it calls one of these functions, or does not compile any
-    /// more.
-    pub fn prepare_again(&mut self, sql: &[u8], forbidden: &HostFunctions) -> Option<StmtId> {
-        USED.set(Some(BTreeSet::new()));
-        let prepared = self.prepare(sql, false);
-        let used = USED.take();
-        let id = prepared.ok()?.id?;
-        if used.is_some_and(|used| used.is_disjoint(&forbidden.names)) {
-            return Some(id);
-        }
-        self.finalize(id);
-        None
+    /// Whether the statement is a query that uses none of these functions.
+    pub fn may_repeat(&self, id: StmtId, forbidden: &HostFunctions) -> bool {
+        let is_harmless = |name: &[u8]| !forbidden.names.contains(name);
+        self.effects(id).is_some_and(|it| it.is_reusable && it.names.iter().all(|name| is_harmless(name)))
+            && self.readonly(id)
+            && self.column_count(id) > 0
     }
 
     /// Whether a virtual table or an extension has statements of its own on this connection. Such code may answer from

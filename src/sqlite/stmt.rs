@@ -303,6 +303,7 @@ impl Conn {
             // SQLite may have compiled the statement again, with other views.
             if let Some(statement) = self.statements.get_mut(id) {
                 statement.effects.reads_header |= nested.reads_header;
+                nested.names.iter().for_each(|name| statement.effects.add_name(name));
             }
         }
         outcome

@@ -54,7 +54,7 @@ pub use access_socket::{
 pub use allocator::{HEAP_KEEPS_FREE_BLOCKS, Heap, discard, trim_heap};
 pub use background::{is_background_thread, mark_background_thread};
 pub use bound_socket::BoundSocket;
-pub use cgroup::memory_limit;
+pub use cgroup::{memory_limit, processors};
 pub use credentials::peer_user;
 pub use host_name::host_name;
 pub use implementation::files::{

@@ -10,8 +10,8 @@ use crate::base::Time;
 use crate::runtime::os::clock::Clock;
 use crate::runtime::os::threads::processors;
 use crate::runtime::sql::cost::{Expected, SHORT};
-use crate::runtime::sql::work::{SqlDone, SqlWork, execute};
-use crate::runtime::sql::{pool, yielding};
+use crate::runtime::sql::work::{SqlDone, SqlWork};
+use crate::runtime::sql::{slice, yielding};
 use crate::sqlite::threads;
 
 /// The statement that this thread runs while the event loop is parked.
@@ -53,7 +53,7 @@ pub fn handle_wait<R>(read: &mut dyn FnMut() -> R) -> R {
             *running = None;
         }
     });
-    pool::while_blocked(read)
+    slice::while_blocked(read)
 }
 
 /// Runs a statement between two steps of the event loop. `None`: it was long, and another thread has taken
@@ -66,6 +66,7 @@ pub fn run(
     expected: Expected,
 ) -> Option<(Box<EventLoop>, Box<Poller>)> {
     let clock = event_loop.clock;
+    let seat = event_loop.pool.guest(work.conn(), expected.estimate);
     let sqlite = threads::try_enter();
     handle.parked.block_in_place(
         event_loop,
@@ -80,7 +81,7 @@ pub fn run(
             let _sqlite = sqlite.unwrap_or_else(threads::enter);
             let parked = Arc::clone(&handle.parked);
             RUNNING.set(Some(Running { parked, ticket, clock, until: clock.now().after(SHORT) }));
-            let done = execute(work);
+            let done = seat.execute(work);
             RUNNING.set(None);
             done
         },

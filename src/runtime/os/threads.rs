@@ -204,7 +204,7 @@ impl Calls {
 /// The number of processors available to the process, cached at the first call.
 pub fn processors() -> usize {
     static COUNT: ProcessOnce<usize> = ProcessOnce::empty();
-    *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
+    *COUNT.get_or_init(crate::platform::processors)
 }
 
 #[cfg(test)]

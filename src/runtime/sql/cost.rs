@@ -1,16 +1,16 @@
-//! Cost model of statements. It decides where a statement runs: short ones on the loop thread, and others in a lane of the SQL
-//! threads. Past runs of the same text give the cost.
+//! Cost model of statements, from their past runs. It decides whether a statement begins on the loop thread or on an SQL thread, and
+//! where it queues if it outlasts its first slice.
 //!
-//! The result is only an estimate. A statement that takes longer than expected loses the event loop to
-//! another thread. A read that turns out to write continues among the writes.
+//! A wrong estimate costs little. A statement that takes longer than expected loses the event loop to another thread, and one that
+//! is quicker ends within its first slice. A read that turns out to write continues among the writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::lane::{Estimate, Side};
+use super::lane::{Estimate, FIRST_SLICE, GROWTH, Side};
 use crate::base::limits;
 use crate::engine::ConnectionId;
-use crate::engine::class::StatementClass;
+use crate::engine::class::{Fingerprint, StatementClass};
 use crate::engine::jobs::Progress;
 
 /// Statements with a longer average go to an SQL thread.
@@ -60,6 +60,8 @@ pub struct Elapsed {
 pub struct StatementCosts {
     running: BTreeMap<ConnectionId, Request>,
     known: BTreeMap<u64, Cost>,
+    /// The cost of the last run that outlasted its first slice, by text and by shape.
+    long: BTreeMap<u64, Duration>,
 }
 
 /// The statement that a client runs.
@@ -67,6 +69,8 @@ pub struct StatementCosts {
 struct Request {
     text: StatementClass,
     rows_bytes: usize,
+    /// The processor time of its last part.
+    used: Duration,
     /// Its text or an earlier step shows that it needs the write lock, or ends a transaction.
     writes: bool,
 }
@@ -84,7 +88,8 @@ impl StatementCosts {
     pub fn handle_request(&mut self, conn: ConnectionId, statement: Option<StatementClass>) {
         match statement {
             Some(text) => {
-                self.running.insert(conn, Request { text, rows_bytes: 0, writes: text.writes || text.bounds })
+                let writes = text.writes || text.bounds;
+                self.running.insert(conn, Request { text, rows_bytes: 0, used: Duration::ZERO, writes })
             }
             None => self.running.remove(&conn),
         };
@@ -92,12 +97,16 @@ impl StatementCosts {
 
     /// The expected cost of the client's request, or of the rest of a paused one. One without a statement is short.
     pub fn expected(&self, conn: ConnectionId, holds_lock: bool) -> Expected {
-        let Some(Request { text, writes, .. }) = self.running.get(&conn) else { return Expected::TRIVIAL };
+        let Some(Request { text, writes, used, .. }) = self.running.get(&conn) else {
+            return Expected::TRIVIAL;
+        };
         let known = self.known.get(&text.fingerprint.exact());
         Expected {
             estimate: Estimate {
                 side: if holds_lock || *writes { Side::Writes } else { Side::Reads },
                 cost: known.map(|known| known.average),
+                long_cost: self.long_cost(text.fingerprint),
+                used: *used,
                 shape: text.fingerprint.shape(),
             },
             is_short: !text.is_long
@@ -111,7 +120,12 @@ impl StatementCosts {
         let Some(request) = self.running.get_mut(&conn) else { return };
         request.writes |= matches!(progress, Progress::NeedsLock { .. });
         request.rows_bytes = request.rows_bytes.saturating_add(progress.rows_bytes());
-        let key = request.text.fingerprint.exact();
+        request.used = spent.cpu.unwrap_or_default();
+        let Request { text, rows_bytes, used, .. } = *request;
+        if used > FIRST_SLICE {
+            self.handle_long_run(text.fingerprint, used, spent.is_interrupted);
+        }
+        let key = text.fingerprint.exact();
         if !self.known.contains_key(&key) {
             if spent.is_interrupted && spent.cpu.is_none_or(|cpu| cpu <= SHORT) {
                 return;
@@ -127,7 +141,7 @@ impl StatementCosts {
             known.average = known.average.max(spent.cpu.unwrap_or_default());
             return;
         }
-        known.is_large = request.rows_bytes > limits::ROWS_MESSAGE_BYTES;
+        known.is_large = rows_bytes > limits::ROWS_MESSAGE_BYTES;
         if let Some(cpu) = spent.cpu {
             known.average = if known.average.is_zero() { cpu } else { (known.average * 7 + cpu) / 8 };
             if spent.taken_over && cpu > SHORT {
@@ -136,6 +150,22 @@ impl StatementCosts {
             }
         }
         known.taken_over = if spent.taken_over { known.taken_over.saturating_add(1) } else { 0 };
+    }
+
+    fn long_cost(&self, statement: Fingerprint) -> Duration {
+        let find = |key| self.long.get(&key).copied();
+        find(statement.exact()).or_else(|| find(statement.shape())).unwrap_or_default()
+    }
+
+    /// The cost falls at once, but rises by only one level. So one slow run sends no other caller among much longer statements.
+    fn handle_long_run(&mut self, statement: Fingerprint, used: Duration, is_interrupted: bool) {
+        let before = self.long_cost(statement);
+        let used = if is_interrupted { used.max(before) } else { used };
+        let cost = used.min(before.max(FIRST_SLICE).saturating_mul(GROWTH));
+        if self.long.len() >= limits::STATEMENT_COSTS_MAX {
+            self.long.clear();
+        }
+        self.long.extend([(statement.exact(), cost), (statement.shape(), cost)]);
     }
 
     /// The client's connection is closed.
@@ -188,9 +218,22 @@ mod tests {
         assert_eq!((first.is_short, first.estimate.cost), (true, None));
         let next = run(&mut costs, "SELECT slow(?)", spent(5_000, true));
         assert_eq!((next.is_short, next.estimate.cost), (false, Some(Duration::from_millis(5))));
-        assert_eq!(costs.expected(A, false), next, "the rest of the first run");
+        let rest = Estimate { used: Duration::from_millis(5), ..next.estimate };
+        assert_eq!((costs.expected(A, false).estimate, next.estimate.used), (rest, Duration::ZERO));
         let runs = (1..100).find(|_| run(&mut costs, "SELECT slow(?)", spent(10, false)).is_short);
         assert!(runs > Some(8));
+    }
+
+    #[test]
+    fn the_cost_of_a_long_run_falls_at_once_and_rises_by_one_level_also_for_other_literals() {
+        let mut costs = StatementCosts::default();
+        let mut number = 0;
+        let micros = [2_000, 9_000_000, 50, 9_000_000, 9_000_000, 3_000].map(|micros| {
+            number += 1;
+            run(&mut costs, &format!("SELECT slow({number})"), spent(micros, false));
+            begin(&mut costs, A, "SELECT slow(0)").estimate.long_cost.as_micros()
+        });
+        assert_eq!(micros, [2_000, 8_000, 8_000, 32_000, 128_000, 3_000]);
     }
 
     #[test]
@@ -253,8 +296,8 @@ mod tests {
         let mut costs = StatementCosts::default();
         for number in 0..limits::STATEMENT_COSTS_MAX + 10 {
             begin(&mut costs, A, &format!("SELECT {number}"));
-            costs.handle_ran(A, spent(1, false), &rows(0));
-            assert!(costs.known.len() <= limits::STATEMENT_COSTS_MAX);
+            costs.handle_ran(A, spent(2_000, false), &rows(0));
+            assert!(costs.known.len().max(costs.long.len() - 1) <= limits::STATEMENT_COSTS_MAX);
         }
         costs.forget(A);
         assert!(costs.running.is_empty());

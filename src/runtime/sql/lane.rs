@@ -1,15 +1,15 @@
-//! Lanes: the queues of the SQL threads. Statements share a lane if they are on the same side and have a similar cost, so writes
-//! never wait behind reads, and short statements overtake long ones.
+//! Lanes: the queues of the SQL threads. Statements share a lane if they are on the same side and have reached the same level, so
+//! writes never wait behind reads, and short statements overtake long ones.
 
 use std::time::Duration;
 
-/// The most processor time that the statements of each class are expected to take, in microseconds. The last class has all longer
-/// ones too.
-const CLASSES_MICROS: [u64; 8] = [200, 2_000, 16_000, 128_000, 1 << 20, 1 << 23, 1 << 26, 1 << 29];
+/// The processor time that every statement gets, whatever is expected of it. A statement of a millisecond must fit with cold caches.
+/// It is also the work that a crowd of long reads loses with each of them.
+pub const FIRST_SLICE: Duration = Duration::from_micros(1_500);
 
-/// Each side has one lane for each class, and one for statements of unknown cost.
-const LANES_PER_SIDE: usize = CLASSES_MICROS.len() + 1;
-pub(super) const LANES: usize = 2 * LANES_PER_SIDE;
+/// Each level allows this many times the processor time of the one before. A smaller factor would repeat more work, and a larger one
+/// would let statements wait behind much longer ones.
+pub const GROWTH: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
@@ -19,99 +19,80 @@ pub enum Side {
     Reads,
 }
 
-/// What is expected of a statement.
+/// What is known and expected of a statement. All durations are processor time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Estimate {
     pub side: Side,
-    /// Processor time. `None`: no run has ended yet.
+    /// The usual cost of its text. `None`: no run has ended yet.
     pub cost: Option<Duration>,
+    /// Its likely cost if it outlasts [`FIRST_SLICE`], or zero.
+    pub long_cost: Duration,
+    /// The cost of the previous part of this run, if the request continues.
+    pub used: Duration,
     /// Equal for statements that differ only in literals and parameters.
     pub shape: u64,
 }
 
 impl Estimate {
     /// For work that runs no statement.
-    pub const TRIVIAL: Self = Self { side: Side::Writes, cost: Some(Duration::ZERO), shape: 0 };
+    pub const TRIVIAL: Self = Self {
+        side: Side::Writes,
+        cost: Some(Duration::ZERO),
+        long_cost: Duration::ZERO,
+        used: Duration::ZERO,
+        shape: 0,
+    };
 }
 
-/// A range of costs.
+/// How much processor time a statement may use before it must queue again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Class(usize);
+pub(super) struct Level(pub(super) u32);
 
-impl Class {
-    const SHORTEST: Self = Self(0);
-    /// A statement of unknown cost gets the time of this class.
-    pub(super) const UNKNOWN: Self = Self(2);
-    const LONGEST: Self = Self(CLASSES_MICROS.len() - 1);
+impl Level {
+    pub(super) const FIRST: Self = Self(0);
+    /// Its slice takes weeks.
+    const LAST: Self = Self(15);
 
-    pub(super) fn of(cost: Duration) -> Self {
-        (0..CLASSES_MICROS.len()).map(Self).find(|class| cost <= class.time()).unwrap_or(Self::LONGEST)
+    /// The first level that allows twice this cost, so that a run which is a little slower still ends there.
+    pub(super) fn for_cost(cost: Duration) -> Self {
+        (0..Self::LAST.0).map(Self).find(|level| cost <= level.slice() / 2).unwrap_or(Self::LAST)
     }
 
-    pub(super) fn time(self) -> Duration {
-        CLASSES_MICROS.get(self.0).map_or(Duration::MAX, |micros| Duration::from_micros(*micros))
-    }
-
-    pub(super) fn longer(self) -> Self {
-        Self(self.0 + 1).min(Self::LONGEST)
+    pub(super) fn slice(self) -> Duration {
+        FIRST_SLICE * GROWTH.pow(self.0)
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Lane(usize);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lane {
+    pub(super) side: Side,
+    pub(super) level: Level,
+    /// Its statements have ended within their first slice before. They take turns with the others for the places of the first level,
+    /// so a burst of long statements does not hold them up.
+    is_usually_short: bool,
+}
 
 impl Lane {
-    pub(super) fn all() -> impl Iterator<Item = Self> {
-        (0..LANES).map(Self)
+    /// The lane in which work arrives. Only what this run has used can keep it from the first level.
+    pub(super) fn first(estimate: Estimate) -> Self {
+        if estimate.used > FIRST_SLICE {
+            return Self::after(estimate.side, estimate.used);
+        }
+        let is_usually_short = estimate.cost.is_some_and(|cost| cost <= FIRST_SLICE);
+        Self { side: estimate.side, level: Level::FIRST, is_usually_short }
     }
 
-    /// `class` is `None` for statements of unknown cost.
-    pub(super) fn new(side: Side, class: Option<Class>) -> Self {
-        let first = if side == Side::Writes { 0 } else { LANES_PER_SIDE };
-        Self(first + class.map_or(CLASSES_MICROS.len(), |class| class.0))
+    /// The lane for a statement that has outlasted its first slice, and is likely to have this cost.
+    pub(super) fn after(side: Side, cost: Duration) -> Self {
+        Self { side, level: Level::for_cost(cost), is_usually_short: false }
     }
 
-    pub(super) fn of(estimate: Estimate) -> Self {
-        Self::new(estimate.side, estimate.cost.map(Class::of))
+    pub(super) fn shares_places_with(self, other: Self) -> bool {
+        (self.side, self.level) == (other.side, other.level)
     }
 
-    pub(super) fn side(self) -> Side {
-        if self.0 < LANES_PER_SIDE { Side::Writes } else { Side::Reads }
-    }
-
-    pub(super) fn class(self) -> Class {
-        Some(Class(self.0 % LANES_PER_SIDE))
-            .filter(|class| *class <= Class::LONGEST)
-            .unwrap_or(Class::UNKNOWN)
-    }
-
-    pub(super) fn is_short(self) -> bool {
-        self.class() == Class::SHORTEST
-    }
-}
-
-/// A value for each lane.
-#[derive(Debug)]
-pub(super) struct PerLane<T>([T; LANES]);
-
-impl<T: Default> Default for PerLane<T> {
-    fn default() -> Self {
-        Self(std::array::from_fn(|_| T::default()))
-    }
-}
-
-#[expect(clippy::indexing_slicing, reason = "every `Lane` is below `LANES`")]
-impl<T> std::ops::Index<Lane> for PerLane<T> {
-    type Output = T;
-
-    fn index(&self, lane: Lane) -> &T {
-        &self.0[lane.0]
-    }
-}
-
-#[expect(clippy::indexing_slicing, reason = "every `Lane` is below `LANES`")]
-impl<T> std::ops::IndexMut<Lane> for PerLane<T> {
-    fn index_mut(&mut self, lane: Lane) -> &mut T {
-        &mut self.0[lane.0]
+    /// Whether its statements are likely to keep their threads for long. A long write cannot be stopped after its first slice.
+    pub(super) fn keeps_threads(self) -> bool {
+        self.level > Level::FIRST || self.side == Side::Writes && !self.is_usually_short
     }
 }

@@ -4,20 +4,20 @@
 //! All threads keep the priority of the program: with a lower one, reads would starve beside the program's busy threads,
 //! and sandboxes forbid the system call.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZero;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use dqlite_os::threads::{Allowance, Demand, allowance};
 
 use super::cost::Expected;
-use super::lane::Side;
-use super::scheduler::{CHECK_INTERVAL, Config, Effect, Scheduler, ThreadId};
+use super::lane::{Estimate, FIRST_SLICE, Side};
+use super::scheduler::{CHECK_INTERVAL, Config, Effect, Overrun, Scheduler, ThreadId};
+use super::slice;
 use super::work::{SqlDone, SqlWork, execute};
 use super::yielding::{self, WriteActivity};
 use crate::base::limits::{SQL_STACK_BYTES, SQL_THREADS_MAX};
@@ -27,7 +27,7 @@ use crate::node::logged::Logged;
 use crate::platform::ThreadProbe;
 use crate::runtime::os::clock::Clock;
 use crate::runtime::os::threads;
-use crate::vfs;
+use crate::{sqlite, vfs};
 
 /// How long an additional thread stays without work.
 const IDLE: Duration = Duration::from_secs(5);
@@ -60,6 +60,9 @@ struct Job {
     is_large: bool,
 }
 
+/// A job, and the processor time that it may use at first.
+type Turn = (Job, Duration);
+
 /// The event loop's end of the SQL threads. They end when it is dropped.
 pub struct SqlPool {
     shared: Arc<Shared>,
@@ -81,11 +84,14 @@ struct State {
     next_thread: u64,
     limits_read_at: Time,
     logged: Logged,
+    /// The event loop calls [`SqlPool::handle_timeout`] until no work waits.
+    is_checked: bool,
     is_closed: bool,
 }
 
 struct SqlThread {
-    jobs: Sender<Job>,
+    /// `None` for a guest.
+    jobs: Option<Sender<Turn>>,
     meter: Arc<Meter>,
 }
 
@@ -94,10 +100,17 @@ struct Meter {
     probe: OnceLock<ThreadProbe>,
     /// The thread's processor time in nanoseconds when the statement began, or [`Self::IDLE`].
     began: AtomicU64,
+    /// The thread waits here while its statement is paused.
+    resumed: Condvar,
 }
 
-thread_local! {
-    static OWN: RefCell<Option<(Arc<Shared>, ThreadId)>> = const { RefCell::new(None) };
+/// A running statement's link to the scheduler.
+pub struct Seat {
+    shared: Arc<Shared>,
+    /// A guest gets its ID at the end of its first slice.
+    thread: Option<ThreadId>,
+    /// Set for a guest: a statement that has begun on a thread of the event loop.
+    guest: Option<(ConnectionId, Estimate)>,
 }
 
 impl SqlPool {
@@ -112,12 +125,10 @@ impl SqlPool {
         report: impl Fn(SqlDone) + Send + Sync + 'static,
         post: impl Fn(SqlDone) + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let short_places = threads::processors().max(size.kept);
         let config = Config {
             kept: size.kept,
-            short_places,
+            first_places: threads::processors().max(size.kept),
             long_places: size.long.map_or_else(threads::processors, |it| it.get().min(SQL_THREADS_MAX)),
-            takes_turns: crate::sqlite::threads::mode().is_some_and(|mode| mode.locked),
         };
         let state = State {
             scheduler: Scheduler::new(config, SQL_THREADS_MAX),
@@ -125,6 +136,7 @@ impl SqlPool {
             next_thread: 0,
             limits_read_at: clock.now(),
             logged: Logged::default(),
+            is_checked: false,
             is_closed: false,
         };
         let shared = Arc::new(Shared {
@@ -150,17 +162,27 @@ impl SqlPool {
         let job = Job { work, side: estimate.side, is_large: is_large && estimate.side == Side::Reads };
         let mut state = self.shared.lock();
         state.scheduler.handle_work(conn, estimate, job);
-        if self.shared.dispatch(state, now) {
-            self.check_at.get_or_insert(now.after(CHECK_INTERVAL));
+        if self.shared.dispatch(state) {
+            self.handle_waiting(now);
         }
     }
 
-    /// The client's work was interrupted. If it still waits, it overtakes all statements.
-    pub fn handle_interrupt(&self, conn: ConnectionId, now: Time) {
-        if self.check_at.is_some() {
-            let mut state = self.shared.lock();
-            state.scheduler.handle_interrupt(conn);
-            self.shared.dispatch(state, now);
+    /// The seat for the client's work on the loop thread. If the work turns out to be long, it queues like any other.
+    pub fn guest(&self, conn: ConnectionId, estimate: Estimate) -> Seat {
+        Seat { shared: Arc::clone(&self.shared), thread: None, guest: Some((conn, estimate)) }
+    }
+
+    /// Work has begun to wait.
+    pub fn handle_waiting(&mut self, now: Time) {
+        self.check_at.get_or_insert(now.after(CHECK_INTERVAL));
+    }
+
+    /// The client's work was interrupted. If it waits, it overtakes all statements.
+    pub fn handle_interrupt(&mut self, conn: ConnectionId, now: Time) {
+        let mut state = self.shared.lock();
+        state.scheduler.handle_interrupt(conn);
+        if self.shared.dispatch(state) {
+            self.handle_waiting(now);
         }
     }
 
@@ -180,20 +202,23 @@ impl SqlPool {
             return;
         }
         let mut state = self.shared.lock();
-        if !state.scheduler.has_waiting() {
+        state.is_checked = state.scheduler.has_waiting();
+        if !state.is_checked {
             return;
         }
+        // Statements that take turns at one lock sleep without being blocked.
+        let takes_turns = sqlite::threads::mode().is_some_and(|mode| mode.locked);
         let State { scheduler, threads, .. } = &mut *state;
         let used = |thread| threads.get(&thread)?.meter.used();
-        let is_asleep = |thread| threads.get(&thread)?.meter.probe.get()?.is_asleep();
-        // The process may have been paused since `now`.
-        scheduler.handle_check(used, is_asleep, self.shared.clock.now());
+        let is_asleep = |thread| {
+            if takes_turns { Some(false) } else { threads.get(&thread)?.meter.probe.get()?.is_asleep() }
+        };
+        scheduler.handle_check(used, is_asleep);
         if now.since(state.limits_read_at) >= LIMITS_INTERVAL && state.scheduler.is_limited() {
             state = self.shared.read_limits(state).0;
         }
-        if self.shared.dispatch(state, now) {
-            self.check_at = Some(now.after(CHECK_INTERVAL));
-        }
+        self.shared.dispatch(state);
+        self.handle_waiting(now);
     }
 }
 
@@ -202,19 +227,83 @@ impl Drop for SqlPool {
     fn drop(&mut self) {
         let mut state = self.shared.lock();
         state.is_closed = true;
-        state.threads.clear();
+        std::mem::take(&mut state.threads).values().for_each(|thread| thread.meter.resumed.notify_one());
     }
 }
 
-/// Runs `wait`, in which this thread needs no processor.
-pub fn while_blocked<R>(wait: impl FnOnce() -> R) -> R {
-    let Some((shared, thread)) = OWN.with_borrow(Clone::clone) else { return wait() };
-    let mut state = shared.lock();
-    state.scheduler.handle_disk_wait(thread, true);
-    shared.dispatch(state, shared.clock.now());
-    let result = wait();
-    shared.lock().scheduler.handle_disk_wait(thread, false);
-    result
+impl Seat {
+    /// Runs a guest's work on this thread.
+    pub fn execute(self, work: SqlWork) -> SqlDone {
+        let side = self.guest.map_or(Side::Writes, |(_, estimate)| estimate.side);
+        let (done, seat, _) = slice::run(self, side, FIRST_SLICE, || execute(work));
+        if let Some(Self { shared, thread: Some(thread), .. }) = seat {
+            let mut state = shared.lock();
+            state.threads.remove(&thread);
+            state.scheduler.handle_finished(thread);
+            shared.dispatch_aside(state);
+        }
+        done
+    }
+
+    pub(super) fn is_guest(&self) -> bool {
+        self.guest.is_some()
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.shared.clock.now()
+    }
+
+    pub(super) fn handle_disk_wait(&self, waits: bool) {
+        let Some(thread) = self.thread else { return };
+        let mut state = self.shared.lock();
+        state.scheduler.handle_disk_wait(thread, waits);
+        if waits {
+            self.shared.dispatch_aside(state);
+        }
+    }
+
+    /// The statement has `used` its slice up. Returns the next slice once it is the statement's turn, or `None` if it must stop.
+    pub(super) fn wait_for_slice(&mut self, side: Side, used: Duration, may_stop: bool) -> Option<Duration> {
+        let shared = &self.shared;
+        let mut state = shared.lock();
+        // An interrupt that comes after this check finds the statement in the queue.
+        if state.is_closed || sqlite::is_step_interrupted() {
+            return Some(Duration::MAX);
+        }
+        let thread = match (self.thread, self.guest) {
+            (None, Some((conn, estimate))) => *self.thread.insert(state.add_guest(conn, estimate)),
+            (thread, _) => thread?,
+        };
+        if state.scheduler.handle_overrun(thread, side, used, may_stop) == Overrun::Stop {
+            return None;
+        }
+        let meter = state.threads.get(&thread).map(|thread| Arc::clone(&thread.meter));
+        shared.dispatch_aside(state);
+        let slice = sqlite::threads::while_waiting(|| {
+            let is_paused = |state: &mut State| !state.is_closed && state.scheduler.slice(thread).is_none();
+            let state = meter?.resumed.wait_while(shared.lock(), is_paused);
+            state.unwrap_or_else(PoisonError::into_inner).scheduler.slice(thread)
+        });
+        slice.or(Some(Duration::MAX))
+    }
+}
+
+impl State {
+    fn next_id(&mut self) -> ThreadId {
+        self.next_thread += 1;
+        ThreadId(self.next_thread)
+    }
+
+    /// Makes the calling thread known to the scheduler.
+    fn add_guest(&mut self, conn: ConnectionId, estimate: Estimate) -> ThreadId {
+        let id = self.next_id();
+        let meter = Arc::new(Meter::new());
+        meter.probe.get_or_init(ThreadProbe::current);
+        meter.begin();
+        self.threads.insert(id, SqlThread { jobs: None, meter });
+        self.scheduler.handle_guest(id, conn, estimate);
+        id
+    }
 }
 
 impl Shared {
@@ -222,27 +311,42 @@ impl Shared {
         lock(&self.state)
     }
 
-    /// Carries out the scheduler's effects, each without the lock: a woken thread may take the processor. Returns whether work waits.
-    fn dispatch<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>, now: Time) -> bool {
+    /// Carries out the scheduler's effects, each without the lock: a woken thread may take the processor. Returns whether work has
+    /// begun to wait, so that the event loop must begin its checks.
+    fn dispatch<'a>(self: &'a Arc<Self>, mut state: MutexGuard<'a, State>) -> bool {
         while !state.is_closed {
-            match state.scheduler.poll_effect(now) {
-                None => return state.scheduler.has_waiting(),
-                Some(Effect::Run(thread, job)) => {
-                    let jobs = state.threads.get(&thread).map(|thread| thread.jobs.clone());
+            match state.scheduler.poll_effect() {
+                None => {
+                    return state.scheduler.has_waiting() && !std::mem::replace(&mut state.is_checked, true);
+                }
+                Some(Effect::Run(thread, job, slice)) => {
+                    let jobs = state.threads.get(&thread).and_then(|thread| thread.jobs.clone());
                     let has_waiting = state.scheduler.has_waiting();
                     drop(state);
-                    if jobs.is_none_or(|jobs| jobs.try_send(job).is_err()) {
+                    if jobs.is_none_or(|jobs| jobs.try_send((job, slice)).is_err()) {
                         log::error!("the SQL threads have ended");
                     }
                     if !has_waiting {
                         break;
                     }
                 }
+                Some(Effect::Resume(thread)) => {
+                    let meter = state.threads.get(&thread).map(|thread| Arc::clone(&thread.meter));
+                    drop(state);
+                    meter.inspect(|meter| meter.resumed.notify_one());
+                }
                 Some(Effect::StartThread) => self.grow(state),
             }
             state = self.lock();
         }
         false
+    }
+
+    /// Like [`Self::dispatch`], for a thread that does not have the event loop.
+    fn dispatch_aside<'a>(self: &'a Arc<Self>, state: MutexGuard<'a, State>) {
+        if self.dispatch(state) {
+            (self.post)(SqlDone::Waiting);
+        }
     }
 
     fn grow<'a>(self: &'a Arc<Self>, state: MutexGuard<'a, State>) {
@@ -286,32 +390,26 @@ impl Shared {
     }
 
     fn add_thread(self: &Arc<Self>) -> io::Result<()> {
-        let id = {
-            let mut state = self.lock();
-            state.next_thread += 1;
-            ThreadId(state.next_thread)
-        };
+        let id = self.lock().next_id();
         let (jobs, received) = bounded(1);
-        let meter = Arc::new(Meter { probe: OnceLock::new(), began: AtomicU64::new(Meter::IDLE) });
+        let meter = Arc::new(Meter::new());
         let shared = Arc::clone(self);
         let own_meter = Arc::clone(&meter);
         threads::start_for_sql("dqlite-sql", move || shared.serve(id, &received, &own_meter))?;
         let mut state = self.lock();
         if !state.is_closed {
-            state.threads.insert(id, SqlThread { jobs, meter });
+            state.threads.insert(id, SqlThread { jobs: Some(jobs), meter });
             state.scheduler.handle_start(Some(id));
         }
         Ok(())
     }
 
-    fn serve(self: &Arc<Self>, id: ThreadId, jobs: &Receiver<Job>, meter: &Meter) {
-        OWN.set(Some((Arc::clone(self), id)));
+    fn serve(self: &Arc<Self>, id: ThreadId, jobs: &Receiver<Turn>, meter: &Meter) {
         meter.probe.get_or_init(ThreadProbe::current);
         loop {
             match jobs.recv_timeout(IDLE) {
-                Ok(job) => self.run(id, job, meter),
-                // Waiting work must not be dropped by a destructor of a thread-local value, since closing a connection uses others.
-                Err(RecvTimeoutError::Disconnected) => return OWN.set(None),
+                Ok(turn) => self.run(id, turn, meter),
+                Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
                     vfs::free_chunks();
                     let mut state = self.lock();
@@ -323,17 +421,33 @@ impl Shared {
         }
     }
 
-    fn run(self: &Arc<Self>, id: ThreadId, job: Job, meter: &Meter) {
-        yielding::yield_to(job.is_large.then(|| Arc::clone(&self.writes)));
-        let done = meter.measure(|| vfs::keeping_chunks(|| execute(job.work)));
+    fn run(self: &Arc<Self>, id: ThreadId, (job, time): Turn, meter: &Meter) {
+        let Job { work, side, is_large } = job;
+        let seat = Seat { shared: Arc::clone(self), thread: Some(id), guest: None };
+        yielding::yield_to(is_large.then(|| Arc::clone(&self.writes)));
+        meter.begin();
+        let (done, _, has_stopped) = slice::run(seat, side, time, || vfs::keeping_chunks(|| execute(work)));
+        meter.end();
         yielding::yield_to(None);
-        let now = self.clock.now();
         let mut state = self.lock();
-        state.scheduler.handle_finished(id, now);
-        self.dispatch(state, now);
-        match job.side {
-            Side::Writes => (self.report)(done),
-            Side::Reads => (self.post)(done),
+        match done {
+            SqlDone::Ran { conn, sql, .. } if has_stopped => {
+                let work = SqlWork::Resume { conn, sql };
+                let is_interrupted = work.is_interrupted();
+                state.scheduler.handle_stopped(id, Job { work, side, is_large });
+                if is_interrupted {
+                    state.scheduler.handle_interrupt(conn);
+                }
+                self.dispatch_aside(state);
+            }
+            done => {
+                state.scheduler.handle_finished(id);
+                self.dispatch_aside(state);
+                match side {
+                    Side::Writes => (self.report)(done),
+                    Side::Reads => (self.post)(done),
+                }
+            }
         }
     }
 }
@@ -341,11 +455,16 @@ impl Shared {
 impl Meter {
     const IDLE: u64 = u64::MAX;
 
-    fn measure<R>(&self, statement: impl FnOnce() -> R) -> R {
+    fn new() -> Self {
+        Self { probe: OnceLock::new(), began: AtomicU64::new(Self::IDLE), resumed: Condvar::new() }
+    }
+
+    fn begin(&self) {
         self.began.store(self.read().unwrap_or(Self::IDLE), Ordering::Release);
-        let result = statement();
+    }
+
+    fn end(&self) {
         self.began.store(Self::IDLE, Ordering::Release);
-        result
     }
 
     fn used(&self) -> Option<Duration> {

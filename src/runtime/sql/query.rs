@@ -5,7 +5,7 @@
 //! write that failed.
 
 use super::statement::{Halt, TooMany, failure_of};
-use super::{Job, Source, SqlConn, StepOutcome};
+use super::{Job, Source, SqlConn, StepOutcome, slice};
 use crate::base::{limits, memory};
 use crate::codec::client::{Cell, ColumnClass, Failure, OwnedParams, RowsWriter, failure};
 use crate::pages::View;
@@ -46,20 +46,46 @@ impl SqlConn {
             Ok(running) => running,
             Err(failure) => return StepOutcome::Reply(Reply::Failure(failure)),
         };
-        let begun = match self.bind(running.id, &params, TooMany::Refused) {
+        let may_stop = slice::could_stop() && self.may_repeat(running.id);
+        let work = self.work;
+        let (outcome, has_stopped) = slice::stopping_if(may_stop, || self.first_rows(running, &params));
+        match outcome {
+            // Whatever the outcome says: an extension may have ignored the stop.
+            Some(outcome) if has_stopped => {
+                if let StepOutcome::Batch { .. } = outcome {
+                    self.end_rows(running, false);
+                }
+                self.work = work;
+                StepOutcome::Batch { messages: Vec::new(), rest: Job::Query { source, params } }
+            }
+            Some(outcome) => outcome,
+            None => StepOutcome::NeedsLock(Job::Query { source, params }),
+        }
+    }
+
+    /// Whether nobody could tell that the statement was stopped and begun again. After a write, FTS5 may write within a query, and
+    /// SQLite rolls the transaction back if that is interrupted.
+    fn may_repeat(&mut self, id: StmtId) -> bool {
+        // Listing the host's virtual tables may be the first read of a transaction.
+        self.set_run_view(id);
+        !self.writes(id)
+            && !self.conn.has_written()
+            && self.with_host_functions(|this, host| this.conn.may_repeat(id, host))
+    }
+
+    /// Runs a query up to its first batch of rows. `None`: it needs the write lock.
+    fn first_rows(&mut self, running: Running, params: &OwnedParams) -> Option<StepOutcome> {
+        let begun = match self.bind(running.id, params, TooMany::Refused) {
             Ok(()) => self.begin_rows(running),
             Err(unbound) => Err(Halt::Failed(unbound.failure(failure::EXEC_FAILED))),
         };
         match begun {
-            Ok((rows, step)) => self.take_rows(rows, step),
+            Ok((rows, step)) => Some(self.take_rows(rows, step)),
             Err(Halt::NeedsLock) => {
                 self.end_rows(running, true);
-                StepOutcome::NeedsLock(Job::Query { source, params })
+                None
             }
-            Err(Halt::Failed(failure)) => {
-                self.end_rows(running, false);
-                StepOutcome::Reply(Reply::Failure(failure))
-            }
+            Err(Halt::Failed(failure)) => Some(self.fail_rows(running, failure)),
         }
     }
 

@@ -45,8 +45,6 @@ pub(super) struct Refresh {
     observes: bool,
     observed: Option<Observation>,
     has_moved: bool,
-    /// The host's SQL functions, listed on first use; `Some(None)` if SQLite cannot list them.
-    host_functions: Option<Option<HostFunctions>>,
 }
 
 impl Refresh {
@@ -217,23 +215,31 @@ impl SqlConn {
         if positions.is_empty() {
             return true;
         }
-        let listed = self.refresh.host_functions.take().unwrap_or_else(|| self.conn.host_functions());
+        self.with_host_functions(|this, host| this.repeat_within_limits(reads, positions, host))
+    }
+
+    fn repeat_within_limits(
+        &mut self,
+        reads: &mut [Read],
+        positions: &[usize],
+        host: &HostFunctions,
+    ) -> bool {
         DEADLINE.set(thread_cpu().saturating_add(CPU_MAX.get()));
         self.conn.limit_progress_calls(Some((REFRESH_PROGRESS_CALLS_MAX, is_late)));
         let holds = positions.iter().enumerate().all(|(done, at)| {
-            (done == 0 || !is_late())
-                && reads.get_mut(*at).zip(listed.as_ref()).is_some_and(|(read, host)| self.repeat(read, host))
+            (done == 0 || !is_late()) && reads.get_mut(*at).is_some_and(|read| self.repeat(read, host))
         });
         self.conn.limit_progress_calls(None);
-        // An interrupt may have kept SQLite from listing the host's functions.
-        let is_lasting = !self.conn.is_interrupted() && listed.as_ref().is_none_or(HostFunctions::is_lasting);
-        self.refresh.host_functions = is_lasting.then_some(listed);
         holds
     }
 
     fn repeat(&mut self, read: &mut Read, forbidden: &HostFunctions) -> bool {
         let Some(Query { sql, params, rows }) = &read.query else { return false };
-        let Some(id) = self.conn.prepare_again(sql, forbidden) else { return false };
+        let Some(id) = self.conn.prepare(sql, false).ok().and_then(|it| it.id) else { return false };
+        if !self.conn.may_repeat(id, forbidden) {
+            self.conn.finalize(id);
+            return false;
+        }
         self.control.begin_read_set();
         let mut found = Rows::default();
         let mut fits = self.bind_values(id, params, TooMany::Ignored).is_ok();

@@ -1,6 +1,6 @@
 //! One statement: its parameters, the version it sees, the write lock, and how it ends.
 
-use super::SqlConn;
+use super::{SqlConn, slice};
 use crate::base::Part;
 use crate::codec::client::{Failure, OwnedParams, Param, failure};
 use crate::pages::{CommitDenied, View, WriteLockError};
@@ -183,6 +183,9 @@ impl SqlConn {
     pub(super) fn first_step(&mut self, id: StmtId) -> Result<Step, Halt> {
         self.check_leads(id).map_err(Halt::Failed)?;
         self.set_run_view(id);
+        if self.writes(id) {
+            slice::note_write();
+        }
         // An EXPLAIN needs the schema for which it has just been compiled.
         if !self.conn.is_explain(id) {
             self.leave_old_schema()?;

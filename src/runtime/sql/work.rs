@@ -91,6 +91,8 @@ pub enum SqlDone {
     Broken { conn: ConnectionId },
     /// The connection is closed.
     Closed { conn: ConnectionId },
+    /// A running statement has gone back to a queue, which the event loop must now check.
+    Waiting,
 }
 
 /// Whether two threads can be in SQLite at the same moment.

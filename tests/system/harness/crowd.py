@@ -32,6 +32,7 @@ class Group:
     sql: Callable[[int], str]
     request: str = "query_sql"
     pause: float = 0
+    parameters: Sequence[int] = ()
     # The seconds that each answered request took, and that each unanswered one had waited at the end.
     times: list[float] = field(default_factory=list)
     waits: list[float] = field(default_factory=list)
@@ -64,7 +65,7 @@ def press(pid: int, groups: Sequence[Group], seconds: float, answers: int = 0) -
             for client in [client for client, (_, at) in due.items() if at <= now]:
                 group, number = due.pop(client)[0], number + 1
                 try:
-                    client.send(group.request, db=0, sql=group.sql(number))
+                    client.send(group.request, db=0, sql=group.sql(number), params=group.parameters)
                     sent.register(client, selectors.EVENT_READ, (client, group, time.monotonic()))
                 except Unavailable:
                     group.failures[0] += 1

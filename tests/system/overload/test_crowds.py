@@ -9,7 +9,7 @@ from limits.mounts import private_mounts
 
 from overload.limited import on_two_processors, with_tasks
 
-# An idle node has ten threads. Statements that have overrun can take eight more, and a crowd of unknown cost about sixteen.
+# An idle node has ten threads. Statements that have overrun can take eight more, and running and paused ones about twenty.
 THREADS_MAX = 48
 CROWD = 150
 
@@ -24,6 +24,10 @@ def threads(node):
 
 def sql_threads(node):
     return sum(path.read_text() == "dqlite-sql\n" for path in Path(f"/proc/{node.pid}/task").glob("*/comm"))
+
+
+def running_threads(node):
+    return sum(") R " in path.read_text() for path in Path(f"/proc/{node.pid}/task").glob("*/stat"))
 
 
 def start(cluster, c_host, *options, wrapper=(), **setup):
@@ -71,7 +75,45 @@ def test_threads_do_not_follow_the_clients(cluster, c_host, kind):
     write = Group([node.open("app")], lambda _: "INSERT INTO w VALUES(1)", "exec_sql", 0.02)
     peaks = press(node.pid, [crowd, write], seconds=120, answers=CROWD)
     assert (len(crowd.times) >= CROWD, crowd.failures, write.failures) == (True, {}, {})
-    assert peaks.threads <= THREADS_MAX and write.times
+    # A write cannot be stopped, so each database's writer keeps a thread while it waits.
+    assert peaks.threads <= THREADS_MAX + (CROWD if kind == "writes" else 0) and write.times
+
+
+@pytest.mark.parametrize("request_kind", ["query_sql", "exec_sql"])
+def test_a_quick_run_overtakes_the_slow_runs_of_its_own_text(cluster, c_host, request_kind):
+    node = start(cluster, c_host)
+    quick, *crowd = [node.open(f"db{number}") for number in range(25)]
+    sql = COUNT if request_kind == "query_sql" else f"INSERT INTO w {COUNT}"
+    for client in quick, *crowd:
+        client.execute("CREATE TABLE w(a)")
+    for _ in range(4):
+        quick.send(request_kind, db=0, sql=sql, params=[500_000])
+        quick.receive()
+    for client in crowd:
+        client.send(request_kind, db=0, sql=sql, params=[1 << 62])
+    # None of the crowd ends, so any wait for one of them is endless.
+    for _ in range(200):
+        quick.send(request_kind, db=0, sql=sql, params=[1])
+        quick.receive()
+    until("most of the crowd to sleep", lambda: running_threads(node) <= 12)
+
+
+def test_a_read_is_repeated_only_if_nobody_can_tell(cluster, c_host):
+    shim = compile_shim(Path(__file__).with_name("nap.c"), cluster.folder)
+    node = start(cluster, c_host, environment={"LD_PRELOAD": str(shim), "NAP": str(cluster.folder / "nap")})
+    clients = [node.open("app") for _ in range(60)]
+    for number, client in enumerate(clients):
+        client.execute("BEGIN")
+        if number % 3 == 1:
+            client.execute("CREATE TEMP TABLE own AS SELECT 5")
+        assert client.query("SELECT count(*) FROM w") == [[0]]
+    node.open("app").execute("INSERT INTO w VALUES(1)")
+    for number, client in enumerate(clients):
+        calls = "(SELECT count_call())" if number % 3 == 2 else "1"
+        client.send("query_sql", db=0, sql=f"SELECT count(DISTINCT x), (SELECT count(*) FROM w) FROM t WHERE {calls}")
+    assert [client.first_rows() for client in clients] == [[[20_000, 0]]] * 60
+    assert [client.query("SELECT * FROM own") for client in clients[1::3]] == [[[5]]] * 20
+    assert clients[0].query("SELECT count_call()") == [[21]]
 
 
 @pytest.mark.parametrize("is_blocked", [False, True], ids=["endless", "blocked"])

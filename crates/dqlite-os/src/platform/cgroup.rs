@@ -1,5 +1,5 @@
-//! The limits of this process's cgroup on memory and tasks, as containers and systemd's `MemoryMax=` and `TasksMax=` set them.
-//! Other systems than Linux lack the files.
+//! The limits of this process's cgroup on memory, tasks and processor time, as containers and systemd's `MemoryMax=`, `TasksMax=`
+//! and `CPUQuota=` set them. Other systems than Linux lack the files.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -18,6 +18,30 @@ pub(super) fn task_limit() -> Option<Limit> {
     // A snap logs each refusal.
     static IS_FORBIDDEN: AtomicBool = AtomicBool::new(false);
     task_limit_below(Path::new("/"), &IS_FORBIDDEN)
+}
+
+/// The processors that the process can use. A quota is rounded up. The standard library rounds it down, so 1.9 would give one.
+pub fn processors() -> usize {
+    let without_quota = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    quota_below(Path::new("/")).unwrap_or_else(without_quota)
+}
+
+/// `None` without a quota. The result is at most the number of processors that the process may run on.
+fn quota_below(root: &Path) -> Option<usize> {
+    let read = |file: PathBuf| fs::read_to_string(file).ok();
+    let lines = read(root.join("proc/self/cgroup"))?;
+    let quotas = groups(root, &lines, "cpu").filter_map(|group| {
+        let version_1 =
+            || Some(read(group.join("cpu.cfs_quota_us"))? + &read(group.join("cpu.cfs_period_us"))?);
+        let text = read(group.join("cpu.max")).or_else(version_1)?;
+        let mut numbers = text.split_whitespace().map(|word| word.parse::<std::num::NonZero<usize>>().ok());
+        Some(numbers.next()??.get().div_ceil(numbers.next()??.get()))
+    });
+    let quota = quotas.min()?;
+    let status = read(root.join("proc/self/status"))?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed:"))?;
+    let allowed: u32 = mask.chars().filter_map(|digit| digit.to_digit(16)).map(u32::count_ones).sum();
+    Some(quota.min(usize::try_from(allowed).ok()?).max(1))
 }
 
 fn limit_below(root: &Path) -> Option<u64> {
@@ -87,7 +111,7 @@ fn machine_bytes(root: &Path) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// A machine of 4,096,000 bytes.
+    /// A machine of 4,096,000 bytes, of whose processors the process may use four.
     fn machine(groups: &str, files: &[(&str, &str)]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
@@ -96,6 +120,7 @@ mod tests {
             fs::write(path, format!("{text}\n")).unwrap();
         };
         write("proc/self/cgroup", groups);
+        write("proc/self/status", "Cpus_allowed:\t01,0000000e\nCpus_allowed_list:\t1-3,32");
         write("proc/meminfo", "MemTotal:       4000 kB");
         files.iter().for_each(|(name, text)| write(&format!("sys/fs/cgroup/{name}"), text));
         root
@@ -118,6 +143,21 @@ mod tests {
             ("a/pids.current", "480"),
         ];
         assert_eq!(tasks("0::/a/b", &nested), Some(Limit { most: 100, used: 80 }));
+    }
+
+    #[test]
+    fn a_quota_of_processor_time_is_rounded_up_to_at_most_the_allowed_processors() {
+        let quota = |groups, files: &[_]| quota_below(machine(groups, files).path());
+        for (text, processors) in
+            [("190000", Some(2)), ("200000", Some(2)), ("10000", Some(1)), ("900000", Some(4)), ("max", None)]
+        {
+            let text = format!("{text} 100000");
+            let files = [("a/cpu.max", text.as_str()), ("a/b/cpu.max", "max 100000")];
+            assert_eq!(quota_below(machine("0::/a/b", &files).path()), processors, "{text}");
+        }
+        let version_1 = |quota| [("cpu/cpu.cfs_quota_us", quota), ("cpu/cpu.cfs_period_us", "100000")];
+        assert_eq!(quota("3:cpu,cpuacct:/", &version_1("250000")), Some(3));
+        assert_eq!(quota("3:cpu,cpuacct:/", &version_1("-1")), None);
     }
 
     #[test]
