@@ -17,9 +17,7 @@ use crate::codec::client::{Failure, OwnedParams, RowDetail, Schema, failure};
 use crate::engine::jobs::{LostTransaction, Outcome, SqlRequest, Stage, WorkCounts};
 use crate::pages::{CacheShare, Database, FirstPageUse, View, WriterId};
 use crate::session::{Reply, Sql};
-use crate::sqlite::{
-    Boundary, Conn, ConnOptions, HostFunctions, Interrupter, Reuse, SqlError, StmtId, codes, threads,
-};
+use crate::sqlite::{Boundary, Conn, ConnOptions, Interrupter, Reuse, SqlError, StmtId, codes, threads};
 use crate::vfs::{ClientFile, Control};
 
 pub use crate::engine::jobs::Progress;
@@ -75,8 +73,6 @@ pub struct SqlConn {
     /// The version that a transaction pins if the current request is its first read.
     first_view: View,
     refresh: Refresh,
-    /// The host's SQL functions, listed on first use; `Some(None)` if SQLite cannot list them.
-    host_functions: Option<Option<HostFunctions>>,
     /// The newest version that the current request created or read.
     published: Option<VersionSeq>,
     read: Option<VersionSeq>,
@@ -166,7 +162,6 @@ impl SqlConn {
             defensive: options.defensive,
             first_view: View::Committed,
             refresh: Refresh::default(),
-            host_functions: None,
             published: None,
             read: None,
             changed_from: None,
@@ -339,16 +334,6 @@ impl SqlConn {
             refreshed,
             work: std::mem::take(&mut self.work),
         })
-    }
-
-    /// Returns what `decide` makes of the host's functions, or `false` if SQLite cannot list them.
-    fn with_host_functions(&mut self, decide: impl FnOnce(&mut Self, &HostFunctions) -> bool) -> bool {
-        let listed = self.host_functions.take().unwrap_or_else(|| self.conn.host_functions());
-        let decision = listed.as_ref().is_some_and(|host| decide(self, host));
-        // An interrupt may have kept SQLite from listing them.
-        let is_lasting = !self.conn.is_interrupted() && listed.as_ref().is_none_or(HostFunctions::is_lasting);
-        self.host_functions = is_lasting.then_some(listed);
-        decision
     }
 
     /// Ends a request that is no longer needed.

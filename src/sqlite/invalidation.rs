@@ -6,6 +6,7 @@
 
 use super::codes::SqlError;
 use super::effects::StatementEffects;
+use super::repeatable::HostFunctions;
 use super::{Conn, StmtId, threads};
 
 /// What is known of a connection's schemas and settings without asking SQLite.
@@ -17,6 +18,8 @@ pub(super) struct Invalidation {
     may_defer: bool,
     /// The cached value of `query_only`; `None` if it was not read since a setting last changed.
     is_query_only: Option<bool>,
+    /// Listed on first use.
+    pub(super) host_functions: Option<HostFunctions>,
 }
 
 impl Conn {
@@ -24,6 +27,7 @@ impl Conn {
     pub fn invalidate_statements(&mut self) {
         let _guard = threads::enter();
         self.freeing(|conn| conn.statements.outdate());
+        self.invalidation.host_functions.take_if(|listed| !listed.is_lasting());
     }
 
     /// Whether the statement's text might compile differently now.

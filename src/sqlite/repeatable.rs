@@ -31,7 +31,7 @@ pub(super) fn shows_header(table: &[u8]) -> bool {
 
 /// The host's functions that are not declared deterministic, and its table-valued functions. A call may have effects.
 #[derive(Debug)]
-pub struct HostFunctions {
+pub(super) struct HostFunctions {
     names: BTreeSet<Vec<u8>>,
     /// The host has modules of its own, so all virtual tables are among the names.
     has_tables: bool,
@@ -39,7 +39,7 @@ pub struct HostFunctions {
 
 impl HostFunctions {
     /// Whether the list remains valid when the schema changes.
-    pub fn is_lasting(&self) -> bool {
+    pub(super) fn is_lasting(&self) -> bool {
         !self.has_tables
     }
 }
@@ -65,7 +65,7 @@ impl Conn {
     }
 
     /// The functions that a second run must not call. `None` means that this SQLite does not list them.
-    pub fn host_functions(&mut self) -> Option<HostFunctions> {
+    fn list_host_functions(&mut self) -> Option<HostFunctions> {
         let mut names = BTreeSet::new();
         let functions = self.for_each_row(b"PRAGMA function_list", |conn, id| {
             let is_deterministic = matches!(conn.column(id, 5),
@@ -90,12 +90,24 @@ impl Conn {
         (functions.ok()? > 0 && modules.is_ok()).then_some(HostFunctions { names, has_tables })
     }
 
-    /// Whether the statement is a query that uses none of these functions.
-    pub fn may_repeat(&self, id: StmtId, forbidden: &HostFunctions) -> bool {
-        let is_harmless = |name: &[u8]| !forbidden.names.contains(name);
-        self.effects(id).is_some_and(|it| it.is_reusable && it.names.iter().all(|name| is_harmless(name)))
-            && self.readonly(id)
-            && self.column_count(id) > 0
+    /// Lists the host's functions, unless they are known.
+    pub fn know_host_functions(&mut self) {
+        if self.invalidation.host_functions.is_none() {
+            self.invalidation.host_functions = self.list_host_functions();
+        }
+    }
+
+    /// Whether the statement is a query whose second run nobody could notice.
+    pub fn may_repeat(&mut self, id: StmtId) -> bool {
+        if !self.effects(id).is_some_and(|it| it.is_reusable)
+            || !self.readonly(id)
+            || self.column_count(id) == 0
+        {
+            return false;
+        }
+        self.know_host_functions();
+        let known = self.effects(id).zip(self.invalidation.host_functions.as_ref());
+        known.is_some_and(|(effects, host)| effects.names.iter().all(|name| !host.names.contains(&**name)))
     }
 
     /// Whether a virtual table or an extension has statements of its own on this connection. Such code may answer from

@@ -1,5 +1,5 @@
-//! Cost model of statements, from their past runs. It decides whether a statement begins on the loop thread or on an SQL thread, and
-//! where it queues if it outlasts its first slice.
+//! Cost model of statements, from past runs of the same text. It decides whether a statement begins on the loop thread or on an SQL
+//! thread.
 //!
 //! A wrong estimate costs little. A statement that takes longer than expected loses the event loop to another thread, and one that
 //! is quicker ends within its first slice. A read that turns out to write continues among the writes.
@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::lane::{Estimate, FIRST_SLICE, GROWTH, Side};
+use super::lane::{Estimate, Side};
 use crate::base::limits;
 use crate::engine::ConnectionId;
-use crate::engine::class::{Fingerprint, StatementClass};
+use crate::engine::class::StatementClass;
 use crate::engine::jobs::Progress;
 
 /// Statements with a longer average go to an SQL thread.
@@ -60,8 +60,6 @@ pub struct Elapsed {
 pub struct StatementCosts {
     running: BTreeMap<ConnectionId, Request>,
     known: BTreeMap<u64, Cost>,
-    /// The cost of the last run that outlasted its first slice, by text and by shape.
-    long: BTreeMap<u64, Duration>,
 }
 
 /// The statement that a client runs.
@@ -105,8 +103,8 @@ impl StatementCosts {
             estimate: Estimate {
                 side: if holds_lock || *writes { Side::Writes } else { Side::Reads },
                 cost: known.map(|known| known.average),
-                long_cost: self.long_cost(text.fingerprint),
                 used: *used,
+                text: text.fingerprint.exact(),
                 shape: text.fingerprint.shape(),
             },
             is_short: !text.is_long
@@ -121,11 +119,7 @@ impl StatementCosts {
         request.writes |= matches!(progress, Progress::NeedsLock { .. });
         request.rows_bytes = request.rows_bytes.saturating_add(progress.rows_bytes());
         request.used = spent.cpu.unwrap_or_default();
-        let Request { text, rows_bytes, used, .. } = *request;
-        if used > FIRST_SLICE {
-            self.handle_long_run(text.fingerprint, used, spent.is_interrupted);
-        }
-        let key = text.fingerprint.exact();
+        let key = request.text.fingerprint.exact();
         if !self.known.contains_key(&key) {
             if spent.is_interrupted && spent.cpu.is_none_or(|cpu| cpu <= SHORT) {
                 return;
@@ -141,7 +135,7 @@ impl StatementCosts {
             known.average = known.average.max(spent.cpu.unwrap_or_default());
             return;
         }
-        known.is_large = rows_bytes > limits::ROWS_MESSAGE_BYTES;
+        known.is_large = request.rows_bytes > limits::ROWS_MESSAGE_BYTES;
         if let Some(cpu) = spent.cpu {
             known.average = if known.average.is_zero() { cpu } else { (known.average * 7 + cpu) / 8 };
             if spent.taken_over && cpu > SHORT {
@@ -150,22 +144,6 @@ impl StatementCosts {
             }
         }
         known.taken_over = if spent.taken_over { known.taken_over.saturating_add(1) } else { 0 };
-    }
-
-    fn long_cost(&self, statement: Fingerprint) -> Duration {
-        let find = |key| self.long.get(&key).copied();
-        find(statement.exact()).or_else(|| find(statement.shape())).unwrap_or_default()
-    }
-
-    /// The cost falls at once, but rises by only one level. So one slow run sends no other caller among much longer statements.
-    fn handle_long_run(&mut self, statement: Fingerprint, used: Duration, is_interrupted: bool) {
-        let before = self.long_cost(statement);
-        let used = if is_interrupted { used.max(before) } else { used };
-        let cost = used.min(before.max(FIRST_SLICE).saturating_mul(GROWTH));
-        if self.long.len() >= limits::STATEMENT_COSTS_MAX {
-            self.long.clear();
-        }
-        self.long.extend([(statement.exact(), cost), (statement.shape(), cost)]);
     }
 
     /// The client's connection is closed.
@@ -222,18 +200,6 @@ mod tests {
         assert_eq!((costs.expected(A, false).estimate, next.estimate.used), (rest, Duration::ZERO));
         let runs = (1..100).find(|_| run(&mut costs, "SELECT slow(?)", spent(10, false)).is_short);
         assert!(runs > Some(8));
-    }
-
-    #[test]
-    fn the_cost_of_a_long_run_falls_at_once_and_rises_by_one_level_also_for_other_literals() {
-        let mut costs = StatementCosts::default();
-        let mut number = 0;
-        let micros = [2_000, 9_000_000, 50, 9_000_000, 9_000_000, 3_000].map(|micros| {
-            number += 1;
-            run(&mut costs, &format!("SELECT slow({number})"), spent(micros, false));
-            begin(&mut costs, A, "SELECT slow(0)").estimate.long_cost.as_micros()
-        });
-        assert_eq!(micros, [2_000, 8_000, 8_000, 32_000, 128_000, 3_000]);
     }
 
     #[test]
@@ -296,8 +262,8 @@ mod tests {
         let mut costs = StatementCosts::default();
         for number in 0..limits::STATEMENT_COSTS_MAX + 10 {
             begin(&mut costs, A, &format!("SELECT {number}"));
-            costs.handle_ran(A, spent(2_000, false), &rows(0));
-            assert!(costs.known.len().max(costs.long.len() - 1) <= limits::STATEMENT_COSTS_MAX);
+            costs.handle_ran(A, spent(1, false), &rows(0));
+            assert!(costs.known.len() <= limits::STATEMENT_COSTS_MAX);
         }
         costs.forget(A);
         assert!(costs.running.is_empty());

@@ -9,7 +9,7 @@ pub const FIRST_SLICE: Duration = Duration::from_micros(1_500);
 
 /// Each level allows this many times the processor time of the one before. A smaller factor would repeat more work, and a larger one
 /// would let statements wait behind much longer ones.
-pub const GROWTH: u32 = 4;
+pub(super) const GROWTH: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
@@ -25,23 +25,18 @@ pub struct Estimate {
     pub side: Side,
     /// The usual cost of its text. `None`: no run has ended yet.
     pub cost: Option<Duration>,
-    /// Its likely cost if it outlasts [`FIRST_SLICE`], or zero.
-    pub long_cost: Duration,
     /// The cost of the previous part of this run, if the request continues.
     pub used: Duration,
+    /// Equal for statements that differ only in parameters.
+    pub text: u64,
     /// Equal for statements that differ only in literals and parameters.
     pub shape: u64,
 }
 
 impl Estimate {
     /// For work that runs no statement.
-    pub const TRIVIAL: Self = Self {
-        side: Side::Writes,
-        cost: Some(Duration::ZERO),
-        long_cost: Duration::ZERO,
-        used: Duration::ZERO,
-        shape: 0,
-    };
+    pub const TRIVIAL: Self =
+        Self { side: Side::Writes, cost: Some(Duration::ZERO), used: Duration::ZERO, text: 0, shape: 0 };
 }
 
 /// How much processor time a statement may use before it must queue again.
@@ -50,6 +45,8 @@ pub(super) struct Level(pub(super) u32);
 
 impl Level {
     pub(super) const FIRST: Self = Self(0);
+    /// The last level whose slice is so short that other statements can wait for its end: about a tenth of a second.
+    const BRIEF: Self = Self(3);
     /// Its slice takes weeks.
     const LAST: Self = Self(15);
 
@@ -93,6 +90,6 @@ impl Lane {
 
     /// Whether its statements are likely to keep their threads for long. A long write cannot be stopped after its first slice.
     pub(super) fn keeps_threads(self) -> bool {
-        self.level > Level::FIRST || self.side == Side::Writes && !self.is_usually_short
+        self.level > Level::BRIEF || self.side == Side::Writes && !self.is_usually_short
     }
 }

@@ -127,7 +127,7 @@ impl SqlPool {
     ) -> io::Result<Self> {
         let config = Config {
             kept: size.kept,
-            first_places: threads::processors().max(size.kept),
+            first_places: (2 * threads::processors()).max(size.kept),
             long_places: size.long.map_or_else(threads::processors, |it| it.get().min(SQL_THREADS_MAX)),
         };
         let state = State {
@@ -239,7 +239,7 @@ impl Seat {
         if let Some(Self { shared, thread: Some(thread), .. }) = seat {
             let mut state = shared.lock();
             state.threads.remove(&thread);
-            state.scheduler.handle_finished(thread);
+            state.scheduler.handle_finished(thread, done.whole_cost());
             shared.dispatch_aside(state);
         }
         done
@@ -441,7 +441,7 @@ impl Shared {
                 self.dispatch_aside(state);
             }
             done => {
-                state.scheduler.handle_finished(id);
+                state.scheduler.handle_finished(id, done.whole_cost());
                 self.dispatch_aside(state);
                 match side {
                     Side::Writes => (self.report)(done),

@@ -56,6 +56,7 @@ impl SqlConn {
                     self.end_rows(running, false);
                 }
                 self.work = work;
+                self.refresh.forget_last_read();
                 StepOutcome::Batch { messages: Vec::new(), rest: Job::Query { source, params } }
             }
             Some(outcome) => outcome,
@@ -68,9 +69,7 @@ impl SqlConn {
     fn may_repeat(&mut self, id: StmtId) -> bool {
         // Listing the host's virtual tables may be the first read of a transaction.
         self.set_run_view(id);
-        !self.writes(id)
-            && !self.conn.has_written()
-            && self.with_host_functions(|this, host| this.conn.may_repeat(id, host))
+        !self.conn.has_written() && self.conn.may_repeat(id)
     }
 
     /// Runs a query up to its first batch of rows. `None`: it needs the write lock.

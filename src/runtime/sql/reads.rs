@@ -118,6 +118,8 @@ pub(super) struct Reads {
     running: Option<Running>,
     has_read_schema: bool,
     bytes: usize,
+    /// The number of finished reads and the bytes when the last read began.
+    before_last: (usize, usize),
 }
 
 impl Reads {
@@ -156,6 +158,7 @@ impl Reads {
 
     /// A statement that only reads is about to run.
     pub(super) fn begin_statement(&mut self, conn: &Conn, id: StmtId, params: &OwnedParams) {
+        self.before_last = (self.finished.len(), self.bytes);
         let sql = conn.text(id);
         // Only queries are run again. Other statements, such as a PRAGMA or ATTACH, may change the
         // connection.
@@ -164,6 +167,14 @@ impl Reads {
         let query =
             repeats.then(|| Query { sql: sql.to_vec(), params: params.clone(), rows: Rows::default() });
         self.running = Some(Running { id, query, progress: conn.progress_calls() });
+    }
+
+    /// The last read will run again from its start. It was compiled for the pinned schema.
+    pub(super) fn forget_last(&mut self) {
+        let (count, bytes) = self.before_last;
+        self.finished.truncate(count);
+        self.bytes = bytes;
+        self.has_read_schema = true;
     }
 
     /// Another kind of statement is about to run. It may have the id of a read that failed before its first step.

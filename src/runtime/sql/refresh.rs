@@ -22,7 +22,7 @@ use crate::codec::client::OwnedParams;
 use crate::engine::jobs::Observation;
 use crate::pages::{ReadCheck, Version, View, WriteLockError};
 use crate::runtime::os::clock::thread_cpu;
-use crate::sqlite::{HostFunctions, SqlError, Step, StmtId, codes};
+use crate::sqlite::{SqlError, Step, StmtId, codes};
 
 thread_local! {
     /// The processor time of this thread at which repeated reads are interrupted.
@@ -56,6 +56,13 @@ impl Refresh {
     /// The transaction's reads, if this statement is being recorded in them.
     pub(super) fn recording(&mut self, id: StmtId) -> Option<&mut Reads> {
         self.reads.as_mut().filter(|reads| reads.is_running(id))
+    }
+
+    /// The query that has just ended was stopped, and its client has seen nothing of it.
+    pub(super) fn forget_last_read(&mut self) {
+        if let Some(reads) = &mut self.reads {
+            reads.forget_last();
+        }
     }
 
     /// The transaction ends.
@@ -215,28 +222,20 @@ impl SqlConn {
         if positions.is_empty() {
             return true;
         }
-        self.with_host_functions(|this, host| this.repeat_within_limits(reads, positions, host))
-    }
-
-    fn repeat_within_limits(
-        &mut self,
-        reads: &mut [Read],
-        positions: &[usize],
-        host: &HostFunctions,
-    ) -> bool {
+        self.conn.know_host_functions();
         DEADLINE.set(thread_cpu().saturating_add(CPU_MAX.get()));
         self.conn.limit_progress_calls(Some((REFRESH_PROGRESS_CALLS_MAX, is_late)));
         let holds = positions.iter().enumerate().all(|(done, at)| {
-            (done == 0 || !is_late()) && reads.get_mut(*at).is_some_and(|read| self.repeat(read, host))
+            (done == 0 || !is_late()) && reads.get_mut(*at).is_some_and(|read| self.repeat(read))
         });
         self.conn.limit_progress_calls(None);
         holds
     }
 
-    fn repeat(&mut self, read: &mut Read, forbidden: &HostFunctions) -> bool {
+    fn repeat(&mut self, read: &mut Read) -> bool {
         let Some(Query { sql, params, rows }) = &read.query else { return false };
         let Some(id) = self.conn.prepare(sql, false).ok().and_then(|it| it.id) else { return false };
-        if !self.conn.may_repeat(id, forbidden) {
+        if !self.conn.may_repeat(id) {
             self.conn.finalize(id);
             return false;
         }

@@ -7,13 +7,16 @@
 //!
 //! Invariants: no thread starts beyond the limit. Reads never have all threads, unless there is only one.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use self::long_costs::LongCosts;
 use self::queues::Queues;
 use super::lane::{Estimate, Lane, Level, Side};
 use crate::engine::ConnectionId;
 
+mod long_costs;
 mod queues;
 
 /// The interval of [`Scheduler::handle_check`] while work waits.
@@ -33,7 +36,7 @@ const DISK_WAITS_MAX: usize = 64;
 pub struct Config {
     /// The threads that stay while they are idle.
     pub kept: usize,
-    /// The places of the first level, on each side.
+    /// The places of the first level, on each side. With two for each processor, it gets most of their time beside later levels.
     pub first_places: usize,
     /// The places of each later level.
     pub long_places: usize,
@@ -63,7 +66,7 @@ pub enum Overrun {
 }
 
 enum Waiting<W> {
-    Work { work: W, long_cost: Duration },
+    Work { work: W, estimate: Estimate },
     Paused(ThreadId),
 }
 
@@ -84,7 +87,7 @@ enum Activity {
 struct Running {
     conn: ConnectionId,
     lane: Lane,
-    long_cost: Duration,
+    estimate: Estimate,
     activity: Activity,
     /// Its processor time at the last check.
     used: Duration,
@@ -94,9 +97,9 @@ struct Running {
 }
 
 impl Running {
-    fn new(conn: ConnectionId, lane: Lane, long_cost: Duration, is_guest: bool) -> Self {
+    fn new(conn: ConnectionId, lane: Lane, estimate: Estimate, is_guest: bool) -> Self {
         let activity = Activity::Working;
-        Self { conn, lane, long_cost, activity, used: Duration::ZERO, silent_checks: 0, is_guest }
+        Self { conn, lane, estimate, activity, used: Duration::ZERO, silent_checks: 0, is_guest }
     }
 
     fn set_activity(&mut self, activity: Activity) {
@@ -109,6 +112,7 @@ pub struct Scheduler<W> {
     config: Config,
     queues: Queues<Waiting<W>>,
     running: BTreeMap<ThreadId, Running>,
+    long_costs: LongCosts,
     /// The last one is used first, so that the others can end.
     idle: Vec<ThreadId>,
     limit: usize,
@@ -118,8 +122,15 @@ pub struct Scheduler<W> {
 impl<W> Scheduler<W> {
     /// A scheduler without threads, which may have up to `limit`.
     pub fn new(config: Config, limit: usize) -> Self {
-        let queues = Queues::new();
-        Self { config, queues, running: BTreeMap::new(), idle: Vec::new(), limit, is_starting: false }
+        Self {
+            config,
+            queues: Queues::new(),
+            running: BTreeMap::new(),
+            long_costs: LongCosts::default(),
+            idle: Vec::new(),
+            limit,
+            is_starting: false,
+        }
     }
 
     pub fn threads(&self) -> usize {
@@ -143,19 +154,17 @@ impl<W> Scheduler<W> {
     }
 
     pub fn handle_work(&mut self, conn: ConnectionId, estimate: Estimate, work: W) {
-        self.queues.push(Lane::first(estimate), conn, Waiting::Work { work, long_cost: estimate.long_cost });
+        self.queues.push(Lane::first(estimate), conn, Waiting::Work { work, estimate });
     }
 
     /// A statement runs on a thread of the event loop, and is about to overrun its first slice.
     pub fn handle_guest(&mut self, thread: ThreadId, conn: ConnectionId, estimate: Estimate) {
-        self.running.insert(thread, Running::new(conn, Lane::first(estimate), estimate.long_cost, true));
+        self.running.insert(thread, Running::new(conn, Lane::first(estimate), estimate, true));
     }
 
     /// If the client's statement waits, it will end as soon as it runs.
     pub fn handle_interrupt(&mut self, conn: ConnectionId) {
-        if let Some(waiting) = self.queues.remove(conn) {
-            self.queues.push(Lane::first(Estimate::TRIVIAL), conn, waiting);
-        }
+        self.queues.move_to(Lane::first(Estimate::TRIVIAL), conn);
     }
 
     /// A thread has started, or could not.
@@ -180,13 +189,17 @@ impl<W> Scheduler<W> {
         used: Duration,
         may_stop: bool,
     ) -> Overrun {
+        let is_thread_wanted = may_stop && self.is_limited();
         let Some(mut running) = self.running.remove(&thread) else { return Overrun::Pause };
-        let lane = Lane::after(side, used.max(running.long_cost));
+        // Other clients may wait for a write's lock, so no estimate may delay it.
+        let likely = if side == Side::Reads { self.long_costs.of(running.estimate) } else { used };
+        let lane = Lane::after(side, used.max(likely));
         let is_next = self.has_place(lane) && self.queues.items(lane).next().is_none();
         // A stop loses more work at later levels, so they may keep more threads.
         let paused_max = self.config.long_places * (lane.level.0 as usize + 1);
         let may_pause = self.busy(|it| it.activity == Activity::Paused) < paused_max;
-        let stops = may_stop && !(self.has_room(lane) && (is_next || may_pause));
+        let may_keep_thread = self.has_room(lane) && !is_thread_wanted;
+        let stops = may_stop && !(may_keep_thread && (is_next || may_pause));
         running.lane = lane;
         running.set_activity(if stops { Activity::Overdue } else { Activity::Paused });
         self.running.insert(thread, running);
@@ -199,14 +212,17 @@ impl<W> Scheduler<W> {
 
     /// The thread's statement has stopped, and this work repeats it.
     pub fn handle_stopped(&mut self, thread: ThreadId, work: W) {
-        if let Some(&Running { conn, lane, long_cost, .. }) = self.running.get(&thread) {
-            self.queues.push(lane, conn, Waiting::Work { work, long_cost });
+        if let Some(&Running { conn, lane, estimate, .. }) = self.running.get(&thread) {
+            self.queues.push(lane, conn, Waiting::Work { work, estimate });
         }
-        self.handle_finished(thread);
+        self.handle_finished(thread, Duration::ZERO);
     }
 
-    pub fn handle_finished(&mut self, thread: ThreadId) {
-        if self.running.remove(&thread).is_some_and(|finished| !finished.is_guest) {
+    /// The thread's statement has ended, and has `used` this much processor time. That is zero if it ended early.
+    pub fn handle_finished(&mut self, thread: ThreadId, used: Duration) {
+        let Some(finished) = self.running.remove(&thread) else { return };
+        self.long_costs.handle_run(finished.estimate, used);
+        if !finished.is_guest {
             self.idle.push(thread);
         }
     }
@@ -247,25 +263,40 @@ impl<W> Scheduler<W> {
                 Activity::WaitsForDisk if running.silent_checks >= SILENT_CHECKS_MAX => {
                     running.activity = Activity::Blocked;
                 }
-                Activity::Working if !has_worked => silent.push((*thread, *running)),
+                Activity::Working if !has_worked => silent.push((*thread, running.silent_checks)),
                 _ => {}
             }
         }
-        for lane in self.queues.lanes() {
-            let in_lane = Vec::from_iter(silent.extract_if(.., |(_, it)| it.lane.shares_places_with(lane)));
-            let sleeps = |(thread, it): &(ThreadId, Running)| {
-                is_asleep(*thread).unwrap_or(it.silent_checks >= SILENT_CHECKS_MAX)
-            };
-            // A statement that waits for a processor may have one of SQLite's mutexes, for which the others sleep.
-            if in_lane.iter().all(sleeps) {
-                for (thread, running) in in_lane {
-                    self.running.insert(thread, Running { activity: Activity::Blocked, ..running });
-                }
+        // A statement that has waited for a processor for as long as another has slept may have the mutex of SQLite for which
+        // that one sleeps.
+        silent.sort_unstable_by_key(|(_, checks)| Reverse(*checks));
+        let is_awake =
+            |(thread, checks): &&(_, u32)| !is_asleep(*thread).unwrap_or(*checks >= SILENT_CHECKS_MAX);
+        let starved_checks = silent.iter().find(is_awake).map_or(0, |(_, checks)| *checks);
+        for (thread, _) in silent.iter().take_while(|(_, checks)| *checks > starved_checks) {
+            self.running.entry(*thread).and_modify(|it| it.activity = Activity::Blocked);
+        }
+    }
+
+    /// A read that waits without a thread moves on once other runs have shown that it would be stopped again. Only the first of each
+    /// lane is looked at.
+    fn skip_levels(&mut self) {
+        let outgrown = |this: &Self, lane: Lane| match this.queues.items(lane).next()? {
+            (conn, Waiting::Work { estimate, .. })
+                if lane.side == Side::Reads && lane.level > Level::FIRST =>
+            {
+                Some((*conn, Lane::after(lane.side, this.long_costs.of(*estimate))))
+                    .filter(|(_, to)| to.level > lane.level)
             }
+            _ => None,
+        };
+        while let Some((conn, to)) = { self.queues.lanes().find_map(|lane| outgrown(self, lane)) } {
+            self.queues.move_to(to, conn);
         }
     }
 
     pub fn poll_effect(&mut self) -> Option<Effect<W>> {
+        self.skip_levels();
         let (lane, (conn, next)) =
             self.queues.lanes().filter(|lane| self.has_place(*lane)).find_map(|lane| {
                 // At the limit, paused statements go first: the others wait for their threads.
@@ -280,9 +311,9 @@ impl<W> Scheduler<W> {
         }
         let conn = *conn;
         match self.queues.remove(conn)? {
-            Waiting::Work { work, long_cost } => {
+            Waiting::Work { work, estimate } => {
                 let thread = self.idle.pop()?;
-                self.running.insert(thread, Running::new(conn, lane, long_cost, false));
+                self.running.insert(thread, Running::new(conn, lane, estimate, false));
                 Some(Effect::Run(thread, work, lane.level.slice()))
             }
             Waiting::Paused(thread) => {
@@ -325,17 +356,14 @@ impl<W> Scheduler<W> {
             < self.places(lane)
     }
 
-    /// Whether the limit leaves a thread for one more statement of this lane. Reads leave one to writes. Long statements leave one to
-    /// the first slices of each side, unless their own side has none running.
+    /// Whether the limit leaves a thread for one more statement of this lane. Reads leave one to writes, and the long statements of
+    /// a side leave two to shorter ones.
     fn has_room(&self, lane: Lane) -> bool {
         let limit = self.limit.max(self.threads());
-        let leaves_short_ones = || {
-            self.busy(|it| it.lane.keeps_threads()) + 2 < limit
-                || self.busy(|it| it.lane.keeps_threads() && it.lane.side == lane.side) == 0
-        };
+        let keeping = || self.busy(|it| it.lane.keeps_threads() && it.lane.side == lane.side);
         self.busy(|_| true) < limit
             && (lane.side == Side::Writes || self.reading() + 1 < limit || limit == 1)
-            && (!lane.keeps_threads() || leaves_short_ones())
+            && (!lane.keeps_threads() || keeping() < limit.saturating_sub(2).max(1))
     }
 }
 

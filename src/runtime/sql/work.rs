@@ -95,6 +95,16 @@ pub enum SqlDone {
     Waiting,
 }
 
+impl SqlDone {
+    /// The processor time of a run that was measured and not interrupted, or else zero.
+    pub(super) fn whole_cost(&self) -> Duration {
+        match self {
+            Self::Ran { spent: Elapsed { cpu: Some(cpu), is_interrupted: false, .. }, .. } => *cpu,
+            _ => Duration::ZERO,
+        }
+    }
+}
+
 /// Whether two threads can be in SQLite at the same moment.
 pub fn runs_in_parallel() -> bool {
     threads::processors() > 1 && crate::sqlite::threads::mode().is_some_and(|mode| !mode.locked)

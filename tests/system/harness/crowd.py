@@ -54,6 +54,16 @@ class Peaks:
             self.resident_mib, self.mapped_mib = status["VmHWM"] >> 10, status["VmPeak"] >> 10
 
 
+def running_threads(pid: int) -> int:
+    """The threads that have a processor or wait for one."""
+    count = 0
+    for path in Path(f"/proc/{pid}/task").glob("*/stat"):
+        # The thread may have ended.
+        with suppress(OSError):
+            count += ") R " in path.read_text()
+    return count
+
+
 def press(pid: int, groups: Sequence[Group], seconds: float, answers: int = 0) -> Peaks:
     """Runs the groups for this long, or until the first has had this many responses. Some requests are still unanswered then."""
     peaks, number, watched, end = Peaks(), 0, 0.0, time.monotonic() + seconds

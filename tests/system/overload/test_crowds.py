@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from harness import compile_shim, until
-from harness.crowd import ENDLESS, NUMBERS, SORT, TABLE, Group, Peaks, press
+from harness.crowd import ENDLESS, NUMBERS, SORT, TABLE, Group, Peaks, press, running_threads
 from limits.mounts import private_mounts
 
 from overload.limited import on_two_processors, with_tasks
@@ -24,10 +24,6 @@ def threads(node):
 
 def sql_threads(node):
     return sum(path.read_text() == "dqlite-sql\n" for path in Path(f"/proc/{node.pid}/task").glob("*/comm"))
-
-
-def running_threads(node):
-    return sum(") R " in path.read_text() for path in Path(f"/proc/{node.pid}/task").glob("*/stat"))
 
 
 def start(cluster, c_host, *options, wrapper=(), **setup):
@@ -75,8 +71,9 @@ def test_threads_do_not_follow_the_clients(cluster, c_host, kind):
     write = Group([node.open("app")], lambda _: "INSERT INTO w VALUES(1)", "exec_sql", 0.02)
     peaks = press(node.pid, [crowd, write], seconds=120, answers=CROWD)
     assert (len(crowd.times) >= CROWD, crowd.failures, write.failures) == (True, {}, {})
-    # A write cannot be stopped, so each database's writer keeps a thread while it waits.
-    assert peaks.threads <= THREADS_MAX + (CROWD if kind == "writes" else 0) and write.times
+    assert write.times
+    # A write cannot be stopped, so each database's writer keeps a thread while it waits. Such threads must sleep.
+    assert (running_threads(node.pid) if kind == "writes" else peaks.threads) <= THREADS_MAX
 
 
 @pytest.mark.parametrize("request_kind", ["query_sql", "exec_sql"])
@@ -95,7 +92,7 @@ def test_a_quick_run_overtakes_the_slow_runs_of_its_own_text(cluster, c_host, re
     for _ in range(200):
         quick.send(request_kind, db=0, sql=sql, params=[1])
         quick.receive()
-    until("most of the crowd to sleep", lambda: running_threads(node) <= 12)
+    until("most of the crowd to sleep", lambda: running_threads(node.pid) <= 12)
 
 
 def test_a_read_is_repeated_only_if_nobody_can_tell(cluster, c_host):

@@ -36,11 +36,9 @@ impl Fixture {
         Box::new(SqlConn::open(&self.database, who).unwrap())
     }
 
-    /// Submits a query that is expected to take a minute.
     fn submit(&mut self, who: u64, sql: Box<SqlConn>, text: &str) -> Interrupter {
         let interrupter = sql.interrupter();
-        let long_cost = Duration::from_secs(60);
-        let estimate = Estimate { side: Side::Reads, cost: Some(long_cost), long_cost, ..Estimate::TRIVIAL };
+        let estimate = Estimate { side: Side::Reads, cost: None, text: who, shape: who, ..Estimate::TRIVIAL };
         let expected = Expected { estimate, is_short: false, is_large: false };
         let work = SqlWork::Run { conn: ConnectionId(who), sql, request: query(text) };
         self.pool.submit(work, expected, self.clock.now());
@@ -122,7 +120,7 @@ fn long_reads_queue_without_threads_while_short_and_interrupted_ones_overtake_th
     it.settle();
     it.interrupt(50, &long[50]);
     assert_eq!(it.next().0, 50);
-    assert!(it.threads() <= 14 + threads::processors(), "{} threads", it.threads());
+    assert!(it.threads() <= 24 + threads::processors(), "{} threads", it.threads());
     (0..).zip(&long).for_each(|(who, interrupter)| it.interrupt(who, interrupter));
     (0..99).for_each(|_| assert_eq!(it.next().1, Reply::Failure(failure::INTERRUPTED)));
 }

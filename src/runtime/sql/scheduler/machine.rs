@@ -31,10 +31,11 @@ pub(super) struct Statement {
     pub repeats: bool,
 }
 
-/// A read whose cost is known.
+/// A read whose usual cost is known. Reads of one cost have one text.
 pub(super) fn read(cpu: Duration) -> Statement {
+    let text = u64::try_from(cpu.as_micros()).unwrap_or(u64::MAX);
     let statement = Statement {
-        estimate: Estimate { side: Side::Reads, ..Estimate::TRIVIAL },
+        estimate: Estimate { side: Side::Reads, text, shape: text, ..Estimate::TRIVIAL },
         blocks: Duration::ZERO,
         is_disk: false,
         cpu,
@@ -48,12 +49,15 @@ pub(super) fn read(cpu: Duration) -> Statement {
 
 impl Statement {
     pub(super) fn expected(self, cost: Option<Duration>) -> Self {
-        let long_cost = cost.filter(|cost| *cost > FIRST_SLICE).unwrap_or_default();
-        Self { estimate: Estimate { cost, long_cost, ..self.estimate }, ..self }
+        Self { estimate: Estimate { cost, ..self.estimate }, ..self }
     }
 
     pub(super) fn writing(self) -> Self {
         Self { estimate: Estimate { side: Side::Writes, ..self.estimate }, may_stop: false, ..self }
+    }
+
+    pub(super) fn with_text(self, text: u64) -> Self {
+        Self { estimate: Estimate { text, shape: text, ..self.estimate }, ..self }
     }
 
     pub(super) fn repeated(self) -> Self {
@@ -94,7 +98,7 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(processors: u32, limit: usize) -> Self {
         let places = processors as usize;
-        let config = Config { kept: 2, first_places: places.max(2), long_places: places };
+        let config = Config { kept: 2, first_places: 2 * places, long_places: places };
         let mut machine = Self {
             scheduler: Scheduler::new(config, limit),
             processors,
@@ -131,6 +135,11 @@ impl Machine {
 
     pub(super) fn add_many(&mut self, count: usize, statement: Statement) {
         (0..count).for_each(|_| _ = self.add(statement));
+    }
+
+    /// Lets the scheduler see enough runs of the statement to know its cost.
+    pub(super) fn teach(&mut self, statement: Statement) {
+        (0..16).for_each(|_| self.scheduler.long_costs.handle_run(statement.estimate, statement.cpu));
     }
 
     fn send(&mut self, client: usize) {
@@ -195,7 +204,8 @@ impl Machine {
         let has_quantum = (u128::from(self.now.0) / QUANTUM.as_nanos()).is_multiple_of(self.slowdown.into());
         self.now = self.now.after(STEP);
         for (at, (_, _, thread)) in awake.into_iter().enumerate() {
-            if self.runs[&thread].used.is_zero() {
+            let run = self.runs[&thread];
+            if self.clients[run.client].is_disk && run.used.is_zero() {
                 self.scheduler.handle_disk_wait(thread, false);
             }
             if has_quantum && at < self.processors as usize {
@@ -241,7 +251,7 @@ impl Machine {
         if !statement.is_guest {
             self.idle_since.insert(thread, self.now);
         }
-        self.scheduler.handle_finished(thread);
+        self.scheduler.handle_finished(thread, statement.cpu);
         self.dispatch();
         if statement.repeats {
             self.clients[client] = Statement { is_guest: false, ..statement.expected(Some(statement.cpu)) };

@@ -38,6 +38,13 @@ impl<T> Queues<T> {
         self.items.insert((lane, self.arrivals), (conn, item));
     }
 
+    /// Moves the client's item to the end of this lane, if it has one.
+    pub(super) fn move_to(&mut self, lane: Lane, conn: ConnectionId) {
+        if let Some(item) = self.remove(conn) {
+            self.push(lane, conn, item);
+        }
+    }
+
     /// Takes the client's item out, which ends the turn of its lane.
     pub(super) fn remove(&mut self, conn: ConnectionId) -> Option<T> {
         let key @ (lane, _) = self.clients.remove(&conn)?;

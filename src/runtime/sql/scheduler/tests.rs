@@ -12,13 +12,13 @@ fn pick<T: Copy>(prng: &mut Prng, all: &[T]) -> T {
     all[usize::try_from(prng.below(all.len() as u64)).unwrap()]
 }
 
-/// Its estimate has nothing to do with its cost.
+/// Its text is one of a few, and its estimate has nothing to do with its cost.
 fn random_statement(prng: &mut Prng) -> Statement {
     let cpu = pick(prng, &[Duration::ZERO, ms(1), ms(10), ms(100), ENDLESS]);
     let blocks = pick(prng, &[Duration::ZERO, Duration::ZERO, Duration::ZERO, ms(5), ms(300), ENDLESS]);
     let cost = pick(prng, &[None, Some(Duration::ZERO), Some(ms(1)), Some(ms(100)), Some(ms(5_000))]);
     let [is_disk, may_stop, repeats] = [(); 3].map(|()| prng.below(2) == 0);
-    Statement { blocks, is_disk, may_stop, repeats, ..read(cpu).expected(cost) }
+    Statement { blocks, is_disk, may_stop, repeats, ..read(cpu).expected(cost).with_text(prng.below(3)) }
 }
 
 fn on_any_side(prng: &mut Prng) -> Statement {
@@ -31,6 +31,7 @@ fn a_statement_of_a_millisecond_is_answered_within_half_a_second_whatever_ran_be
     Seeds::new(60).run(|seed| {
         let mut prng = Prng::new(seed);
         let mut machine = Machine::new(pick(&mut prng, &[2, 2, 8]), 512);
+        machine.teach(read(ms(5_000)).with_text(0));
         for _ in 0..6 {
             let statement = on_any_side(&mut prng);
             machine.add(Statement { is_guest: true, ..statement });
@@ -64,13 +65,14 @@ fn that_also_holds_beside_a_crowd_and_right_after_a_burst() {
 fn statements_of_equal_cost_wait_equally_long() {
     for (cost, is_write) in [1, 5, 20, 100].into_iter().flat_map(|cost| [(cost, false), (cost, true)]) {
         let mut machine = Machine::new(2, 512);
-        // One text is frequent, and four are rare. At first their estimates are wrong.
-        for (shape, count, expected) in [(1, 40, cost), (2, 1, 0), (3, 1, 5_000), (4, 1, cost), (5, 1, cost)]
-        {
-            let mut statement = read(ms(cost)).expected(Some(ms(expected))).repeated();
-            statement.estimate.shape = shape;
+        // One text is frequent, and four are rare. Two of those had other costs before.
+        for (text, count, before) in [(1, 40, cost), (2, 1, 0), (3, 1, 5_000), (4, 1, cost), (5, 1, cost)] {
+            machine.teach(read(ms(before)).with_text(text));
+            let statement = read(ms(cost)).expected(Some(ms(before))).with_text(text).repeated();
             machine.add_many(count, if is_write { statement.writing() } else { statement });
         }
+        machine.run_for(ms(cost * 44 * 2));
+        machine.answers.fill(0);
         machine.run_for(ms(cost * 44 * 5));
         let least = machine.answers.iter().min().unwrap();
         let most = machine.answers.iter().max().unwrap();
@@ -82,6 +84,7 @@ fn statements_of_equal_cost_wait_equally_long() {
 fn a_read_of_a_few_milliseconds_overtakes_reports_and_crowds() {
     for (clients, cost) in [(24, 700), (512, 20)] {
         let mut machine = Machine::new(2, 512);
+        machine.teach(read(ms(cost)));
         machine.add_many(clients, read(ms(cost)).repeated());
         machine.run_for(ms(2_000));
         for expected in [None, Some(Duration::ZERO), Some(ms(4))] {
@@ -91,6 +94,26 @@ fn a_read_of_a_few_milliseconds_overtakes_reports_and_crowds() {
             );
         }
     }
+}
+
+#[test]
+fn one_slow_run_does_not_send_the_other_callers_of_its_text_among_the_reports() {
+    let mut machine = Machine::new(2, 512);
+    let usual = read(ms(4));
+    machine.teach(usual);
+    machine.teach(read(ms(300)));
+    machine.add_many(24, read(ms(300)).repeated());
+    assert!(machine.answers_within(Statement { cpu: ms(300), ..usual }, ms(10_000)));
+    assert!(machine.answers_within(usual, ms(50)));
+}
+
+#[test]
+fn a_crowd_of_a_new_text_soon_loses_only_its_first_slices() {
+    let mut machine = Machine::new(2, 512);
+    machine.add_many(512, read(ms(30)).expected(None));
+    machine.run_for(ms(10_000));
+    assert_eq!(machine.all_answers(), 512);
+    assert!(machine.lost <= FIRST_SLICE * 512 * 2, "{:?}", machine.lost);
 }
 
 #[test]
@@ -114,6 +137,7 @@ fn threads_follow_the_processors_and_not_the_readers() {
 fn a_crowd_whose_cost_is_known_loses_only_its_first_slices_and_a_few_clients_lose_nothing() {
     for (clients, lost_max) in [(8, Duration::ZERO), (512, FIRST_SLICE)] {
         let mut machine = Machine::new(2, 512);
+        machine.teach(read(ms(20)));
         machine.add_many(clients, read(ms(20)).repeated());
         machine.run_for(ms(10_000));
         let answers = machine.all_answers();
@@ -123,10 +147,10 @@ fn a_crowd_whose_cost_is_known_loses_only_its_first_slices_and_a_few_clients_los
 }
 
 #[test]
-fn a_crowd_whose_cost_is_unknown_loses_less_than_twice_its_work() {
+fn a_crowd_in_which_no_two_statements_are_alike_loses_less_than_twice_its_work() {
     for cost in [3, 7, 25, 100] {
         let mut machine = Machine::new(2, 512);
-        machine.add_many(128, read(ms(cost)).expected(None));
+        (0..128).for_each(|text| _ = machine.add(read(ms(cost)).expected(None).with_text(text)));
         machine.run_for(ms(cost * 128 * 3 / 2));
         assert_eq!(machine.all_answers(), 128, "{cost} ms");
     }
@@ -208,8 +232,50 @@ fn under_a_limit_endless_reads_leave_a_thread_to_short_ones() {
         let mut machine = Machine::new(2, limit);
         machine.add_many(40, read(ENDLESS).expected(None));
         machine.run_for(ms(30_000));
-        assert!(machine.answers_within(read(ms(1)).expected(None), ms(50)), "limit {limit}");
+        for cost in [1, 10, 90] {
+            assert!(
+                machine.answers_within(read(ms(cost)).expected(None), ms(cost * 50)),
+                "{cost} ms, limit {limit}"
+            );
+        }
     }
+}
+
+#[test]
+fn under_a_limit_endless_reads_give_their_threads_up_to_a_report() {
+    let mut machine = Machine::new(2, 4);
+    machine.add_many(2, read(ENDLESS).expected(None));
+    machine.run_for(ms(1_000));
+    assert!(machine.answers_within(read(ms(300)), ms(5_000)));
+}
+
+#[test]
+fn no_estimate_sends_a_write_among_longer_ones() {
+    let mut machine = Machine::new(2, 512);
+    machine.teach(read(ms(700)));
+    machine.add_many(20, read(ms(700)).writing());
+    machine.run_for(ms(2_000));
+    assert!(machine.answers_within(Statement { cpu: ms(4), ..read(ms(700)).writing() }, ms(50)));
+}
+
+#[test]
+fn a_crowd_whose_cost_varies_around_the_end_of_a_level_is_not_stopped_there() {
+    let mut machine = Machine::new(2, 512);
+    let usual = read(ms(23));
+    machine.teach(usual);
+    (0..200).for_each(|at| _ = machine.add(Statement { cpu: ms(23 + at % 4), ..usual }));
+    machine.run_for(ms(4_000));
+    assert!(machine.all_answers() == 200 && machine.lost <= FIRST_SLICE * 200, "{:?}", machine.lost);
+}
+
+#[test]
+fn under_a_limit_reads_keep_no_write_waiting_behind_an_endless_one() {
+    let mut machine = Machine::new(2, 9);
+    machine.add_many(12, read(ENDLESS).expected(None));
+    machine.run_for(ms(10_000));
+    machine.add(read(ENDLESS).expected(None).writing());
+    machine.run_for(ms(3_000));
+    assert!(machine.answers_within(read(ms(1)).expected(None).writing(), PROMISE));
 }
 
 #[test]
@@ -260,7 +326,7 @@ fn blocked_statements_leave_their_processors_to_others_and_few_queue_at_the_disk
 
 #[test]
 fn a_statement_counts_as_blocked_while_it_wakes_only_briefly_for_each_row() {
-    let mut scheduler = Machine::new(2, 512).scheduler;
+    let mut scheduler = Machine::new(1, 512).scheduler;
     (0..3).for_each(|client| {
         scheduler.handle_work(ConnectionId(client as u64), read(ms(1)).writing().estimate, client);
     });
@@ -273,13 +339,13 @@ fn a_statement_counts_as_blocked_while_it_wakes_only_briefly_for_each_row() {
 }
 
 #[test]
-fn no_sleeping_statement_counts_as_blocked_while_another_of_its_level_waits_for_a_processor() {
+fn no_sleeping_statement_counts_as_blocked_while_another_waits_for_a_processor() {
     let mut machine = Machine::new(2, 512);
     machine.slowdown = u32::MAX;
     machine.add(read(ms(1)));
     machine.add_many(400, Statement { blocks: ENDLESS, ..read(ms(1)) });
     machine.run_for(ms(200));
-    assert_eq!(machine.runs.len(), 2);
+    assert_eq!(machine.runs.len(), 4);
 }
 
 #[test]
