@@ -67,8 +67,14 @@ pub enum SeededBug {
     EarlyLeaseCheck,
     /// An echo goes into the answers to other appends, too.
     EchoInOtherAnswers,
-    /// The end of a transaction does not wait for what its provisional replies have shown.
+    /// The end of a transaction does not wait for the version on which its writes have found their rows.
     ProvisionalEnd,
+    /// Under the write lock, rows and failures do not wait until their version is committed.
+    ProvisionalAnswers,
+    /// Under the write lock, rows and failures do not wait until the leadership is confirmed.
+    UnconfirmedUnderLock,
+    /// A reply that is to wait for its version is passed on for sending.
+    UnheldReply,
     /// A confirmation counts for later transactions of the connection, too.
     LastingConfirmation,
     /// A transaction continues without revalidating its reads after another one has committed.
@@ -147,6 +153,8 @@ std::thread_local! {
     pub(super) static SEEDED: std::cell::Cell<Option<SeededBug>> = std::cell::Cell::new(
         [
             ("LIBDQLITE_TEST_UNCHECKED_READS", SeededBug::UncheckedReads),
+            ("LIBDQLITE_TEST_PROVISIONAL_ANSWERS", SeededBug::ProvisionalAnswers),
+            ("LIBDQLITE_TEST_UNCONFIRMED_UNDER_LOCK", SeededBug::UnconfirmedUnderLock),
             ("LIBDQLITE_TEST_LOCAL_LEASE", SeededBug::LocalLeaseWithoutClock),
             ("LIBDQLITE_TEST_LOCAL_WAIT", SeededBug::LocalReadWithoutWait),
             ("LIBDQLITE_TEST_LEASED_WAIT", SeededBug::LeasedReadWithoutWait),

@@ -2,7 +2,7 @@
 //! commit.
 //!
 //! Invariant: a reply that reports a write, or a read of an uncommitted version, is sent only when that
-//! version is committed, unless the core sends it as provisional. Databases are kept in the order in which
+//! version is committed, unless the core sends it as blind. Databases are kept in the order in which
 //! this node learned of them, which is their order in snapshots.
 
 mod state;
@@ -415,9 +415,20 @@ impl Databases {
         released
     }
 
-    /// Whether the reply of `conn` is waiting for a version to be committed.
-    pub fn is_held(&self, db: DatabaseId, conn: ConnectionId) -> bool {
-        self.get(db).is_some_and(|state| state.held.iter().any(|&(_, held)| held == conn))
+    /// Checks that a reply which depends on version `seq` may be sent. This asks the page store, and not the list of
+    /// held replies, whose mistakes it is to find.
+    ///
+    /// # Errors
+    /// The version is not committed.
+    pub fn check_committed(&self, db: DatabaseId, seq: VersionSeq) -> Result<(), BrokenInvariant> {
+        let found = match self.get(db).map(|state| &state.database) {
+            None => "no database".to_owned(),
+            Some(database) if database.was_discarded(seq) => "it discarded".to_owned(),
+            Some(database) if seq <= database.committed_seq() => return Ok(()),
+            Some(database) => format!("only version {}", database.committed_seq()),
+        };
+        let invariant = "a reply waits until its version is committed";
+        Err(BrokenInvariant::new(invariant, format_args!("version {seq} committed"), found))
     }
 
     /// The waiting reply of this connection is no longer needed.

@@ -112,6 +112,9 @@ pub struct Outcome {
     pub read_seq: Option<VersionSeq>,
     /// Whether the request read data, or ended a transaction that did, without a later change of its own.
     pub only_read: bool,
+    /// Whether the reply is *blind*: it has no rows and no failure, and each statement behind it has only been prepared,
+    /// has changed rows, or has set a boundary of a transaction or savepoint.
+    pub is_blind: bool,
     /// Whether the connection has the write lock.
     pub holds_lock: bool,
     /// Whether the request has ended a transaction with the write lock. It may have begun another.

@@ -165,6 +165,16 @@ impl WriteQueue {
         }
     }
 
+    /// The reply to `conn` `waits` for the cluster, or is sent. Only then does its transaction or reservation idle.
+    pub fn handle_reply(&mut self, conn: ConnectionId, waits: bool, now: Time) {
+        match &mut self.holder {
+            Holder::Transaction(owner, idle_since) if *owner == conn => *idle_since = (!waits).then_some(now),
+            Holder::Reserved(..) if waits => self.stop_reservation(conn, now),
+            Holder::Reserved(..) => self.run_reservation(conn, now),
+            Holder::Nobody | Holder::Running(..) | Holder::Transaction(..) => {}
+        }
+    }
+
     /// Stops the clock of the reservation of `conn` while its reply waits for the cluster.
     pub fn stop_reservation(&mut self, conn: ConnectionId, now: Time) {
         if let Some(reservation) = self.reservation_of(conn) {

@@ -27,7 +27,7 @@ mod watchers;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::Time;
+use crate::base::{BrokenInvariant, Time};
 use crate::codec::client::Failure;
 use crate::codec::client::failure::STALLED;
 use crate::consensus::ReadIndexId;
@@ -74,6 +74,8 @@ pub(in crate::node) enum ClientEvent {
     /// A request about the node or its cluster. Call [`Clients::serve`] afterwards.
     Request(ConnectionId, SessionEvent),
     Left(ConnectionId),
+    /// A reply was kept back, and the node must not continue.
+    Broken(BrokenInvariant),
 }
 
 /// Selects the clients whose databases are to be closed.
@@ -336,6 +338,7 @@ impl Clients {
         let mut active = ActiveClient::new(conn, client, &mut self.reads, &mut self.counters, node);
         let result = step(&mut active);
         let needs_poll = active.needs_poll();
+        self.events.extend(active.take_broken().map(ClientEvent::Broken));
         let cancelled = client.take_cancelled();
         if client.is_finished() {
             self.connected.remove(&conn);

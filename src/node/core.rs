@@ -3,7 +3,7 @@
 //! from it to the next owner.
 //!
 //! Invariants: a reply that depends on a version is sent only when that version is committed, unless it is
-//! provisional (`clients/client/transactions.rs`). A request gets exactly one reply or a closed connection.
+//! blind (`clients/client/transactions.rs`). A request gets exactly one reply or a closed connection.
 //! Loops that create effects run in a fixed order.
 //!
 //! This file routes time and the effects of consensus. `clients`, `cluster` and `storage` route the other events.

@@ -78,6 +78,8 @@ pub struct SqlConn {
     read: Option<VersionSeq>,
     /// The first version of this request that changes a page.
     changed_from: Option<VersionSeq>,
+    /// See [`Outcome::is_blind`], for the statements that this request has executed.
+    is_blind: bool,
     work: WorkCounts,
     /// The file of a client that runs SQLite itself.
     pages: Option<ClientFile>,
@@ -165,6 +167,7 @@ impl SqlConn {
             published: None,
             read: None,
             changed_from: None,
+            is_blind: false,
             work: WorkCounts::default(),
             pages: None,
             cache_share,
@@ -207,6 +210,7 @@ impl SqlConn {
         self.published = None;
         self.read = None;
         self.changed_from = None;
+        self.is_blind = true;
         self.note_request(&request);
         self.first_view = View::Committed;
         if matches!(request, SqlRequest::Reserved(_)) {
@@ -317,6 +321,7 @@ impl SqlConn {
             self.work.pages_written += self.changed_from.map_or(0, |_| written);
         }
         let (observed, refreshed) = self.refresh.take_report();
+        let has_no_data = matches!(reply, Some(Reply::Result { .. } | Reply::Prepared { .. } | Reply::Empty));
         Progress::Done(Outcome {
             reply,
             published: self.published,
@@ -325,6 +330,7 @@ impl SqlConn {
             // If this request ended one write transaction and began another, treat it as a read: its reply is
             // sent now, so the second transaction's commit cannot confirm it.
             only_read: self.control.take_only_read() || (released_lock && stage == Stage::Writing),
+            is_blind: self.is_blind && has_no_data,
             holds_lock: self.holds_lock(),
             released_lock,
             stage,
@@ -372,7 +378,7 @@ impl SqlConn {
             Err(failure) => return StepOutcome::Reply(Reply::Failure(failure)),
         };
         let outcome = match self.bind(id, &params, TooMany::Ignored) {
-            Ok(_) => self.exec(id),
+            Ok(_) => self.exec_for_result(id),
             Err(unbound) => Err(Halt::Failed(unbound.failure(failure::BIND_PARAMETERS))),
         };
         self.conn.clear_bindings(id);
@@ -411,7 +417,7 @@ impl SqlConn {
         let outcome = self.check_may_continue().and_then(|()| {
             let bound = self.bind(id, &script.params, TooMany::Ignored);
             bound.map_err(|unbound| Halt::Failed(unbound.failure(failure::BIND_PARAMETERS)))?;
-            self.exec(id)
+            self.exec_for_result(id)
         });
         let params = self.conn.stmt_param_count(id);
         match outcome {
@@ -422,6 +428,14 @@ impl SqlConn {
         script.at = script.at.saturating_add(prepared.tail);
         script.params.pass(params);
         Ok(true)
+    }
+
+    /// Runs a statement of a request that ends with [`Self::result`], and notes whether it is blind. The count in that
+    /// reply cannot tell, since it may be an earlier statement's.
+    fn exec_for_result(&mut self, id: StmtId) -> Result<(), Halt> {
+        self.exec(id)?;
+        self.is_blind &= self.is_boundary(id) || self.conn.changed_rows(id) > 0;
+        Ok(())
     }
 
     /// Whether the next statement of a script may begin. Call this only if there is one: otherwise a client

@@ -11,6 +11,9 @@ use dqlite::engine::ConnectionId;
 use super::history::History;
 use super::node::Node;
 
+/// `SQLITE_CONSTRAINT_PRIMARYKEY`.
+const DUPLICATE: u64 = 1555;
+
 /// The request in flight.
 #[derive(Debug)]
 enum Asked {
@@ -28,6 +31,10 @@ enum Asked {
     Read(usize),
     /// A read of a sample of the rows, which few other transactions change.
     Sample,
+    /// A write without effect, which fails if this row exists.
+    Duplicate(i64),
+    /// A write without effect, which counts this row if it exists.
+    Touch(i64),
     Rollback,
     Dump,
     /// A request whose success does not matter.
@@ -51,8 +58,10 @@ pub struct Client {
     transaction: Option<Vec<i64>>,
     /// The rows that were known when the transaction's first read was sent.
     pinned: Option<usize>,
-    /// The transaction began with the write lock: what it reads is provisional until it ends.
+    /// The transaction began with the write lock.
     immediate: bool,
+    /// Rows that its writes have counted. Unlike all other answers, these are true only if its end succeeds.
+    touched: Vec<i64>,
     /// What the transaction has read.
     snapshot: Option<BTreeSet<i64>>,
     /// The sample that the transaction has read.
@@ -75,6 +84,7 @@ impl Client {
             transaction: None,
             pinned: None,
             immediate: false,
+            touched: Vec::new(),
             snapshot: None,
             sample: None,
             only_reads: false,
@@ -148,6 +158,25 @@ impl Client {
         );
     }
 
+    /// Asks with a write whether a row of another transaction exists.
+    fn probe(&mut self, node: &mut Node, history: &History, prng: &mut Prng) {
+        let Some(id) = history.recent(prng).filter(|id| !self.has_written(*id)) else { return };
+        self.pinned.get_or_insert(history.mark());
+        if prng.below(2) == 0 {
+            self.exec(
+                node,
+                &format!("INSERT INTO log SELECT * FROM log WHERE id = {id}"),
+                Asked::Duplicate(id),
+            );
+        } else {
+            self.exec(node, &format!("UPDATE log SET pad = pad WHERE id = {id}"), Asked::Touch(id));
+        }
+    }
+
+    fn has_written(&self, id: i64) -> bool {
+        self.transaction.as_ref().is_some_and(|own| own.contains(&id))
+    }
+
     /// Sends a random request.
     pub fn act(&mut self, node: &mut Node, history: &mut History, prng: &mut Prng) {
         if self.is_waiting() {
@@ -166,6 +195,8 @@ impl Client {
         let choice = match (self.only_reads, self.transaction.is_some()) {
             (true, false) => [7, 19, 19][usize::try_from(prng.below(3)).unwrap()],
             (true, true) => 8 + prng.below(8),
+            (false, true) if !self.touched.is_empty() && prng.below(2) == 0 => 18,
+            (false, true) if prng.below(4) == 0 => 19,
             // Most transactions read before they write.
             (false, true) if self.pinned.is_none() && prng.below(2) == 0 => 8,
             (false, true) if self.snapshot.is_some() && prng.below(4) == 0 => 18,
@@ -188,6 +219,7 @@ impl Client {
                 self.pinned = None;
                 self.snapshot = None;
                 self.sample = None;
+                self.touched.clear();
                 self.exec(node, if self.immediate { "BEGIN IMMEDIATE" } else { "BEGIN" }, Asked::Begin);
             }
             (false, 11) => {
@@ -202,7 +234,7 @@ impl Client {
                 let sql = insert(&ids, prng);
                 self.exec(node, &sql, Asked::Part(ids));
             }
-            (true, 8..12) if self.transaction.as_ref().is_some_and(Vec::is_empty) => {
+            (true, 8..12) => {
                 let mark = *self.pinned.get_or_insert(history.mark());
                 self.read(node, mark, prng);
             }
@@ -216,7 +248,7 @@ impl Client {
                 history.refuse(&ids).unwrap();
                 self.exec(node, "ROLLBACK", Asked::Rollback);
             }
-            (true, _) => {}
+            (true, _) => self.probe(node, history, prng),
             (false, _) => {
                 let mark = history.mark();
                 self.read(node, mark, prng);
@@ -259,12 +291,15 @@ impl Client {
         }
         if let Response::Rows(rows) = response {
             for row in &rows.rows {
-                if let Some(Cell::Integer(id)) = row.first() {
+                if let Some(Cell::Integer(id)) = row.first()
+                    && !self.has_written(*id)
+                {
                     self.found.insert(*id);
                 }
             }
             if rows.end == RowsEnd::Part {
-                return Ok(());
+                // These rows count even if the others never come.
+                return history.acknowledge(&Vec::from_iter(self.found.iter().copied()));
             }
         }
         if let Response::Files(files) = response {
@@ -276,12 +311,15 @@ impl Client {
         };
         let asked = self.asked.take().unwrap();
         match self.failure {
-            None => self.hear_success(asked, history),
+            None => {
+                let has_changed = matches!(response, Response::Result { rows_affected: 1.., .. });
+                self.hear_success(asked, has_changed, history)
+            }
             Some(code) => self.hear_failure(asked, code, history),
         }
     }
 
-    fn hear_success(&mut self, asked: Asked, history: &mut History) -> Result<(), String> {
+    fn hear_success(&mut self, asked: Asked, has_changed: bool, history: &mut History) -> Result<(), String> {
         match asked {
             Asked::Open => self.is_open = true,
             Asked::Write(ids) | Asked::Script(ids) => history.acknowledge(&ids)?,
@@ -290,9 +328,7 @@ impl Client {
             Asked::Begin => self.transaction = Some(Vec::new()),
             Asked::Part(ids) => self.transaction.as_mut().unwrap().extend(ids),
             Asked::Read(mark) => {
-                if self.transaction.is_none() || !self.immediate {
-                    history.seen(&self.found, mark)?;
-                }
+                history.seen(&self.found, mark)?;
                 let first = self
                     .transaction
                     .as_ref()
@@ -302,14 +338,15 @@ impl Client {
                 }
             }
             Asked::Sample => {
-                let own = self.transaction.as_ref().unwrap();
-                let others = self.found.iter().copied().filter(|id| !own.contains(id)).collect();
-                if self.sample.get_or_insert_with(|| BTreeSet::clone(&others)) != &others {
+                history.acknowledge(&Vec::from_iter(self.found.iter().copied()))?;
+                if self.sample.get_or_insert_with(|| self.found.clone()) != &self.found {
                     return Err(
                         "not serialisable: a transaction wrote although its sample had changed".to_owned()
                     );
                 }
             }
+            Asked::Touch(id) if has_changed => self.touched.push(id),
+            Asked::Touch(id) | Asked::Duplicate(id) => history.told(id, false, self.pinned.unwrap())?,
             Asked::Dump | Asked::Other => {}
         }
         Ok(())
@@ -322,12 +359,15 @@ impl Client {
             state.extend(ids);
             history.committed(state)?;
         }
+        history.acknowledge(&self.touched)?;
         history.acknowledge(ids)
     }
 
     fn hear_failure(&mut self, asked: Asked, code: u64, history: &mut History) -> Result<(), String> {
         let unknown = code == 10_506;
         match asked {
+            Asked::Duplicate(id) if code == DUPLICATE => return history.told(id, true, self.pinned.unwrap()),
+            Asked::Duplicate(_) | Asked::Touch(_) => {}
             Asked::Write(ids) | Asked::Commit(ids) if unknown => drop(ids),
             // Some of its statements may be done.
             Asked::Script(ids) => drop(ids),

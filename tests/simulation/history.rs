@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dqlite::base::Prng;
+
 /// The known state of a row that a client wanted to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
@@ -60,6 +62,22 @@ impl History {
             if self.fates.insert(id, Fate::Never) == Some(Fate::There) {
                 return Err(format!("row {id} was refused after somebody saw it"));
             }
+        }
+        Ok(())
+    }
+
+    /// One of the last rows that were issued, whose commit may be under way.
+    pub fn recent(&self, prng: &mut Prng) -> Option<i64> {
+        self.fates.keys().rev().nth(usize::try_from(prng.below(6)).unwrap()).copied()
+    }
+
+    /// An error or a count has told whether this row exists; the request began when `mark` was known.
+    pub fn told(&mut self, id: i64, exists: bool, mark: usize) -> Result<(), String> {
+        if exists {
+            return self.acknowledge(&[id]);
+        }
+        if self.there.iter().take(mark).any(|known| *known == id) {
+            return Err(format!("row {id} is missing for a write that came after its answer"));
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 //! the command that repeats it.
 //!
 //! Checked: every acknowledged write is there, in every later read and after every restart; a refused write
-//! never is; a transaction is there whole or not at all; the history is serialisable; every request has one answer; the pages after a
-//! restart are those from before. Clients that change pages themselves count their commits: none is lost, made twice,
+//! never is; a transaction is there whole or not at all; the history is serialisable; rows, errors and "no row changed" are
+//! true however their transaction ends; every request has one answer; the pages after a restart are those from before. Clients that change pages themselves count their commits: none is lost, made twice,
 //! or there after it was called lost, and no page in a client's cache is out of date.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
@@ -418,6 +418,8 @@ fn seeded_bugs_of_leases_and_transactions_give_clients_wrong_answers() {
         (SeededBug::LeaseByTicks, 2, Attack::Pause),
         (SeededBug::EarlyLeaseCheck, 4, Attack::Pause),
         (SeededBug::ProvisionalEnd, 4, Attack::Refusal),
+        (SeededBug::ProvisionalAnswers, 0, Attack::Refusal),
+        (SeededBug::UnconfirmedUnderLock, 0, Attack::Pause),
         (SeededBug::LastingConfirmation, 1, Attack::Pause),
     ] {
         let fails = |seed| Cluster::new(seed, None).with_bug(bug).run_under(attack).is_err();

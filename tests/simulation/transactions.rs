@@ -18,6 +18,7 @@ const READ: &str = "SELECT n FROM t";
 const WRITE: &str = "UPDATE t SET n = n + 1";
 /// The "answer" of a request that has none yet.
 const WAITS: &str = "waits";
+const MODES: [Reads; 2] = [Reads::Lease, Reads::Quorum];
 
 struct Clients {
     node: Node,
@@ -27,9 +28,13 @@ struct Clients {
 impl Clients {
     /// Clients 1 to 4 have opened a database in which `n` is 0.
     fn new(reads: Reads) -> Self {
+        Self::with_config(|config| config.consensus.reads = reads)
+    }
+
+    fn with_config(change: impl FnOnce(&mut CoreConfig)) -> Self {
         let change = |config: &mut CoreConfig| {
-            config.consensus.reads = reads;
             config.timeouts.wait = limits::BUSY_TIMEOUT;
+            change(config);
         };
         let node =
             Node::start_as(NodeId(1), Time(0), &SimulatedDisk::new(1), &mut Prng::new(1), change).unwrap();
@@ -52,7 +57,10 @@ impl Clients {
         let schema = Schema::V0;
         let db = 0;
         let params = Params::default();
-        match sql.lines().any(|line| line.starts_with("SELECT")) {
+        if let Some(sql) = sql.strip_prefix("PREPARE ") {
+            return self.send(who, &Request::Prepare { schema, db: 0, sql: sql.as_bytes() });
+        }
+        match sql.lines().any(|line| line.starts_with("SELECT") || line.contains("RETURNING")) {
             true => self.send(who, &Request::QuerySql { schema, db, sql: sql.as_bytes(), params }),
             false => self.send(who, &Request::ExecSql { schema, db, sql: sql.as_bytes(), params }),
         }
@@ -82,8 +90,9 @@ impl Clients {
         match frames.next_frame().unwrap().map(|frame| Response::decode(frame, Context::default()).unwrap()) {
             None => WAITS.to_owned(),
             Some(Response::Failure { code, .. }) => format!("error {code}"),
-            Some(Response::Rows(rows)) => match rows.rows[0][0] {
-                Cell::Integer(value) => value.to_string(),
+            Some(Response::Rows(rows)) => match rows.rows.first().map(|row| &row[0]) {
+                None => "no rows".to_owned(),
+                Some(Cell::Integer(value)) => value.to_string(),
                 other => panic!("{other:?}"),
             },
             Some(_) => "ok".to_owned(),
@@ -98,6 +107,23 @@ impl Clients {
         }
     }
 
+    /// Client 1 waits for the commit of a transaction that sets `n` to 1, adds the key 7 and drops a table.
+    fn with_uncommitted_change(reads: Reads, is_disk_full: bool) -> Self {
+        let mut clients = Self::new(reads);
+        clients.commit(
+            1,
+            "CREATE TABLE keys(key PRIMARY KEY, pad); CREATE TABLE own(a); CREATE TABLE dropped(a)",
+        );
+        if is_disk_full {
+            clients.node.disk.set_capacity(Some(clients.node.disk.used_bytes()));
+        }
+        let change = format!(
+            "BEGIN; {WRITE}; INSERT INTO keys VALUES(7, randomblob(100000)); DROP TABLE dropped; END"
+        );
+        clients.expect(1, &[(&change, WAITS)]);
+        clients
+    }
+
     /// A transaction of client 1 is overtaken by a write of client 4, after which `n` is 1.
     fn with_refusal(reads: Reads) -> Self {
         let mut clients = Self::new(reads);
@@ -108,20 +134,108 @@ impl Clients {
     }
 }
 
+/// Ways to take the write lock with blind replies.
+const BEGINNINGS: [&[(&str, &str)]; 3] = [
+    &[("BEGIN IMMEDIATE", "ok")],
+    &[("BEGIN", "ok"), ("INSERT INTO own VALUES(1)", "ok")],
+    &[("SAVEPOINT a; INSERT INTO own VALUES(1)", "ok")],
+];
+
+/// Requests whose answers tell of the change of `Clients::with_uncommitted_change`, and those answers.
+const TELLING: [(&str, &str); 17] = [
+    (READ, "1"),
+    ("SELECT n FROM t WHERE n = 0", "no rows"),
+    ("SELECT key, zeroblob(100000) FROM keys, (VALUES(1), (2))", "7"),
+    ("SELECT * FROM dropped", "error 1"),
+    ("PREPARE SELECT * FROM dropped", "error 1"),
+    ("UPDATE t SET n = n + 1 RETURNING n", "2"),
+    ("UPDATE keys SET key = 8 RETURNING key, zeroblob(100000)", "8"),
+    ("INSERT INTO keys(key) VALUES(7)", "error 1555"),
+    ("INSERT OR ROLLBACK INTO keys(key) VALUES(7)", "error 1555"),
+    ("INSERT INTO own VALUES(2); INSERT INTO keys(key) VALUES(7)", "error 1555"),
+    ("INSERT OR IGNORE INTO keys(key) VALUES(7)", "ok"),
+    ("DELETE FROM t WHERE n = 0", "ok"),
+    ("INSERT INTO own VALUES(2); DELETE FROM t WHERE n = 0", "ok"),
+    ("DELETE FROM t WHERE n = 0; SAVEPOINT b", "ok"),
+    // The count in these answers is that of the INSERT.
+    ("INSERT INTO own VALUES(2); CREATE TABLE dropped(a)", "ok"),
+    ("INSERT INTO own VALUES(2); SELECT n FROM t WHERE n = 0", "ok"),
+    ("CREATE TEMP TABLE copy AS SELECT n FROM t", "ok"),
+];
+
 #[test]
-fn a_transaction_that_asked_to_write_reads_at_once_and_its_end_waits() {
-    let beginnings: [&[(&str, &str)]; 2] =
-        [&[("BEGIN IMMEDIATE", "ok")], &[("BEGIN", "ok"), ("DELETE FROM t WHERE n < 0", "ok")]];
-    for beginning in beginnings {
-        for end in ["COMMIT", "ROLLBACK", "ROLLBACK; BEGIN IMMEDIATE"] {
-            let mut clients = Clients::new(Reads::Lease);
-            clients.expect(1, &[(WRITE, WAITS)]);
+fn rows_failures_and_unchanged_rows_wait_until_what_they_have_read_is_committed() {
+    for (reads, beginning) in MODES.into_iter().flat_map(|reads| BEGINNINGS.map(|it| (reads, it))) {
+        for (sql, answer) in TELLING {
+            let mut clients = Clients::with_uncommitted_change(reads, false);
             clients.expect(2, beginning);
-            clients.expect(2, &[(READ, "1"), (end, WAITS)]);
+            clients.expect(2, &[(sql, WAITS)]);
+            clients.sync();
+            assert_eq!(clients.answer(2), answer, "{sql}");
+        }
+    }
+}
+
+#[test]
+fn no_answer_tells_of_a_commit_that_is_lost() {
+    for beginning in BEGINNINGS {
+        for (sql, _) in TELLING {
+            let mut clients = Clients::with_uncommitted_change(Reads::Lease, true);
+            clients.expect(2, beginning);
+            clients.expect(2, &[(sql, WAITS)]);
+            clients.sync();
+            assert_eq!([1, 2].map(|who| clients.answer(who)), ["error 13", "error 13"], "{sql}");
+        }
+    }
+}
+
+#[test]
+fn the_statement_that_takes_the_write_lock_waits_too() {
+    for (sql, answer) in [
+        ("INSERT INTO keys(key) VALUES(7)", "error 1555"),
+        ("DELETE FROM t WHERE n = 0", "ok"),
+        ("UPDATE keys SET key = 8 RETURNING key, zeroblob(100000)", "8"),
+    ] {
+        let mut clients = Clients::with_uncommitted_change(Reads::Lease, false);
+        clients.expect(2, &[("BEGIN", "ok"), (sql, WAITS)]);
+        clients.sync();
+        assert_eq!(clients.answer(2), answer, "{sql}");
+    }
+}
+
+#[test]
+fn blind_writes_are_answered_at_once_and_their_end_waits() {
+    for (reads, beginning) in MODES.into_iter().flat_map(|reads| BEGINNINGS.map(|it| (reads, it))) {
+        for end in ["COMMIT", "ROLLBACK", "ROLLBACK; BEGIN IMMEDIATE"] {
+            let mut clients = Clients::with_uncommitted_change(reads, false);
+            clients.expect(2, beginning);
+            for sql in ["SAVEPOINT b", WRITE, "ROLLBACK TO b; RELEASE b", "PREPARE UPDATE t SET n = n"] {
+                clients.expect(2, &[(sql, "ok")]);
+            }
+            let exec = Request::Exec { schema: Schema::V0, db: 0, stmt: 0, params: Params::default() };
+            assert_eq!(clients.send(2, &exec), "ok");
+            assert_eq!(clients.send(2, &Request::Finalize { db: 0, stmt: 0 }), "ok");
+            clients.expect(2, &[(end, WAITS)]);
             clients.sync();
             assert_eq!([1, 2].map(|who| clients.answer(who)), ["ok", "ok"], "{end}");
         }
     }
+}
+
+#[test]
+fn a_transaction_does_not_idle_while_its_reply_waits() {
+    const IDLE: Duration = Duration::from_millis(500);
+    let mut clients = Clients::with_config(|config| config.timeouts.idle = Some(IDLE));
+    clients.expect(1, &[(WRITE, WAITS)]);
+    clients.expect(2, &[("BEGIN IMMEDIATE", "ok"), (READ, WAITS)]);
+    clients.expect(3, &[(WRITE, WAITS)]);
+    clients.node.pass(IDLE * 9 / 10);
+    clients.sync();
+    assert_eq!(clients.answer(2), "1");
+    clients.node.pass(IDLE * 9 / 10);
+    clients.expect(2, &[(READ, "1")]);
+    clients.node.pass(IDLE);
+    clients.expect(2, &[(READ, "error 5")]);
 }
 
 #[test]
@@ -136,7 +250,7 @@ fn the_end_of_a_transaction_fails_if_what_it_read_is_lost() {
         let mut clients = Clients::new(Reads::Lease);
         clients.node.disk.set_capacity(Some(clients.node.disk.used_bytes()));
         clients.expect(1, &[("UPDATE t SET n = 1; CREATE TABLE large AS SELECT randomblob(100000)", WAITS)]);
-        clients.expect(2, &[("BEGIN IMMEDIATE", "ok"), ("SELECT count(*) FROM large", "1")]);
+        clients.expect(2, &[("BEGIN IMMEDIATE", "ok"), ("UPDATE t SET n = n WHERE n = 1", "ok")]);
         if sent_before {
             clients.expect(2, &[(end, WAITS)]);
         }
@@ -160,13 +274,6 @@ fn nothing_runs_behind_the_end_of_a_transaction_that_has_read_lost_rows() {
     clients.expect(2, &[("ROLLBACK; UPDATE t SET n = 7", "error 13")]);
     clients.commit(3, WRITE);
     clients.expect(3, &[(READ, "1")]);
-}
-
-#[test]
-fn in_quorum_mode_no_transaction_sees_uncommitted_data() {
-    let mut clients = Clients::new(Reads::Quorum);
-    clients.expect(1, &[(WRITE, WAITS)]);
-    clients.expect(2, &[("BEGIN IMMEDIATE", WAITS)]);
 }
 
 #[test]
@@ -201,7 +308,7 @@ fn a_refreshed_transaction_that_changes_nothing_ends_when_its_new_version_is_com
     let mut clients = Clients::new(Reads::Lease);
     clients.expect(1, &[("BEGIN", "ok"), ("SELECT count(*) FROM t", "1")]);
     clients.expect(2, &[(WRITE, WAITS)]);
-    clients.expect(1, &[("DELETE FROM t WHERE n < 0", "ok"), (READ, "1"), ("COMMIT", WAITS)]);
+    clients.expect(1, &[("UPDATE t SET n = n WHERE n = 1", "ok"), ("COMMIT", WAITS)]);
     clients.sync();
     assert_eq!(clients.answer(1), "ok");
 }
@@ -282,7 +389,7 @@ enum Sent {
 fn interleave(seed: u64) -> Result<(u64, u64), String> {
     let mut prng = Prng::new(seed);
     let mut below = |bound: usize| usize::try_from(prng.below(bound as u64)).unwrap();
-    let mut clients = Clients::new([Reads::Lease, Reads::Quorum][below(2)]);
+    let mut clients = Clients::new(MODES[below(2)]);
     clients.commit(1, "INSERT INTO t VALUES(0), (0), (0), (0), (0)");
     let mut newest = [0; 6];
     let rows = 1 + below(6);

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use super::context::Context;
 use super::linearizable_reads::{Confirmation, ReadQueue};
 use super::pages::{LastRequest, Program};
-use crate::base::{Time, VersionSeq};
+use crate::base::{BrokenInvariant, Time, VersionSeq};
 use crate::codec::client::RowDetail;
 use crate::codec::client::activity::{ActiveConnection, State};
 use crate::codec::client::follow::Subscription;
@@ -93,8 +93,11 @@ enum SqlState {
         /// Whether the client waits for a reply.
         replies: bool,
     },
-    /// The reply waits for the commit of the version that it depends on.
-    HoldsReply(Reply),
+    /// The reply waits for the commit of the version that it depends on, and then for a read index if it needs one.
+    HoldsReply {
+        reply: Reply,
+        version: Option<VersionSeq>,
+    },
     /// Rows were sent. The request continues when the client has read them.
     SendsRows,
     /// The connection is being closed, and has no request.
@@ -126,7 +129,7 @@ struct Statements {
 #[derive(Default)]
 struct Transaction {
     stage: Stage,
-    /// The newest version that provisional replies have shown.
+    /// The version that the transaction has read, if only blind replies have followed: none has waited for its commit.
     provisional: Option<VersionSeq>,
     /// The client must begin or end a transaction before its statements run again.
     is_lost: bool,
@@ -221,14 +224,14 @@ impl Client {
     }
 
     pub fn holds_reply(&self) -> bool {
-        matches!(self.sql, SqlState::HoldsReply(_))
+        matches!(self.sql, SqlState::HoldsReply { .. })
     }
 
     /// Whether the connection is open, and no thread runs a request on it.
     pub fn runs_nothing(&self) -> bool {
         matches!(
             self.sql,
-            SqlState::Idle | SqlState::AwaitsLock { .. } | SqlState::HoldsReply(_) | SqlState::SendsRows
+            SqlState::Idle | SqlState::AwaitsLock { .. } | SqlState::HoldsReply { .. } | SqlState::SendsRows
         )
     }
 
@@ -284,6 +287,7 @@ pub(super) struct ActiveClient<'a, 'n> {
     counters: &'a mut ClientCounters,
     node: &'a mut Context<'n>,
     needs_poll: bool,
+    broken: Option<BrokenInvariant>,
 }
 
 /// The client's state as it is shown to an administrator.
@@ -322,7 +326,7 @@ impl Client {
                 Some(State::Running)
             }
             (_, SqlState::AwaitsLock { .. }) => Some(State::Waiting),
-            (_, SqlState::HoldsReply(_)) => Some(State::Committing),
+            (_, SqlState::HoldsReply { .. }) => Some(State::Committing),
             (_, SqlState::SendsRows) => Some(State::Sending),
             (_, SqlState::Idle | SqlState::None | SqlState::Opening | SqlState::Closing) => {
                 (holds_lock || self.transaction.stage != Stage::None).then_some(State::Idle)

@@ -10,7 +10,7 @@
 //!
 //! | Response to | Confirmed |
 //! |---|---|
-//! | a statement, or a PREPARE that fails | unless it only begins a transaction, its transaction has the write lock and stays open, or its version was confirmed for an earlier statement |
+//! | a statement, or a PREPARE that fails | unless it only begins a transaction, is [blind](Outcome::is_blind) under the write lock, or is covered by the confirmation of an earlier statement |
 //! | a PREPARE that succeeds | by the statement's execution |
 //! | the beginning or end of a program's transaction, a commit's outcome, a load | always |
 //! | DUMP, and a dump in parts | before it begins; a follower sends what it has |
@@ -79,10 +79,19 @@ impl ReadQueue {
 pub(super) struct Confirmation {
     conn: ConnectionId,
     reply: Wait,
-    /// The version that the client's transaction has pinned was confirmed for an earlier reply.
-    pinned: bool,
+    covered: Covered,
     /// This node has told the client that it is the leader.
     has_named_itself: bool,
+}
+
+/// What the confirmation of an earlier reply covers in the client's transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Covered {
+    Nothing,
+    /// The version that it has pinned, until it takes the write lock: its client then expects the newest data.
+    Pin,
+    /// All that it reads under the write lock. Its end is confirmed again.
+    Lock,
 }
 
 /// What the current reply needs besides the commit of its version.
@@ -112,7 +121,7 @@ pub(super) enum Unblocked {
 
 impl Confirmation {
     pub fn new(conn: ConnectionId) -> Self {
-        Self { conn, reply: Wait::Nothing, pinned: false, has_named_itself: false }
+        Self { conn, reply: Wait::Nothing, covered: Covered::Nothing, has_named_itself: false }
     }
 
     pub fn has_named_itself(&self) -> bool {
@@ -127,12 +136,14 @@ impl Confirmation {
     /// The client's SQLite connection is closed.
     pub fn handle_closed(&mut self) {
         self.reply = Wait::Nothing;
-        self.pinned = false;
+        self.covered = Covered::Nothing;
     }
 
     /// The request has received its reply, or a failure instead.
     pub fn handle_replied(&mut self) {
-        self.pinned &= matches!(std::mem::take(&mut self.reply), Wait::Nothing | Wait::Confirmed);
+        if !matches!(std::mem::take(&mut self.reply), Wait::Nothing | Wait::Confirmed) {
+            self.covered = Covered::Nothing;
+        }
     }
 
     /// A request starts on the client's connection.
@@ -156,7 +167,9 @@ impl Confirmation {
             ) => self.begin_read(reads, node),
             Sql::Exec { .. } | Sql::ExecSql { .. } if class.bounds => Wait::Undecided,
             Sql::Prepare { .. } => Wait::Undecided,
-            _ if class.writes || self.pinned || node.holds_lock(self.conn, db) => Wait::Undecided,
+            _ if class.writes || self.covered != Covered::Nothing || node.holds_lock(self.conn, db) => {
+                Wait::Undecided
+            }
             _ => self.begin_read(reads, node),
         };
     }
@@ -180,21 +193,37 @@ impl Confirmation {
 
     /// Some rows of a query are to be sent.
     pub fn handle_rows(&mut self, holds_lock: bool, reads: &mut ReadQueue, node: &mut Context<'_>) {
-        self.decide(!holds_lock && !self.pinned, reads, node);
+        let unconfirmed =
+            if holds_lock { self.is_lock_unconfirmed(node) } else { self.covered != Covered::Pin };
+        self.decide(unconfirmed, reads, node);
     }
 
     /// A request has ended.
     pub fn handle_ended(&mut self, outcome: &Outcome, reads: &mut ReadQueue, node: &mut Context<'_>) {
-        self.decide(outcome.only_read && outcome.prepared_writes.is_none(), reads, node);
+        let keeps_lock = outcome.stage == Stage::Writing && !outcome.released_lock;
+        let tells_under_lock = keeps_lock && !outcome.is_blind;
+        let has_read = outcome.only_read && outcome.prepared_writes.is_none();
+        self.decide(has_read || (tells_under_lock && self.is_lock_unconfirmed(node)), reads, node);
+        let confirms = self.reply != Wait::Nothing;
         let lasts = outcome.stage == Stage::Reading || node.consensus.has_bug(SeededBug::LastingConfirmation);
-        let kept = self.pinned && !outcome.only_read;
-        self.pinned = lasts && (kept || self.reply != Wait::Nothing);
+        let kept = self.covered == Covered::Pin && !outcome.only_read;
+        self.covered = if (keeps_lock && self.covered == Covered::Lock) || (tells_under_lock && confirms) {
+            Covered::Lock
+        } else if lasts && (kept || confirms) {
+            Covered::Pin
+        } else {
+            Covered::Nothing
+        };
+    }
+
+    fn is_lock_unconfirmed(&self, node: &Context<'_>) -> bool {
+        self.covered != Covered::Lock && !node.consensus.has_bug(SeededBug::UnconfirmedUnderLock)
     }
 
     /// Decides how the reply is confirmed, now that the statement has run. `unconfirmed` means that neither a
     /// commit nor an earlier reply confirms what the statement has read.
     fn decide(&mut self, unconfirmed: bool, reads: &mut ReadQueue, node: &mut Context<'_>) {
-        let lasts = self.pinned && node.consensus.has_bug(SeededBug::LastingConfirmation);
+        let lasts = self.covered == Covered::Pin && node.consensus.has_bug(SeededBug::LastingConfirmation);
         self.reply = match self.reply {
             Wait::Undecided if !unconfirmed || lasts => Wait::Nothing,
             Wait::Undecided | Wait::Lease => reads.confirm(self.conn, node),
@@ -203,8 +232,8 @@ impl Confirmation {
     }
 
     /// Whether the reply must still wait for a read index, although its version is committed.
-    pub fn blocks_reply(&mut self, holds_reply: bool) -> bool {
-        if holds_reply && let Wait::Requested(ticket) = self.reply {
+    pub fn blocks_reply(&mut self) -> bool {
+        if let Wait::Requested(ticket) = self.reply {
             self.reply = Wait::BlocksReply(ticket);
         }
         matches!(self.reply, Wait::BlocksReply(_))

@@ -207,6 +207,7 @@ impl Core {
     fn route_client_event(&mut self, event: ClientEvent, now: Time) {
         match event {
             ClientEvent::Left(conn) => self.membership.handle_client_left(conn),
+            ClientEvent::Broken(broken) => self.consensus.fail(&broken.to_string()),
             ClientEvent::Request(conn, request) => {
                 self.handle_node_request(conn, request, now);
                 self.with_clients(now, |clients, node| clients.serve(conn, node));

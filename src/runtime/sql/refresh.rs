@@ -154,7 +154,8 @@ impl SqlConn {
         Tokens::new(self.conn.text(id)).accept(&["CREATE", "DROP"])
     }
 
-    fn is_boundary(&self, id: StmtId) -> bool {
+    /// Whether the statement begins or ends a transaction or savepoint, or goes back to one.
+    pub(super) fn is_boundary(&self, id: StmtId) -> bool {
         self.conn.boundary(id).is_some() || self.conn.rolls_back_to_savepoint(id)
     }
 

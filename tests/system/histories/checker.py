@@ -4,11 +4,11 @@ What transactions did is told in facts about keys, each with a history of its ow
   ("append", key, value)  ("list", key, values)              lists that only grow; a read shows all of it
   ("write", key, version, value)  ("read", key, version, value)     registers that count their versions; None: not known
   ("add", key, value)     ("set", key, values)               sets that only grow
-  ("present", key, value) ("absent", key, value)     whether a list has another transaction's value, as a constraint's error reveals
+  ("present", key, value) ("absent", key, value)     whether a list or set has another transaction's value, as a constraint's error reveals
 Every value is written once for each key. Who read or wrote before whom follows from that, and makes a graph, with an edge also from each
 transaction that had ended to those that began later. A cycle in it is a history that no order explains. Elle works like this.
 
-What a transaction has read counts if its COMMIT or ROLLBACK succeeded. Much of it counts at once, too: see `read_at_once`.
+What a transaction has read counts if its COMMIT or ROLLBACK succeeded. Nearly all of it counts at once, too: see `read_at_once`.
 Programs on the VFS have other rules: see `of_program`.
 """
 import bisect
@@ -41,25 +41,30 @@ def shorten(fact):
 
 
 WRITES, READS = ("append", "write", "add"), ("list", "read", "set", "present")
+ERRORS = ("present", "absent")
+UNCONFIRMED, PROVISIONAL = "unconfirmed", "provisional"
 
 
-def read_at_once(statements, began, immediate, provisional):
+def read_at_once(statements, began, immediate, excuse=None):
     """What a transaction has read that is a fact however it ends, as a transaction of its own: (begin, end, facts).
 
-    That one ends with the first answer, since later statements read the same version; or with the first answer after a write, which may
-    have moved the transaction to a newer version on which its reads hold. `statements`: (whether it asks to write, its facts,
-    when it was answered) in order. Who has asked to write, by BEGIN IMMEDIATE (`immediate`) or by a statement, is confirmed only at the end.
-    Until then it reads committed data of any age; or, where the node is `provisional`, what may never be committed."""
+    Those are the rows of its queries, its errors, and that no row has changed. What a write that changed rows tells counts only with the end.
+    That transaction ends with the first such answer, since later statements read the same version; or with the first one after a write, which
+    may have moved the transaction to a newer version on which its reads hold. `statements`: (whether it asks to write, its facts,
+    when it was answered) in order.
+
+    Nodes on other libraries may have an `excuse` once the transaction has asked to write, by BEGIN IMMEDIATE (`immediate`) or by a statement:
+    they answer from committed data of any age (UNCONFIRMED), or from what may never be committed (PROVISIONAL)."""
     facts, first, asked, written, may_move = [], None, immediate, set(), False
     for writes, told, answered in statements:
         asked |= writes
-        if asked and provisional:
+        if asked and excuse == PROVISIONAL:
             break
         written.update(fact[1] for fact in told if fact[0] in WRITES)
-        if not writes:
-            facts += [fact for fact in told if fact[1] not in written]
+        if not writes or any(fact[0] in ERRORS for fact in told):
+            facts += [fact for fact in told if fact[0] in ERRORS or fact[1] not in written]
             if first is None:
-                began, first, may_move = -math.inf if asked else began, answered, not asked
+                began, first, may_move = -math.inf if asked and excuse else began, answered, not asked
             elif asked and may_move:
                 first, may_move = answered, False
     return began, first, facts
@@ -229,7 +234,7 @@ class Checker:
     def errors(self):
         """Edges between those who appended a value and those who found it present or absent."""
         for at, transaction in enumerate(self.history):
-            for kind, key, value in (fact for fact in transaction.facts if fact[0] in ("present", "absent") and self.reads(at)):
+            for kind, key, value in (fact for fact in transaction.facts if fact[0] in ERRORS and self.reads(at)):
                 by = self.writer.get((key, value))
                 if by is None:
                     if kind == "present":

@@ -7,7 +7,7 @@ import itertools
 import random
 import sys
 
-from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, Transaction, check, of_program, read_at_once
+from checker import FAILED, OK, PROVISIONAL, ROLLED_BACK, UNCONFIRMED, UNKNOWN, Transaction, check, of_program, read_at_once
 
 
 def t(begin, end, *facts, outcome=OK, connection=None):
@@ -52,28 +52,41 @@ ANOMALIES = [
 # Answered at time 3: a list with what a predecessor has appended, which is lost with its leader.
 LOST, READS_LOST = t(0, 9, ("append", "a", 1), outcome=FAILED), (False, [("list", "a", (1,))], 3)
 WRITES_B, READS_OLD = (True, [("append", "b", 2)], 3), (False, [("list", "a", ())], 3)
-# The case, whether it is wrong, BEGIN IMMEDIATE, a node with provisional reads, the statements, the outcome, the others.
+DUPLICATE, NO_DUPLICATE, COUNTS_LOST = (True, [("present", "a", 1)], 3), (True, [("absent", "a", 1)], 3), (True, [("read", "r", 1, 5)], 3)
+LOST_REGISTER, LATE = t(0, 9, ("write", "r", 1, 5), outcome=FAILED), [t(0, 9, ("append", "a", 1)), t(4, 5, ("list", "a", ()))]
+# The case, whether it is wrong, BEGIN IMMEDIATE, the node's excuse, the statements, the outcome, the others.
 ENDS = [
-    ("provisional after BEGIN IMMEDIATE", False, True, True, [READS_LOST], FAILED, [LOST]),
-    ("provisional after a write", False, False, True, [WRITES_B, READS_LOST], UNKNOWN, [LOST]),
-    ("provisional, but COMMIT succeeds", True, True, True, [READS_LOST], OK, [LOST]),
-    ("provisional, but ROLLBACK succeeds", True, False, True, [WRITES_B, READS_LOST], ROLLED_BACK, [LOST]),
-    ("never asked to write", True, False, True, [READS_LOST], FAILED, [LOST]),
-    ("read before it asked to write", True, False, True, [READS_LOST, WRITES_B], UNKNOWN, [LOST]),
-    ("only committed data in quorum mode", True, True, False, [WRITES_B, READS_LOST], FAILED, [LOST]),
-    ("its own write is no aborted read", False, True, False, [WRITES_B, (False, [("list", "b", (2,))], 3)], FAILED, []),
-    ("old rows before a lost connection", True, False, True, [READS_OLD], UNKNOWN, [APPEND_1]),
-    ("old rows under the write lock of a deposed leader", False, True, False, [READS_OLD], FAILED, [APPEND_1]),
-    ("the same, but COMMIT succeeds", True, True, False, [READS_OLD], OK, [APPEND_1]),
-    ("rows that are committed only later", True, False, True, [READS_LOST], OK, [t(0, 9, ("append", "a", 1)), t(4, 5, ("list", "a", ()))]),
-    ("the same, provisional", False, True, True, [READS_LOST], OK, [t(0, 9, ("append", "a", 1)), t(4, 5, ("list", "a", ()))]),
+    ("a lost row after BEGIN IMMEDIATE", True, True, None, [READS_LOST], FAILED, [LOST]),
+    ("a lost row after a write", True, False, None, [WRITES_B, READS_LOST], UNKNOWN, [LOST]),
+    ("a duplicate of a lost row", True, False, None, [DUPLICATE], FAILED, [LOST]),
+    ("the same, after a write of that key", True, False, None, [(True, [("append", "a", 2)], 3), DUPLICATE], FAILED, [LOST]),
+    ("a duplicate of a committed row", False, False, None, [DUPLICATE], FAILED, [APPEND_1]),
+    ("no duplicate of a committed row", True, False, None, [NO_DUPLICATE], FAILED, [APPEND_1]),
+    ("a write has counted a lost row", False, False, None, [COUNTS_LOST], FAILED, [LOST_REGISTER]),
+    ("the same, but ROLLBACK succeeds", True, False, None, [COUNTS_LOST], ROLLED_BACK, [LOST_REGISTER]),
+    ("old rows under the write lock of a deposed leader", True, True, None, [READS_OLD], FAILED, [APPEND_1]),
+    ("the same, unconfirmed", False, True, UNCONFIRMED, [READS_OLD], FAILED, [APPEND_1]),
+    ("the same, but COMMIT succeeds", True, True, UNCONFIRMED, [READS_OLD], OK, [APPEND_1]),
+    ("unconfirmed, but not committed either", True, True, UNCONFIRMED, [WRITES_B, READS_LOST], FAILED, [LOST]),
+    ("provisional after BEGIN IMMEDIATE", False, True, PROVISIONAL, [READS_LOST], FAILED, [LOST]),
+    ("provisional after a write", False, False, PROVISIONAL, [WRITES_B, READS_LOST], UNKNOWN, [LOST]),
+    ("a provisional duplicate", False, False, PROVISIONAL, [DUPLICATE], FAILED, [LOST]),
+    ("provisional, but COMMIT succeeds", True, True, PROVISIONAL, [READS_LOST], OK, [LOST]),
+    ("provisional, but ROLLBACK succeeds", True, False, PROVISIONAL, [WRITES_B, READS_LOST], ROLLED_BACK, [LOST]),
+    ("never asked to write", True, False, PROVISIONAL, [READS_LOST], FAILED, [LOST]),
+    ("read before it asked to write", True, False, PROVISIONAL, [READS_LOST, WRITES_B], UNKNOWN, [LOST]),
+    ("its own write is no aborted read", False, True, None, [WRITES_B, (False, [("list", "b", (2,))], 3)], FAILED, []),
+    ("old rows before a lost connection", True, False, PROVISIONAL, [READS_OLD], UNKNOWN, [APPEND_1]),
+    ("rows that are committed only later", True, True, None, [READS_LOST], OK, LATE),
+    ("the same, before it asks to write", True, False, PROVISIONAL, [READS_LOST], OK, LATE),
+    ("the same, provisional", False, True, PROVISIONAL, [READS_LOST], OK, LATE),
 ]
 
 
 def misjudged_ends():
     """Transactions from time 2 to 8, written down as clients do it."""
-    for name, is_wrong, immediate, provisional, statements, outcome, others in ENDS:
-        began, answered, facts = read_at_once(statements, 2, immediate, provisional)
+    for name, is_wrong, immediate, excuse, statements, outcome, others in ENDS:
+        began, answered, facts = read_at_once(statements, 2, immediate, excuse)
         history = [*others, t(2, 8, *(fact for _, told, _ in statements for fact in told), outcome=outcome)]
         wrong = check(history + ([t(began, answered, *facts)] if facts else []))
         if bool(wrong) != is_wrong:

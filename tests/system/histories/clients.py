@@ -9,10 +9,11 @@ import time
 
 import library
 import wire_client
-from checker import FAILED, OK, ROLLED_BACK, UNKNOWN, WRITES, Transaction, read_at_once
+from checker import FAILED, OK, PROVISIONAL, ROLLED_BACK, UNCONFIRMED, UNKNOWN, WRITES, Transaction, read_at_once
 
 LISTS, REGISTERS, GROUPS, ACCOUNTS, MONEY = 4, 4, 2, 6, 100
 LEASE = REGISTERS                    # the register that only duels and other aimed faults write
+STRANDED = -1                        # the set that only the fault `strand` adds to
 LIST_LENGTH, GROUP_SIZE = 80, 60     # then another one is begun
 # Harmless when repeated.
 SCHEMA = ("CREATE TABLE IF NOT EXISTS lists(k INTEGER PRIMARY KEY, v TEXT)",
@@ -29,6 +30,7 @@ CHORES = ("VACUUM", "ANALYZE", "REINDEX", "CREATE TABLE IF NOT EXISTS junk(a)", 
 BOUNDS = (("BEGIN", ("COMMIT", "END")), ("BEGIN IMMEDIATE", ("COMMIT",)), ("SAVEPOINT one", ("RELEASE one", "COMMIT")))
 # What these answers say was not written; checker.py proves it. Others (10506, lost connections) leave it open.
 NOTHING_WRITTEN = {5: "busy", 9: "interrupted", 517: "old snapshot", 12: "no database", 10250: "not leader"}
+DUPLICATE = 1555
 
 
 class Refused(Exception):
@@ -38,10 +40,11 @@ class Refused(Exception):
 
 
 class Operation:
-    """One statement. `sent` are the facts if it is done; `told` makes them, with what the answer says, from the rows or the count."""
+    """One statement. `sent` are the facts if it is done; `told` makes them, with what the answer says, from the rows or the count.
+    `duplicate` are the facts if it is refused as a duplicate, where that is expected."""
 
-    def __init__(self, sql, params, sent=(), told=None, rows=False):
-        self.sql, self.params, self.sent, self.rows = sql, params, list(sent), rows
+    def __init__(self, sql, params, sent=(), told=None, rows=False, duplicate=None):
+        self.sql, self.params, self.sent, self.rows, self.duplicate = sql, params, list(sent), rows, duplicate
         self.told = told or (lambda _: self.sent)
         self.writes = not sql.startswith("SELECT")
 
@@ -59,7 +62,9 @@ class Wares:
     def __init__(self):
         self.numbers, self.lengths = itertools.count(1), collections.Counter()
         self.wrong, self.calm = [], False
-        # The library under test. Nodes on a C library beside it are excused for old rows.
+        # The last element that each client wanted to add: (set, value).
+        self.added = {}
+        # The library under test. Nodes on another library beside it have excuses.
         self.lut = None
 
     def place(self, kind, count, size, choice):
@@ -93,7 +98,7 @@ class Client(threading.Thread):
         self.conn, self.idle, self.node, self.known = None, None, None, {}
         self.answers, self.leaves, self.opened = collections.Counter(), math.inf, 0
         # Of the process that the connection leads to.
-        self.on_c, self.provisional = False, False
+        self.on_c, self.excuse = False, None
 
     # -- statements
     def write(self):
@@ -105,12 +110,24 @@ class Client(threading.Thread):
             return Operation("INSERT INTO lists VALUES(?1, ?2) ON CONFLICT(k) DO UPDATE SET v = v || ' ' || excluded.v", [key, str(value)],
                              [("append", f"list{key}", value)])
         if kind < 0.6:
-            key = self.wares.place("set", GROUPS, GROUP_SIZE, choice)
-            return Operation("INSERT INTO elements VALUES(?, ?, ?)", [key, value, pad], [("add", f"set{key}", value)])
+            return self.add(self.wares.place("set", GROUPS, GROUP_SIZE, choice), pad)
+        if kind < 0.66 and (others := [it for client, it in self.wares.added.copy().items() if client != self.number]):
+            return self.repeat(*max(others, key=lambda it: it[1]))
         key = choice.randrange(REGISTERS)
-        if kind < 0.7 or key not in self.known:
+        if kind < 0.74 or key not in self.known:
             return self.overwrite(key, pad)
-        return self.take(key) if kind < 0.85 else self.renew(key)
+        return self.take(key) if kind < 0.87 else self.renew(key)
+
+    def add(self, key, pad=""):
+        value = next(self.wares.numbers)
+        self.wares.added[self.number] = key, value
+        return Operation("INSERT INTO elements VALUES(?, ?, ?)", [key, value, pad], [("add", f"set{key}", value)])
+
+    @staticmethod
+    def repeat(key, value):
+        """Changes nothing, and is refused as a duplicate if another client's element exists."""
+        return Operation("INSERT INTO elements SELECT * FROM elements WHERE g = ? AND v = ?", [key, value],
+                         told=lambda _: [("absent", f"set{key}", value)], duplicate=[("present", f"set{key}", value)])
 
     def overwrite(self, key, pad=""):
         value, name = next(self.wares.numbers), f"register{key}"
@@ -149,12 +166,15 @@ class Client(threading.Thread):
                              rows=True)
         if kind < 0.6:
             key = self.wares.newest("set", GROUPS, GROUP_SIZE, choice)
-            hint = choice.choice(("", " INDEXED BY backwards", " NOT INDEXED"))
-            return Operation(f"SELECT v FROM elements{hint} WHERE g = ?", [key],
-                             told=lambda rows: [("set", f"set{key}", frozenset(row[0] for row in rows))], rows=True)
+            return self.read_set(key, choice.choice(("", " INDEXED BY backwards", " NOT INDEXED")))
         if kind < 0.9:
             return self.read_registers()
         return Operation("SELECT balance FROM accounts", [], told=self.wares.total, rows=True)
+
+    @staticmethod
+    def read_set(key, hint=""):
+        return Operation(f"SELECT v FROM elements{hint} WHERE g = ?", [key],
+                         told=lambda rows: [("set", f"set{key}", frozenset(row[0] for row in rows))], rows=True)
 
     def read_registers(self):
         return Operation("SELECT k, version, v FROM registers", [], told=self.registers, rows=True)
@@ -196,7 +216,9 @@ class Client(threading.Thread):
         # After the answer: if the node has been started again since, this connection tells nothing more.
         host = self.cluster.host(self.node)
         self.on_c = host.is_c
-        self.provisional = has_leases(host.name) and self.cluster.environments[self.node].get("LIBDQLITE_READS") != "quorum"
+        # The C library, and releases up to 11, promise less to a transaction with the write lock.
+        by_lease = has_leases(host.name) and self.cluster.environments[self.node].get("LIBDQLITE_READS") != "quorum"
+        self.excuse = None if host is self.wares.lut else PROVISIONAL if by_lease else UNCONFIRMED
         if reply["response"] != "db":
             self.close()
         return reply["response"] == "db"
@@ -215,7 +237,7 @@ class Client(threading.Thread):
             statement = reply["id"]
             reply = (self.conn.call if rows else self.call)("query" if rows else "exec", db=0, stmt=statement, params=params)
             reply = self.all_rows(reply)
-            if reply["response"] != "failure":
+            if reply["response"] != "failure" or reply["code"] == DUPLICATE:
                 self.conn.call("finalize", db=0, stmt=statement)
         elif rows:
             reply = self.all_rows(self.conn.call("query_sql", db=0, sql=sql, params=params))
@@ -224,6 +246,15 @@ class Client(threading.Thread):
         if reply["response"] == "failure":
             raise Refused(reply)
         return [[value for _, value in row] for row in reply["rows"]] if rows else reply["rows_affected"]
+
+    def perform(self, operation):
+        """The facts that its answer tells."""
+        try:
+            return operation.told(self.run_sql(operation.sql, operation.params, operation.rows))
+        except Refused as error:
+            if error.code == DUPLICATE and operation.duplicate:
+                return operation.duplicate
+            raise
 
     def call(self, name, schema=0, **fields):
         """Sometimes an interrupt follows. It has an answer of its own, and stops nothing that is done."""
@@ -329,8 +360,7 @@ class Client(threading.Thread):
         """Whether it was done."""
         began = time.monotonic()
         try:
-            facts = operation.told(self.run_sql(operation.sql, operation.params, operation.rows))
-            self.note(began, OK, facts)
+            self.note(began, OK, self.perform(operation))
             return True
         except (Refused, OSError, EOFError) as error:
             self.note(began, self.failed(error), operation.sent, error)
@@ -426,8 +456,7 @@ class Client(threading.Thread):
                 self.run_sql(begin)
             for operation in operations:
                 sent = operation.sent
-                told = operation.told(self.run_sql(operation.sql, operation.params, operation.rows))
-                statements.append((operation.writes, told, time.monotonic()))
+                statements.append((operation.writes, self.perform(operation), time.monotonic()))
                 sent = []
             ending = True
             self.run_sql(end)
@@ -435,7 +464,7 @@ class Client(threading.Thread):
         except (Refused, OSError, EOFError) as error:
             said = error
         # Before the failure is dealt with, which may open the database anew.
-        since, answered, facts = read_at_once(statements, began, begin == "BEGIN IMMEDIATE", self.provisional)
+        since, answered, facts = read_at_once(statements, began, begin == "BEGIN IMMEDIATE", self.excuse)
         self.record(since, answered, OK, facts, "as it was answered")
         if said:
             outcome = self.failed(said)

@@ -199,9 +199,40 @@ class Faults:
         self.heal()
         self.wares.calm = False
 
-    def depose(self):
+    def strand(self):
+        """The leader is cut off, and takes a write that it cannot commit. Transactions with the write lock ask it for that row, by a
+        query and by a duplicate. Then the next leader writes, and the row is lost."""
+        self.wares.calm = True
+        time.sleep(self.cluster.election)
+        leader = self.cluster.leader_id(CATCH_UP)
+        askers = [clients.Client(name, self.cluster, self.wares, self.history, self.random.random()) for name in ("adder", "seeker", "repeater")]
+        adder, seeker, repeater = askers
+        added, threads = adder.add(clients.STRANDED), []
+        works = (lambda: adder.autocommit(added),
+                 lambda: seeker.together("BEGIN IMMEDIATE", [seeker.read_set(clients.STRANDED)], "ROLLBACK"),
+                 lambda: repeater.together("BEGIN", [repeater.repeat(*added.params[:2])], "ROLLBACK"))
+        try:
+            if all(asker.go_to(leader, 6 * self.cluster.election) for asker in askers):
+                self.say(f"strand: {leader} is cut off")
+                self.cluster.cut(leader, how="drop")
+                for asker, work in zip(askers, works):
+                    threads.append(threading.Thread(target=asker.run, args=(work,), daemon=True))
+                    threads[-1].start()
+                    # For the request to get the write lock first.
+                    time.sleep(0.05)
+                self.overwrite([n for n in self.cluster.live() if n != leader], lambda writer: writer.add(clients.STRANDED))
+        except (OSError, EOFError) as error:
+            self.say(f"strand: {error!r}")
+        for thread in threads:
+            thread.join(CATCH_UP)
+        for asker in askers:
+            asker.close()
+        self.heal()
+        self.wares.calm = False
+
+    def depose(self, ways=((True, None), (True, "hold"), (True, "drop"), (False, "hold"), (False, "drop"))):
         """The leader is paused, cut off, or both. Another one is elected and writes; then the old one is asked, also before it goes on."""
-        pauses, how = self.random.choice(((True, None), (True, "hold"), (True, "drop"), (False, "hold"), (False, "drop")))
+        pauses, how = self.random.choice(ways)
         with self.watched() as (leader, others, ask):
             self.say(f"depose: {leader}{' is paused' if pauses else ''}{f', links {how}' if how else ''}")
             if pauses:
@@ -244,7 +275,7 @@ class Faults:
         self.wares.calm = True
         time.sleep(self.cluster.election)
         leader, threads = self.cluster.leader_id(CATCH_UP), []
-        readers = [clients.Client(f"reader {at}", self.cluster, self.wares, self.history, self.random.random()) for at in range(6)]
+        readers = [clients.Client("locker" if at % 3 == 2 else f"reader {at}", self.cluster, self.wares, self.history, self.random.random()) for at in range(6)]
 
         def alone(reader):
             reader.autocommit(reader.read_registers())
@@ -280,14 +311,14 @@ class Faults:
         self.heal()
         self.wares.calm = False
 
-    def overwrite(self, among):
-        """Changes a register through one of these nodes, as soon as one leads."""
+    def overwrite(self, among, operation=lambda writer: writer.overwrite(clients.LEASE)):
+        """Writes, by default a register, through one of these nodes, as soon as one leads."""
         writer = clients.Client("writer", self.cluster, self.wares, self.history, self.random.random())
 
         def written():
             try:
                 leader = self.cluster.leader_now(among)
-                return leader and writer.go_to(leader, 6 * self.cluster.election) and writer.autocommit(writer.overwrite(clients.LEASE))
+                return leader and writer.go_to(leader, 6 * self.cluster.election) and writer.autocommit(operation(writer))
             except (OSError, EOFError):
                 return False
 
@@ -308,10 +339,10 @@ class Faults:
         faults = [self.kill, self.kill, self.pause, self.pause, self.cut, self.cut, self.cut, self.stop, self.slow, self.transfer, self.transfer,
                   self.change, self.kill_all]
         aimed = self.random.random()
-        if aimed < 0.3:
+        if aimed < 0.35:
             # Without the leader there must be a majority.
             self.whole()
-            (self.duel if aimed < 0.15 else self.depose if aimed < 0.24 else self.forget)()
+            (self.duel if aimed < 0.15 else self.depose if aimed < 0.24 else self.forget if aimed < 0.3 else self.strand)()
             return
         endings, chosen = [], self.random.sample(faults, self.random.choice((1, 1, 2, 3)))
         if self.other:

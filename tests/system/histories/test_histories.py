@@ -43,6 +43,13 @@ def test_a_seeded_bug_is_found(run, dist):
     run("--seconds", 3, "--nodes", 3, "--unchecked-reads")
 
 
+@pytest.mark.parametrize("fault", ["provisional-answers", "unconfirmed-under-lock"])
+def test_wrong_answers_in_transactions_that_never_commit_are_found(run, dist, fault):
+    if not has_seeded_bugs(dist / "libdqlite.so.0"):
+        raise Missing("the library has no seeded bugs")
+    run("--nodes", 3, "--finds", fault)
+
+
 @pytest.mark.shipped
 def test_planted_stale_reads_are_found(run):
     """Whether a read on a follower is stale is up to chance, so a short episode may have none to find."""

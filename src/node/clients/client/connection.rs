@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::replacement::is_for_replacement;
 use super::{ActiveClient, Client, OpenOptions, Program, Queued, SqlState, Transaction};
-use crate::base::Time;
+use crate::base::{BrokenInvariant, Time};
 use crate::codec::client::{Failure, RowDetail, failure};
 use crate::engine::databases::DatabaseState;
 use crate::engine::{ConnectionId, DatabaseId};
@@ -23,12 +23,17 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
         counters: &'a mut ClientCounters,
         node: &'a mut Context<'n>,
     ) -> Self {
-        Self { conn, client, reads, counters, node, needs_poll: false }
+        Self { conn, client, reads, counters, node, needs_poll: false, broken: None }
     }
 
     /// Whether the session may have a new event after this step.
     pub fn needs_poll(&self) -> bool {
         self.needs_poll
+    }
+
+    /// The invariant that this step has found broken, if any.
+    pub fn take_broken(&mut self) -> Option<BrokenInvariant> {
+        self.broken.take()
     }
 
     pub fn handle_bytes(&mut self, bytes: &[u8]) {
@@ -219,14 +224,17 @@ impl<'a, 'n> ActiveClient<'a, 'n> {
                 client.sql = SqlState::Cancelled { replies: !client.gone && !client.is_cleaning_up() };
                 return self.node.outbox.push(Effect::InterruptSql { conn });
             }
-            SqlState::Idle | SqlState::AwaitsLock { .. } | SqlState::HoldsReply(_) | SqlState::SendsRows => {}
+            SqlState::Idle
+            | SqlState::AwaitsLock { .. }
+            | SqlState::HoldsReply { .. }
+            | SqlState::SendsRows => {}
         }
         client.queued = None;
         client.transaction = Transaction::default();
         client.confirmation.handle_closed();
         client.statements.prepared.clear();
         match (std::mem::replace(&mut client.sql, SqlState::Closing), client.database) {
-            (SqlState::HoldsReply(_), Some(db)) => self.node.databases.drop_held(db, conn),
+            (SqlState::HoldsReply { .. }, Some(db)) => self.node.databases.drop_held(db, conn),
             (SqlState::AwaitsLock { .. }, _) => self.leave_queue(),
             _ => {}
         }

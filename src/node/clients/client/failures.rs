@@ -31,7 +31,7 @@ impl ActiveClient<'_, '_> {
             | SqlState::Opening
             | SqlState::Idle
             | SqlState::CleaningUp
-            | SqlState::HoldsReply(_)
+            | SqlState::HoldsReply { .. }
             | SqlState::SendsRows
             | SqlState::Closing => {}
         }
@@ -61,9 +61,9 @@ impl ActiveClient<'_, '_> {
             _ if self.client.has_queued() => Some(failure::NOT_LEADER),
             SqlState::AwaitsLock { request: Some(_), .. } => Some(failure::NOT_LEADER),
             // Earlier statements of the same text may have written already.
-            SqlState::AwaitsLock { request: None, .. } | SqlState::HoldsReply(_) | SqlState::SendsRows => {
-                Some(self.lost_request(self.client.statements.changed_from))
-            }
+            SqlState::AwaitsLock { request: None, .. }
+            | SqlState::HoldsReply { .. }
+            | SqlState::SendsRows => Some(self.lost_request(self.client.statements.changed_from)),
             // There is no request, or its failure comes when it has ended.
             SqlState::None
             | SqlState::Opening

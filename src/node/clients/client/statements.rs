@@ -5,7 +5,7 @@ use super::transactions::ReplyVersions;
 use super::{ActiveClient, SqlState};
 use crate::base::VersionSeq;
 use crate::codec::client::{Failure, failure};
-use crate::consensus::ReadIndexId;
+use crate::consensus::{ReadIndexId, SeededBug};
 use crate::engine::activity::CallKind;
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::{Outcome, Progress, SqlRequest, Stage};
@@ -219,7 +219,6 @@ impl ActiveClient<'_, '_> {
 
     /// A query has paused with full messages of rows.
     fn hold_rows(&mut self, db: DatabaseId, messages: Vec<u8>, read_seq: Option<VersionSeq>) {
-        self.client.sql = SqlState::HoldsReply(Reply::RowsPart(messages));
         self.client.silent_since = None;
         let holds_lock = self.node.holds_lock(self.conn, db);
         // Other clients may have to wait for this one from here on, so its idle timeout starts.
@@ -228,7 +227,9 @@ impl ActiveClient<'_, '_> {
             return self.stop_rows();
         }
         self.client.confirmation.handle_rows(holds_lock, self.reads, self.node);
-        self.hold_or_send(db, ReplyVersions { read: read_seq, published: None }, holds_lock);
+        let versions =
+            ReplyVersions { read: read_seq, published: None, keeps_lock: holds_lock, is_blind: false };
+        self.hold_or_send(db, Reply::RowsPart(messages), versions);
     }
 
     fn finish(&mut self, db: DatabaseId, mut outcome: Outcome) {
@@ -252,20 +253,25 @@ impl ActiveClient<'_, '_> {
             prepared.map(|((stmt, class), writes)| (stmt, StatementClass { writes, ..class }));
         match outcome.reply {
             Some(reply) => {
-                self.client.sql = SqlState::HoldsReply(reply);
-                let keeps_lock = outcome.stage == Stage::Writing && !outcome.released_lock;
-                let versions = ReplyVersions { read: outcome.read_seq, published: outcome.published };
-                self.hold_or_send(db, versions, keeps_lock);
+                let versions = ReplyVersions {
+                    read: outcome.read_seq,
+                    published: outcome.published,
+                    keeps_lock: outcome.stage == Stage::Writing && !outcome.released_lock,
+                    is_blind: outcome.is_blind,
+                };
+                self.hold_or_send(db, reply, versions);
             }
             None => self.needs_poll = true,
         }
     }
 
     /// Sends the reply, or holds it until the versions that it has read and made are committed.
-    fn hold_or_send(&mut self, db: DatabaseId, versions: ReplyVersions, keeps_lock: bool) {
-        let seq = self.version_to_await(db, versions, keeps_lock);
+    fn hold_or_send(&mut self, db: DatabaseId, reply: Reply, versions: ReplyVersions) {
+        let seq = self.version_to_await(db, versions);
+        self.client.sql = SqlState::HoldsReply { reply, version: seq };
         match seq.map_or(Hold::Committed, |seq| self.node.databases.hold(db, seq, self.conn)) {
             Hold::Committed => self.send_held(),
+            Hold::Held if self.node.consensus.has_bug(SeededBug::UnheldReply) => self.send_held(),
             Hold::Held => self.note_reply_waits(true),
             Hold::Discarded if seq.is_some_and(|seq| self.node.was_malformed(db, seq)) => {
                 self.fail_and_roll_back(failure::malformed_transaction());
@@ -277,23 +283,25 @@ impl ActiveClient<'_, '_> {
 
     /// The version of the held reply is committed: sends the reply, unless it still needs a read index.
     pub fn send_held(&mut self) {
-        debug_assert!(
-            self.client.database.is_none_or(|db| !self.node.databases.is_held(db, self.conn)),
-            "a reply must wait until its version is committed"
-        );
-        let holds_reply = self.client.holds_reply();
-        let waits = self.client.confirmation.blocks_reply(holds_reply);
+        let SqlState::HoldsReply { version, .. } = self.client.sql else { return };
+        if let Some((db, seq)) = self.client.database.zip(version)
+            && let Err(broken) = self.node.databases.check_committed(db, seq)
+        {
+            self.broken = Some(broken);
+            return;
+        }
+        let waits = self.client.confirmation.blocks_reply();
         self.note_reply_waits(waits);
         if waits {
             return;
         }
         match std::mem::replace(&mut self.client.sql, SqlState::Idle) {
-            SqlState::HoldsReply(rows @ Reply::RowsPart(_)) => {
+            SqlState::HoldsReply { reply: rows @ Reply::RowsPart(_), .. } => {
                 self.client.sql = SqlState::SendsRows;
                 self.needs_poll = true;
                 self.send(rows);
             }
-            SqlState::HoldsReply(mut reply) => {
+            SqlState::HoldsReply { mut reply, .. } => {
                 self.client.program.complete(&mut reply, self.client.database, self.node);
                 self.reply(reply);
             }

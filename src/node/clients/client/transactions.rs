@@ -3,18 +3,21 @@
 //!
 //! | Transaction | Reads | Its replies wait for the version |
 //! |---|---|---|
-//! | has the write lock | the newest version | only the one that ends it; the others are *provisional* |
+//! | has the write lock | the newest version | yes, except blind ones before its end |
 //! | has a reservation, after a conflict | the newest version | yes |
 //! | other | the committed one | no need |
 //!
-//! So writers follow each other without a round of replication between them. With [`Reads::Quorum`] no reply is
-//! provisional. `engine::forecast` decides on reservations; `runtime::sql` moves other transactions to the newest version
-//! when they write.
+//! A [blind](Outcome::is_blind) reply gives its client no reason to do anything but continue the transaction, whose end
+//! waits. So transactions that only write follow each other without a round of replication between them. Rows, failures
+//! and "no row changed" always wait: a client may act on them, and ignore the result of its ROLLBACK.
+//!
+//! `engine::forecast` decides on reservations; `runtime::sql` moves other transactions to the newest version when they
+//! write.
 
 use super::{ActiveClient, SqlState};
 use crate::base::VersionSeq;
 use crate::codec::client::failure;
-use crate::consensus::{Reads, SeededBug};
+use crate::consensus::SeededBug;
 use crate::engine::DatabaseId;
 use crate::engine::class::Fingerprint;
 use crate::engine::forecast::Ending;
@@ -29,6 +32,9 @@ pub(super) struct ReplyVersions {
     pub(super) read: Option<VersionSeq>,
     /// The version that the request's commit has made.
     pub(super) published: Option<VersionSeq>,
+    /// The connection had or took the write lock, and has kept it.
+    pub(super) keeps_lock: bool,
+    pub(super) is_blind: bool,
 }
 
 impl ActiveClient<'_, '_> {
@@ -86,18 +92,12 @@ impl ActiveClient<'_, '_> {
         true
     }
 
-    /// Stops the clock of the client's reservation while its reply `waits` for the cluster, and restarts it
-    /// afterwards.
+    /// Stops the clock of the client's reservation or write lock while its reply `waits` for the cluster, and restarts
+    /// it afterwards: the client is not idle meanwhile.
     pub(super) fn note_reply_waits(&mut self, waits: bool) {
         let state = self.client.database.and_then(|db| self.node.databases.get(db));
-        if state.is_some_and(|state| state.queue.is_reserved_by(self.conn)) {
-            self.on_database(|state, conn, now| {
-                if waits {
-                    state.queue.stop_reservation(conn, now);
-                } else {
-                    state.queue.run_reservation(conn, now);
-                }
-            });
+        if state.is_some_and(|state| state.queue.holder() == Some(self.conn)) {
+            self.on_database(|state, conn, now| state.queue.handle_reply(conn, waits, now));
         }
     }
 
@@ -128,14 +128,11 @@ impl ActiveClient<'_, '_> {
         state.queue.end_reservation(conn);
     }
 
-    /// The version that a reply must wait for.
-    /// `keeps_lock`: the connection had or took the write lock, and has kept the lock. A discarded version
-    /// takes precedence, so that the reply fails.
+    /// The version that a reply must wait for. A discarded version takes precedence, so that the reply fails.
     pub(super) fn version_to_await(
         &mut self,
         db: DatabaseId,
-        ReplyVersions { read, published }: ReplyVersions,
-        keeps_lock: bool,
+        ReplyVersions { read, published, keeps_lock, is_blind }: ReplyVersions,
     ) -> Option<VersionSeq> {
         let provisional = &mut self.client.transaction.provisional;
         let mut earlier = provisional.take();
@@ -146,7 +143,7 @@ impl ActiveClient<'_, '_> {
         if let Some(lost) = published.filter(is_lost).or(earlier.filter(is_lost)) {
             return Some(lost);
         }
-        if keeps_lock && self.node.config.consensus.reads == Reads::Lease {
+        if keeps_lock && (is_blind || self.node.consensus.has_bug(SeededBug::ProvisionalAnswers)) {
             *provisional = earlier.max(read);
             return published;
         }

@@ -107,6 +107,22 @@ fn a_proposal_out_of_version_order_is_not_stored_and_the_health_report_names_the
 }
 
 #[test]
+fn a_reply_whose_version_is_not_committed_is_not_sent() {
+    BrokenInvariant::plan();
+    SeededBug::seed(Some(SeededBug::UnheldReply));
+    let mut world = World::new();
+    world.open(A);
+    world.exec(A, "UPDATE t SET a = 1");
+    world.run_write(false);
+    let text = "broken invariant (a reply waits until its version is committed): \
+                expected version 1 committed, found only version 0";
+    assert_eq!(world.core.unavailable(), Some(text));
+    world.sync();
+    let [answer] = &world.answers(A)[..] else { panic!("one answer") };
+    assert!(answer.starts_with("failure"), "{answer}");
+}
+
+#[test]
 fn a_transaction_that_breaks_the_invariant_of_the_chain_is_not_applied_or_acknowledged() {
     BrokenInvariant::plan();
     for (in_size, flaw) in [(true, "a base of 1 pages, found 2"), (false, "a version after 1, found 1")] {

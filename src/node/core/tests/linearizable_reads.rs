@@ -5,6 +5,7 @@ use crate::base::VersionSeq;
 use crate::codec::client::failure;
 use crate::codec::client::pages::PagesRequest;
 use crate::codec::peer::{AppendEntries, AppendResult};
+use crate::engine::jobs::Stage;
 use crate::node::clients::pages::PagesAccess;
 
 impl World {
@@ -169,17 +170,82 @@ fn only_a_confirmed_leader_ends_the_write_of_a_client_that_had_nothing_to_change
     assert_eq!(world.answers(A), ["empty"]);
 }
 
+/// The outcome of a statement after which its transaction has the write lock.
+fn under_lock(reply: Reply, is_blind: bool) -> Outcome {
+    Outcome { reply: Some(reply), is_blind, holds_lock: true, stage: Stage::Writing, ..Outcome::default() }
+}
+
+impl World {
+    /// Client A begins a transaction with the write lock, which needs no confirmation.
+    fn begin_immediate(&mut self) {
+        self.exec(A, "BEGIN IMMEDIATE");
+        let database = &self.databases[&A];
+        database.reserve(WriterId(A.0), &database.pin(View::Head)).unwrap();
+        self.end_job(under_lock(result(0), true));
+        assert_eq!((self.answers(A), self.labels()), (vec!["result 0".to_owned()], vec![]));
+    }
+
+    /// Runs a statement of client A that ends with `progress`. Returns whether its reply has waited for a read index.
+    fn needs_confirmation(&mut self, sql: &str, progress: Progress) -> bool {
+        self.exec(A, sql);
+        self.jobs.pop_front().expect("a job waits");
+        self.core.handle_sql_ran(A, progress, self.now);
+        self.collect();
+        let waits = self.take(A, usize::MAX).is_empty();
+        self.confirm_reads();
+        assert_eq!(self.take(A, usize::MAX).is_empty(), !waits, "{sql}");
+        waits
+    }
+}
+
 #[test]
-fn a_transaction_with_the_writer_slot_waits_for_no_proof_before_its_commit() {
+fn under_the_write_lock_the_first_reply_that_tells_anything_is_confirmed() {
+    let telling: [fn() -> Progress; 3] = [
+        || Progress::Done(under_lock(result(0), false)),
+        || Progress::Done(under_lock(Reply::Failure(failure::EXEC_FAILED), false)),
+        || Progress::Batch { messages: vec![0; 8], read_seq: None },
+    ];
+    for progress in telling {
+        let mut world = World::with_two_voters();
+        world.open(A);
+        // Neither the confirmation of an earlier transaction counts, nor one from before the lock.
+        for reads_first in [false, false, true] {
+            if reads_first {
+                let pinned = Outcome { stage: Stage::Reading, ..read() };
+                assert!(world.needs_confirmation("SELECT 1", Progress::Done(pinned)));
+            }
+            world.begin_immediate();
+            let blind = || Progress::Done(under_lock(result(1), true));
+            assert!(!world.needs_confirmation("INSERT INTO t VALUES(1)", blind()));
+            for is_first in [true, false] {
+                assert_eq!(world.needs_confirmation("SELECT 1", progress()), is_first);
+                if !world.jobs.is_empty() {
+                    world.end_job(under_lock(result(0), false));
+                    assert_eq!(world.answers(A), ["result 0"]);
+                }
+                assert!(!world.needs_confirmation("INSERT INTO t VALUES(1)", blind()));
+            }
+            world.databases[&A].release(WriterId(A.0));
+            assert!(
+                world.needs_confirmation(
+                    "ROLLBACK",
+                    Progress::Done(Outcome { released_lock: true, ..read() })
+                )
+            );
+        }
+    }
+}
+
+#[test]
+fn a_replaced_leader_returns_nothing_under_the_write_lock() {
     let mut world = World::with_two_voters();
     world.open(A);
-    world.exec(A, "BEGIN IMMEDIATE");
-    world.run_write(true);
-    assert_eq!(world.answers(A), ["result 0"]);
+    world.begin_immediate();
     world.exec(A, "SELECT 1");
-    world.end_job(Outcome { holds_lock: true, only_read: false, ..read() });
-    assert_eq!(world.answers(A), ["result 0"]);
-    assert_eq!(world.labels(), [] as [u64; 0]);
+    world.end_job(under_lock(result(0), false));
+    assert_eq!(world.answers(A), NOTHING);
+    world.leads(2);
+    assert_eq!(world.answers(A), ["failure 10250 not leader"]);
 }
 
 #[test]
