@@ -414,11 +414,11 @@ fn mistakes_of_clients_that_change_pages_are_found() {
 fn seeded_bugs_of_leases_and_transactions_give_clients_wrong_answers() {
     for (bug, recorded, attack) in [
         (SeededBug::NoWaitAfterStart, 7, Attack::Restart),
-        (SeededBug::LeaseDuringTransfer, 2, Attack::Transfer),
+        (SeededBug::LeaseDuringTransfer, 7, Attack::Transfer),
         (SeededBug::LeaseByTicks, 2, Attack::Pause),
         (SeededBug::EarlyLeaseCheck, 4, Attack::Pause),
-        (SeededBug::ProvisionalEnd, 4, Attack::Refusal),
-        (SeededBug::ProvisionalAnswers, 0, Attack::Refusal),
+        (SeededBug::ProvisionalEnd, 1, Attack::Refusal),
+        (SeededBug::ProvisionalAnswers, 1, Attack::Refusal),
         (SeededBug::UnconfirmedUnderLock, 0, Attack::Pause),
         (SeededBug::LastingConfirmation, 1, Attack::Pause),
     ] {

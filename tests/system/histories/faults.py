@@ -199,32 +199,45 @@ class Faults:
         self.heal()
         self.wares.calm = False
 
-    def strand(self):
-        """The leader is cut off, and takes a write that it cannot commit. Transactions with the write lock ask it for that row, by a
-        query and by a duplicate. Then the next leader writes, and the row is lost."""
+    def strand(self, ways=("cut", "slow")):
+        """The leader takes a write that it cannot commit. Transactions with the write lock ask it for that row, by a query and by a duplicate.
+        If the leader is cut off, the next one writes, and the row is lost. If the followers' disks are slow, the leader stays confirmed,
+        and plain reads show how long the row is not committed."""
         self.wares.calm = True
         time.sleep(self.cluster.election)
-        leader = self.cluster.leader_id(CATCH_UP)
-        askers = [clients.Client(name, self.cluster, self.wares, self.history, self.random.random()) for name in ("adder", "seeker", "repeater")]
-        adder, seeker, repeater = askers
-        added, threads = adder.add(clients.STRANDED), []
+        leader, how = self.cluster.leader_id(CATCH_UP), self.random.choice(ways)
+        others = [n for n in self.cluster.live() if n != leader]
+        askers = [clients.Client(name, self.cluster, self.wares, self.history, self.random.random())
+                  for name in ("adder", "seeker", "repeater", "witness")]
+        adder, seeker, repeater, witness = askers
+        added, read = adder.add(clients.STRANDED), seeker.read_set(clients.STRANDED)
         works = (lambda: adder.autocommit(added),
-                 lambda: seeker.together("BEGIN IMMEDIATE", [seeker.read_set(clients.STRANDED)], "ROLLBACK"),
+                 lambda: seeker.together("BEGIN IMMEDIATE", [read], "ROLLBACK"),
                  lambda: repeater.together("BEGIN", [repeater.repeat(*added.params[:2])], "ROLLBACK"))
+        threads = [threading.Thread(target=asker.run, args=(work,), daemon=True) for asker, work in zip(askers, works)]
         try:
-            if all(asker.go_to(leader, 6 * self.cluster.election) for asker in askers):
-                self.say(f"strand: {leader} is cut off")
-                self.cluster.cut(leader, how="drop")
-                for asker, work in zip(askers, works):
-                    threads.append(threading.Thread(target=asker.run, args=(work,), daemon=True))
-                    threads[-1].start()
+            # The read renews the lease, without which a leader that is cut off answers nothing.
+            if all(asker.go_to(leader, 6 * self.cluster.election) for asker in askers) and witness.autocommit(read):
+                self.say(f"strand: {leader}, {how}")
+                if how == "cut":
+                    self.cluster.cut(leader, how="drop")
+                for n in others if how == "slow" else ():
+                    self.cluster.slow(n, True)
+                for thread in threads:
+                    thread.start()
                     # For the request to get the write lock first.
+                    time.sleep(self.cluster.election / 30)
+                if how == "cut":
+                    self.overwrite(others, lambda writer: writer.add(clients.STRANDED))
+                while threads[0].is_alive() and witness.autocommit(read):
                     time.sleep(0.05)
-                self.overwrite([n for n in self.cluster.live() if n != leader], lambda writer: writer.add(clients.STRANDED))
         except (OSError, EOFError) as error:
             self.say(f"strand: {error!r}")
+        for n in others:
+            self.cluster.slow(n, False)
         for thread in threads:
-            thread.join(CATCH_UP)
+            if thread.is_alive():
+                thread.join(CATCH_UP)
         for asker in askers:
             asker.close()
         self.heal()

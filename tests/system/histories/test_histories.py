@@ -47,7 +47,7 @@ def test_a_seeded_bug_is_found(run, dist):
 def test_wrong_answers_in_transactions_that_never_commit_are_found(run, dist, fault):
     if not has_seeded_bugs(dist / "libdqlite.so.0"):
         raise Missing("the library has no seeded bugs")
-    run("--nodes", 3, "--finds", fault)
+    run("--nodes", 3, "--finds", fault, "--latency", 100)
 
 
 @pytest.mark.shipped

@@ -109,6 +109,7 @@ fn a_holder_that_may_be_reading_rows_keeps_the_idle_timeout_until_its_next_reque
             world.collect();
         };
         ran(&mut world, Progress::Batch { messages: vec![0; 8], read_seq: None });
+        world.confirm_reads();
         if is_all_sent {
             world.take(A, usize::MAX);
             let reply = Some(Reply::Message(vec![0; 8]));
