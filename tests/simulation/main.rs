@@ -405,7 +405,7 @@ fn a_leader_that_runs_ahead_without_a_majority_loses_writes() {
 
 #[test]
 fn mistakes_of_clients_that_change_pages_are_found() {
-    for (mistake, recorded) in [(Mistake::KeepsPages, 1), (Mistake::AssumesLoss, 10)] {
+    for (mistake, recorded) in [(Mistake::KeepsPages, 1), (Mistake::AssumesLoss, 54)] {
         search(mistake, recorded, 0..200, |seed| Cluster::new(seed, Some(mistake)).run().is_err());
     }
 }
