@@ -17,6 +17,8 @@ const HEARTBEAT: Duration = Duration::from_millis(60);
 const ENDS: &[(&str, &str)] = &[
     ("BEGIN; UPDATE lease SET holder = 'A' WHERE holder = 'A'", "COMMIT"),
     ("BEGIN IMMEDIATE", "END"),
+    ("BEGIN IMMEDIATE", "UPDATE lease SET holder = 'A' WHERE holder = 'B'"),
+    ("BEGIN", "INSERT OR IGNORE INTO lease VALUES(1, 'A')"),
     ("BEGIN IMMEDIATE", "ROLLBACK"),
     ("BEGIN IMMEDIATE", "COMMIT; BEGIN"),
     ("BEGIN IMMEDIATE", "ROLLBACK; BEGIN IMMEDIATE"),
