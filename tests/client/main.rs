@@ -16,6 +16,7 @@ mod follow;
 mod interrupts;
 mod latency;
 mod members;
+mod nuls;
 mod pragmas;
 mod readers;
 mod restart;

@@ -15,6 +15,7 @@ pub mod front_end;
 pub mod health;
 pub mod load;
 pub mod memory;
+mod nuls;
 pub mod pages;
 mod part;
 mod position;
@@ -62,8 +63,8 @@ pub mod open {
     /// old releases sent SQLite's own open flags, 6.
     pub const NULLS: u64 = 2;
 
-    /// With [`NULLS`]: a text that is cut at a NUL has the type [`CUT_TEXT`](crate::protocol::value::CUT_TEXT). Earlier releases
-    /// ignore it.
+    /// With [`NULLS`]: a text that is cut at a NUL has the type [`CUT_TEXT`](crate::protocol::value::CUT_TEXT). Other clients
+    /// get all its bytes as a blob.
     pub const CUTS: u64 = 8;
 
     /// Closes the connection's open database first, and rolls back its transaction. It applies only after a welcome with

@@ -195,7 +195,7 @@ impl SqlConn {
             let value = row.value(column).map_err(failure_of)?;
             let stored = cell(value);
             let as_it_is = self.detail.nulls && stored == Cell::Null;
-            let cell = if as_it_is { stored } else { class.cell(stored) };
+            let cell = if as_it_is { stored } else { class.cell(stored.whole()) };
             if !rows.writer.has_room(&cell) {
                 return Err(failure::NO_MEMORY);
             }

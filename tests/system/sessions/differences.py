@@ -32,16 +32,46 @@ def without_padding(header, body):
     return header + bytes(data)
 
 
+def messages(answer):
+    at = 0
+    while at < len(answer):
+        size = 8 + 8 * struct.unpack_from("<I", answer, at)[0]
+        yield answer[at:at + 8], answer[at + 8:at + size]
+        at += size
+
+
+def cells(answer):
+    """(type, value) of each value in the messages of a result."""
+    return [cell for message in messages(answer) for row in wire_client.decode_response(*message)["rows"] for cell in row]
+
+
+def has_only_cut_texts(theirs, ours):
+    """Whether two results differ in nothing but texts that C ends at a NUL, and that are blobs here."""
+    if any(header[4] != 7 for header, _ in messages(theirs + ours)):
+        return False
+    in_c, here = cells(theirs), cells(ours)
+    different = [pair for pair in zip(in_c, here) if pair[0] != pair[1]]
+    return len(in_c) == len(here) and different and all(
+        code in (wire_client.TEXT, wire_client.ISO8601) and own == wire_client.BLOB
+        and whole.startswith(cut.encode("utf-8", "surrogateescape") + b"\0")
+        for (code, cut), (own, whole) in different)
+
+
+def has_bad_value(what, request):
+    """Whether an exec or exec_sql has a value that no statement could bind."""
+    if " cut" in what:
+        return True
+    reader = wire_client.Reader(request[16:])
+    if what.startswith("exec_sql"):
+        reader.text()
+    return reader.left() and wire_client.UNIXTIME in reader.take(int.from_bytes(reader.take(4 if request[5] else 1), "little"))
+
+
 def readable(answer):
     if isinstance(answer, str):
         return answer
     try:
-        said, at = [], 0
-        while at < len(answer):
-            size = 8 + 8 * struct.unpack_from("<I", answer, at)[0]
-            said.append(str(wire_client.decode_response(answer[at:at + 8], answer[at + 8:at + size])))
-            at += size
-        text = " ".join(said)
+        text = " ".join(str(wire_client.decode_response(*message)) for message in messages(answer))
     except (ValueError, IndexError, struct.error) as error:
         text = f"({error}) {answer.hex()}"
     return text[:700]
@@ -82,6 +112,12 @@ def reason(what, request, earlier, theirs, ours):
     if theirs[4] == 0 and ours[4] == 0 and len(theirs) > len(ours) and theirs.endswith(ours[8:]):
         return Reason("an error in the middle of a query is malformed in C", False)
     c, here = failure(theirs), failure(ours)
+    if here and "contains a NUL" in here[1] and " and more" in what:
+        return Reason("zeros after the parameters may be a value whose place the rest of a text has taken", True)
+    if here == (1, "bind parameters") and what.startswith("exec") and has_bad_value(what, request):
+        return Reason("a value that cannot be bound fails an exec before anything runs, even if it is surplus", True)
+    if has_only_cut_texts(theirs, ours):
+        return Reason("C ends a stored text at its first NUL", False)
     if c and here:
         if c == (1, "nonempty statement tail") and what.startswith("query_sql") and here[0] != 0:
             return Reason("a query that writes while another connection does: C tells of a tail that is not there", False)

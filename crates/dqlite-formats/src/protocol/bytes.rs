@@ -2,6 +2,7 @@
 //!
 //! A [`Reader`] cannot panic, and a count that it returns never sizes an allocation beyond the bytes present.
 
+use std::ffi::CStr;
 use std::fmt;
 
 use crate::protocol::Part;
@@ -147,7 +148,8 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// [`DecodeError::Unterminated`], or [`DecodeError::Short`] when the padding is cut.
     pub fn text(&mut self, field: &'static str) -> Result<&'a [u8], DecodeError> {
-        let end = self.rest.iter().position(|&byte| byte == 0).ok_or(DecodeError::Unterminated { field })?;
+        let text = CStr::from_bytes_until_nul(self.rest).map_err(|_| DecodeError::Unterminated { field })?;
+        let end = text.count_bytes();
         let whole = self.take(field, pad8(end.saturating_add(1)))?;
         Ok(whole.part(..end))
     }

@@ -5,9 +5,10 @@ use std::fmt;
 use crate::protocol::{DecodeError, NodeId, Reader, Role, Writer};
 
 use crate::protocol::archived::Archived;
-use crate::protocol::failure::{REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
+use crate::protocol::failure::{BIND_PARAMETERS, REQUEST_SCHEMA, REQUEST_TYPE, STATEMENT_SCHEMA};
 use crate::protocol::frame::{begin, finish};
 use crate::protocol::front_end::Expiry;
+use crate::protocol::nuls::{last_text, whole_text};
 use crate::protocol::value::append_text;
 use crate::protocol::{Failure, Frame, Params, Schema};
 
@@ -262,8 +263,8 @@ impl fmt::Display for RequestError {
 impl std::error::Error for RequestError {}
 
 impl<'a> Request<'a> {
-    /// Decodes the request in a message. Type and schema are checked before the body, and trailing bytes are
-    /// ignored.
+    /// Decodes the request in a message. Type and schema are checked before the body. Trailing bytes are
+    /// ignored, unless they may be the rest of a text with a NUL.
     pub fn decode(frame: Frame<'a>) -> Result<Self, RequestError> {
         let schema = check_schema(frame.header.kind, frame.header.schema).map_err(RequestError::Answer)?;
         let mut r = Reader::new(frame.body);
@@ -274,34 +275,34 @@ impl<'a> Request<'a> {
             }
             CLIENT => Self::Client { id: r.u64("client id")? },
             OPEN => decode_open(&mut r)?,
-            PREPARE => Self::Prepare { schema, db: r.u64("database")?, sql: r.text("sql")? },
+            PREPARE => Self::Prepare { schema, db: r.u64("database")?, sql: last_text(&mut r, "sql")? },
             EXEC => {
                 let db = r.u32("database")?;
                 let stmt = r.u32("statement")?;
-                Self::Exec { schema, db, stmt, params: Params::decode(&mut r, schema)? }
+                Self::Exec { schema, db, stmt, params: exec_params(&mut r, schema)? }
             }
             QUERY => {
                 let db = r.u32("database")?;
                 let stmt = r.u32("statement")?;
-                Self::Query { schema, db, stmt, params: Params::decode(&mut r, schema)? }
+                Self::Query { schema, db, stmt, params: query_params(&mut r, schema)? }
             }
             FINALIZE => Self::Finalize { db: r.u32("database")?, stmt: r.u32("statement")? },
             EXEC_SQL => {
                 let db = r.u64("database")?;
-                let sql = r.text("sql")?;
-                Self::ExecSql { schema, db, sql, params: Params::decode(&mut r, schema)? }
+                let sql = whole_text(&mut r, "sql")?;
+                Self::ExecSql { schema, db, sql, params: exec_params(&mut r, schema)? }
             }
             QUERY_SQL => {
                 let db = r.u64("database")?;
-                let sql = r.text("sql")?;
-                Self::QuerySql { schema, db, sql, params: Params::decode(&mut r, schema)? }
+                let sql = whole_text(&mut r, "sql")?;
+                Self::QuerySql { schema, db, sql, params: query_params(&mut r, schema)? }
             }
             INTERRUPT => Self::Interrupt { db: r.u64("database")? },
             CONNECT => Self::Connect { id: id(&mut r)?, address: r.text("address")? },
-            ADD => Self::Add { id: id(&mut r)?, address: r.text("address")? },
+            ADD => Self::Add { id: id(&mut r)?, address: last_text(&mut r, "address")? },
             ASSIGN => decode_assign(&mut r)?,
             REMOVE => Self::Remove { id: id(&mut r)? },
-            DUMP => Self::Dump { filename: r.text("filename")? },
+            DUMP => Self::Dump { filename: last_text(&mut r, "filename")? },
             CLUSTER => Self::Cluster { format: r.u64("format")? },
             TRANSFER => Self::Transfer { id: id(&mut r)? },
             DESCRIBE => Self::Describe { format: r.u64("format")? },
@@ -310,7 +311,7 @@ impl<'a> Request<'a> {
                 Ok(0) | Err(_) => Self::Report,
                 Ok(checks) => Self::CheckedReport { checks },
             },
-            DUMP_PARTS => Self::DumpParts { filename: r.text("filename")? },
+            DUMP_PARTS => Self::DumpParts { filename: last_text(&mut r, "filename")? },
             PAGES => Self::Pages { body: frame.body },
             LOAD => Self::Load { body: frame.body },
             VERIFY => Self::Verify { body: frame.body },
@@ -446,15 +447,25 @@ fn check_schema(kind: u8, schema: u8) -> Result<Schema, Failure> {
     }
 }
 
-fn decode_open<'a>(r: &mut Reader<'a>) -> Result<Request<'a>, DecodeError> {
+/// A bad value fails the request even if no statement would bind it: it may be the rest of a text with a NUL.
+fn exec_params<'a>(r: &mut Reader<'a>, schema: Schema) -> Result<Params<'a>, RequestError> {
+    Params::decode(r, schema)?.checked(Some(BIND_PARAMETERS)).map_err(RequestError::Answer)
+}
+
+/// A query binds all its values or fails, so it finds a bad one by itself.
+fn query_params<'a>(r: &mut Reader<'a>, schema: Schema) -> Result<Params<'a>, RequestError> {
+    Params::decode(r, schema)?.checked(None).map_err(RequestError::Answer)
+}
+
+fn decode_open<'a>(r: &mut Reader<'a>) -> Result<Request<'a>, RequestError> {
     let field = "filename";
-    let filename = r.text("filename")?;
+    let filename = whole_text(r, field)?;
     let max = DATABASE_NAME_BYTES_MAX as u64;
     let found = filename.len() as u64;
     if found > max {
-        return Err(DecodeError::Range { field, max, found });
+        return Err(DecodeError::Range { field, max, found }.into());
     }
-    Ok(Request::Open { filename, flags: r.u64("flags")?, vfs: r.text("vfs")? })
+    Ok(Request::Open { filename, flags: r.u64("flags")?, vfs: last_text(r, "vfs")? })
 }
 
 fn decode_assign<'a>(r: &mut Reader<'a>) -> Result<Request<'a>, DecodeError> {

@@ -1,9 +1,9 @@
 //! Values: parameters of statements, and cells of rows.
 //!
-//! A parameter tuple whose header fits is valid as a message. A bad value in it is found when it is bound, so
-//! [`Params`] is decoded one value at a time.
+//! [`Params`] stay encoded, and are decoded one value at a time when they are bound.
 
-use crate::protocol::{DecodeError, Part, Reader, Writer, memory};
+use crate::protocol::nuls::{WORD_BYTES, are_zeros, is_padded_with_zeros, refusal};
+use crate::protocol::{DecodeError, Failure, Part, Reader, Writer, memory};
 
 use crate::protocol::Schema;
 
@@ -70,8 +70,37 @@ impl<'a> Params<'a> {
         let used = whole.len().saturating_sub(reader.rest().len());
         reader.take("parameter header padding", used.wrapping_neg() % 8)?;
         let bodies = reader.take("parameter values", reader.rest().len())?;
-        // Without types the remaining bytes have no meaning.
-        Ok(if types.is_empty() { Self::default() } else { Self { types, bodies } })
+        Ok(Self { types, bodies })
+    }
+
+    /// The parameters, unless a text with a NUL may have changed them. `bad_value` is the failure for a value that
+    /// cannot be bound; `None` leaves that to a statement that binds all values.
+    pub(crate) fn checked(self, bad_value: Option<Failure>) -> Result<Self, Failure> {
+        let mut reader = Reader::new(self.bodies);
+        // The bytes after the first text, and after the last one whose NUL is the last byte of a word.
+        let mut after_text = None;
+        let mut after_unpadded = None;
+        for (number, &code) in (1_u64..).zip(self.types) {
+            let field = reader.rest();
+            let Ok(value) = decode_param(&mut reader, code) else { return bad_value.map_or(Ok(self), Err) };
+            let (Param::Text(text) | Param::Iso8601(text)) = value else { continue };
+            if !is_padded_with_zeros(field, text.len()) {
+                return Err(refusal(&format!("parameter {number}"), "zeros after the text", "other bytes"));
+            }
+            after_text.get_or_insert(reader.rest());
+            if text.len() % WORD_BYTES == WORD_BYTES - 1 {
+                after_unpadded = Some(reader.rest());
+            }
+        }
+
+        // Zeros at the end may be a real last value, such as NULL, whose place the rest of a text has taken. They are
+        // harmless if no value after a text could be such a rest, or if one final NUL of a text explains them.
+        let left = reader.rest();
+        let is_final_nul = || left.len() == WORD_BYTES && after_unpadded.is_some_and(are_zeros);
+        if left.is_empty() || are_zeros(after_text.unwrap_or(left)) || is_final_nul() {
+            return Ok(if self.types.is_empty() { Self::default() } else { self });
+        }
+        Err(refusal("parameters", "the end of the request", &format!("{} more bytes", left.len())))
     }
 
     /// The number of parameters in the header.
@@ -208,7 +237,7 @@ fn param_code(value: &Param<'_>) -> u8 {
 pub enum Cell<'a> {
     Integer(i64),
     Float(f64),
-    /// A text, cut at its first NUL.
+    /// A text. Encoding ends it at its first NUL: see [`Cell::whole`].
     Text(&'a [u8]),
     Blob(&'a [u8]),
     Null,
@@ -221,6 +250,15 @@ pub enum Cell<'a> {
 }
 
 impl Cell<'_> {
+    /// The cell that keeps all bytes of this value: a text with a NUL becomes a blob.
+    #[must_use]
+    pub fn whole(self) -> Self {
+        match self {
+            Self::Text(text) if text.contains(&0) => Self::Blob(text),
+            other => other,
+        }
+    }
+
     /// The type code, which fits into the 4 bits that a row header has for it.
     pub fn code(&self) -> u8 {
         match self {
