@@ -2,7 +2,7 @@
 //! changed here: the result is a plan, or an error before any change.
 //!
 //! A start succeeds wherever every entry that can have been acknowledged is still there, even where C refuses. With
-//! auto-recovery it also succeeds where C starts although entries are lost. Bytes of a segment that do not become part
+//! auto-recovery it also succeeds where a crash of C can have lost the end of the log. Bytes of a segment that do not become part
 //! of the log stay in a file `corrupt-...`, unless they are all zero. Error texts begin with C's; the expected and the
 //! found value follow.
 
@@ -11,11 +11,12 @@ mod loss;
 mod open;
 #[cfg(test)]
 mod tests;
+mod unmarked;
 
 pub use loss::Loss;
 
 use super::names::{self, FileName, SnapshotName};
-use super::segment::{BatchInfo, Behind, Segment, behind};
+use super::segment::{BatchInfo, Behind, Segment, behind, may_be_torn};
 use super::{Class, FormatError};
 use crate::base::{Entry, EntryKind, Index, Payload, Term};
 use crate::codec::command;
@@ -126,6 +127,8 @@ pub struct SegmentFile {
     pub format_good: bool,
     /// Batches from the defect on, as far as they can be found.
     pub behind: Vec<Behind>,
+    /// Whether the defect may be a sector that was never written.
+    may_be_torn: bool,
 }
 
 impl SegmentFile {
@@ -156,6 +159,7 @@ impl SegmentFile {
                 Ok(()) => Vec::new(),
                 Err(_) => behind(bytes, segment.used),
             },
+            may_be_torn: segment.end.is_err() && may_be_torn(bytes, segment.used),
         }
     }
 

@@ -5,7 +5,7 @@
 mod behind;
 mod mark;
 
-pub use behind::{Behind, LastChange, behind, content_end, imitates_head};
+pub use behind::{Behind, LastChange, behind, content_end, imitates_head, may_be_torn};
 pub use mark::{Before, Mark};
 
 use super::{Class, FormatError};

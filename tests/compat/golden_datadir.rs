@@ -1,9 +1,12 @@
 //! Directories made by the C library: decoded, encoded again, started from, and damaged further.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::sync::LazyLock;
 
-use dqlite::base::{Entry, Index, NodeId, Payload, Prng};
+use dqlite::admin::member::Member;
+use dqlite::admin::recover::recover;
+use dqlite::base::{Entry, Index, NodeId, Payload, Prng, Role};
 use dqlite::codec::command::{Command, encode_frames};
 use dqlite::codec::membership::{Configuration, role_code};
 use dqlite::disk::{Disk, SimulatedDisk};
@@ -13,8 +16,10 @@ use dqlite::format::snapshot::{SnapshotDatabase, decode_data, decode_meta, encod
 use dqlite::storage::loader::{LoadError, LoadOptions, Loaded, bootstrap, load, prepare};
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};
+use tempfile::TempDir;
 
 use crate::support::datadir::{Golden, load_all, rebuild, rebuild_up_to};
+use crate::support::node::options;
 
 const WALL_NS: u64 = 1_700_000_000_000_000_000;
 
@@ -364,11 +369,6 @@ const BETTER: &[Better] = &[
     // The entries before the damage stay.
     Better {
         removed: &[NEWEST],
-        added: &[("0000000000000011-0000000000000011", 4184), (NEWEST_ASIDE, 16712)],
-        ..better("corrupt-closed-last-flip", &[true], (9, 9))
-    },
-    Better {
-        removed: &[NEWEST],
         added: &[("0000000000000011-0000000000000011", 4184), (NEWEST_ASIDE, 8356)],
         ..better("corrupt-closed-last-short", &[true], (9, 9))
     },
@@ -394,25 +394,6 @@ const BETTER: &[Better] = &[
         removed: &["metadata2"],
         resized: &[("metadata1", 32)],
         ..better("corrupt-metadata-both-empty", BOTH, (6, 100))
-    },
-    // C deletes the entries after the damage.
-    Better {
-        removed: OPEN,
-        added: &[("corrupt-TIME-open-1", 8 << 20)],
-        rows: None,
-        ..better("corrupt-open-first-flip", BOTH, (0, 0))
-    },
-    Better {
-        removed: OPEN,
-        added: &[("0000000000000002-0000000000000003", 12464), ("corrupt-TIME-open-1", 8 << 20)],
-        ..better("corrupt-open-middle-flip", BOTH, (1, 1))
-    },
-    // The blank segments beside it need not be kept.
-    Better {
-        removed: OPEN,
-        added: &[("corrupt-TIME-open-1", 8 << 20)],
-        rows: None,
-        ..better("corrupt-open-format", &[true], (0, 0))
     },
     // C crashes.
     Better {
@@ -455,6 +436,15 @@ const BETTER: &[Better] = &[
     },
 ];
 
+/// Damage before intact entries, which C drops silently. A sole voter starts only after a recovery.
+/// Each has the lost entries, and the number of rows after that recovery.
+const LOSSES: &[(&str, &str, Option<i64>)] = &[
+    ("corrupt-closed-last-flip", "12 to 14", Some(9)),
+    ("corrupt-open-first-flip", "2 to 8", None),
+    ("corrupt-open-middle-flip", "4 to 8", Some(1)),
+    ("corrupt-open-format", "2 to 8", None),
+];
+
 /// Errors where C has no text of its own: it crashes, or starts with a useless node.
 const REFUSALS: &[(&str, &str)] = &[
     ("corrupt-first-entry-not-configuration", "io: entry 1: a configuration (type 3) expected, type 1 found"),
@@ -481,11 +471,37 @@ fn outcome(golden: &Golden, auto_recovery: bool) -> (Result<Rows, String>, Value
             );
         }
     }
-    let rows = |loaded: Loaded| {
-        let images = rebuild(&loaded);
-        images.iter().filter_map(|(name, image)| Some((name.clone(), image.rows()?))).collect()
-    };
-    (loaded.map(rows).map_err(|error| error.to_string()), changes)
+    (loaded.map(|loaded| rows_of(&loaded)).map_err(|error| error.to_string()), changes)
+}
+
+fn rows_of(loaded: &Loaded) -> Rows {
+    rebuild(loaded).iter().filter_map(|(name, image)| Some((name.clone(), image.rows()?))).collect()
+}
+
+#[test]
+fn a_sole_voter_with_damage_before_intact_entries_starts_only_after_a_recovery() {
+    for &(place, lost, rows) in LOSSES {
+        let golden = GOLDENS.iter().find(|golden| golden.name == place).unwrap();
+        outcome(golden, false).0.unwrap_err();
+        let text = outcome(golden, true).0.unwrap_err();
+        let advice = format!("entries {lost} are lost; restore the directory, or accept the loss");
+        assert!(text.contains(&advice), "{place}: {text}");
+
+        let directory = TempDir::new().unwrap();
+        golden.files.iter().for_each(|(name, bytes)| fs::write(directory.path().join(name), bytes).unwrap());
+        let address = "127.0.0.1:9001";
+        let alone = vec![Member { id: NodeId(1), address: address.into(), role: Role::Voter }];
+        recover(&options(directory.path(), address), alone).unwrap();
+        let read =
+            |file: fs::DirEntry| (file.file_name().into_string().unwrap(), fs::read(file.path()).unwrap());
+        let files: BTreeMap<_, _> =
+            fs::read_dir(directory.path()).unwrap().map(|it| read(it.unwrap())).collect();
+        let (name, kept) = files.iter().find(|(name, _)| name.starts_with("corrupt-")).unwrap();
+        assert!(*kept == golden.files[name.splitn(3, '-').last().unwrap()], "{place}: {name}");
+        let loaded =
+            start(&mut disk_of(&files), NodeId(1), true).unwrap_or_else(|error| panic!("{place}: {error}"));
+        assert_eq!(rows_of(&loaded).get("test").map(|(count, _)| *count), rows, "{place}");
+    }
 }
 
 fn check_better(better: &Better, (rows, changes): &(Result<Rows, String>, Value), place: &str) {
@@ -504,6 +520,7 @@ fn check_as_c(
     golden: &Golden,
     observed: &Value,
     (rows, changes): &(Result<Rows, String>, Value),
+    auto_recovery: bool,
     place: &str,
 ) {
     let started = observed["create_rc"] == 0 && observed["start_rc"] == 0;
@@ -523,7 +540,9 @@ fn check_as_c(
             let c = observed["error"].as_str().unwrap();
             let c = c.trim_start_matches("raft_start(): ").trim_start_matches("raft_init(): ");
             assert!(text.starts_with(c), "{place}: {text}");
-            assert!(text.contains("; restore the file, or "), "{place}: {text}");
+            let is_loss = auto_recovery && golden.name.starts_with("corrupt-closed-middle-");
+            let advice = if is_loss { "are lost; " } else { "; restore the file, or " };
+            assert!(text.contains(advice), "{place}: {text}");
         }
     }
 }
@@ -531,7 +550,8 @@ fn check_as_c(
 #[test]
 fn a_damaged_directory_starts_at_least_where_c_starts_it_and_with_as_many_rows() {
     let mut used = 0;
-    for golden in GOLDENS.iter().filter(|golden| !golden.observed.is_empty()) {
+    let is_loss = |golden: &Golden| LOSSES.iter().any(|(name, ..)| *name == golden.name);
+    for golden in GOLDENS.iter().filter(|golden| !golden.observed.is_empty() && !is_loss(golden)) {
         for auto_recovery in [true, false] {
             let found = outcome(golden, auto_recovery);
             let is = |better: &&Better| {
@@ -554,7 +574,7 @@ fn a_damaged_directory_starts_at_least_where_c_starts_it_and_with_as_many_rows()
                     assert!(json!(ours[name].0).as_i64() >= rows[0].as_i64(), "{place}: fewer rows");
                 }
                 if better.is_none() {
-                    check_as_c(golden, observed, &found, &place);
+                    check_as_c(golden, observed, &found, auto_recovery, &place);
                 }
             }
         }

@@ -176,12 +176,13 @@ impl<'a> Planner<'a> {
             self.restart_at(segment.last.next());
             return Ok(());
         }
-        // The segment was complete and durable when it was closed, so missing entries are a loss. The C library instead
-        // drops the end of the log silently. That rule applies only to segments that it wrote, and, in a log without
-        // marks, to one that is empty or held only the first configuration.
-        let is_written_by_c = segment.is_written_by_c()
+        // The segment was complete and durable when it was closed, so missing entries are a loss. But a crash of the C
+        // library can leave the end of its log shorter than the name says. In a log without marks, a segment that is empty
+        // or held only the first configuration counts as such an end.
+        let is_end_of_log = newest && self.log.open.iter().all(|file| file.entries.is_empty());
+        let is_left_by_crash = segment.is_written_by_c() && segment.file.only_ends_early()
             || (segment.file.size == 0 || segment.last == Index(1)) && !self.has_marks();
-        let damaged = usable < segment.promised() && !is_written_by_c;
+        let damaged = usable < segment.promised() && !(is_end_of_log && is_left_by_crash);
         if !(newest || damaged) || !self.settings.auto_recovery || segment.file.malformed() {
             return Err(defect);
         }

@@ -1,4 +1,4 @@
-//! Lost entries: entries that were synced and are missing. The marks of later batches reveal them. They indicate
+//! Lost entries: entries that were synced and are missing. Later batches reveal them. They indicate
 //! damage, since a power failure loses no synced entry.
 
 use std::fmt;
@@ -130,7 +130,7 @@ impl SegmentFile {
             None if self.batches.is_empty() => (*firsts.start(), *firsts.end()),
             None => return Vec::new(),
         };
-        let defect = self.used.max(SEGMENT_HEADER.len() as u64);
+        let defect = self.defect_offset();
         let mut before: Option<(Mark, u64)> = None;
         let own = self.behind.iter().filter_map(|batch| {
             let mark = batch.mark?;
@@ -186,16 +186,17 @@ impl Planner<'_> {
     pub(super) fn is_damaged(&self, file: &SegmentFile) -> bool {
         let proves =
             |batch: &Behind| batch.offset > file.used && batch.mark.is_some_and(Mark::follows_durable);
-        file.own_batches_after_defect(&self.possible_open_starts())
-            .into_iter()
-            .any(|(_, batch)| proves(batch))
+        let own = file.own_batches_after_defect(&self.possible_open_starts());
+        own.into_iter().any(|(_, batch)| proves(batch)) || file.has_later_unmarked_write()
     }
 
-    /// Adds the entries of an open segment that lie beyond the end of the usable log to the loss.
-    pub(super) fn note_lost_in_open(&mut self, file: &SegmentFile) {
-        let Some(loss) = &self.plan.loss else { return };
-        let next = loss.read_to.0.next();
-        self.note_lost_entries(file, file.first(next).unwrap_or(next), &self.possible_open_starts());
+    /// Adds the entries of an open segment that lie beyond the end of the usable log to the loss. Unless a mark says
+    /// otherwise, the segment begins at `counted`.
+    pub(super) fn note_lost_in_open(&mut self, file: &SegmentFile, counted: Index) {
+        let is_plausible =
+            |first: &Index| file.batches.len() > 1 || self.has_marks() || first.0.abs_diff(counted.0) <= NEAR;
+        let first = file.first(counted).filter(is_plausible).unwrap_or(counted);
+        self.note_lost_entries(file, first, &self.possible_open_starts());
     }
 
     /// Adds the entries of a closed segment that lie beyond the end of the usable log to the loss.
@@ -216,8 +217,19 @@ impl Planner<'_> {
             loss.note(index..=index, entry.term, &change);
             index = index.next();
         }
-        for (first, batch) in file.own_batches_after_defect(firsts) {
-            loss.note(first..=after(first, batch.count).prev(), batch.term, &batch.change);
+        let unmarked = file.unmarked_behind();
+        if unmarked.is_empty() {
+            for (first, batch) in file.own_batches_after_defect(firsts) {
+                loss.note(first..=after(first, batch.count).prev(), batch.term, &batch.change);
+            }
+        }
+        let mut end = file.defect_offset();
+        for batch in unmarked {
+            // A batch whose head cannot be read had at least one entry.
+            let first = after(index, (batch.offset > end).into());
+            index = after(first, batch.count);
+            end = batch.offset.saturating_add(batch.len);
+            loss.note(first..=index.prev(), batch.term, &batch.change);
         }
     }
 

@@ -32,19 +32,25 @@ impl Planner<'_> {
     }
 
     fn quarantine_open(&mut self, file: &SegmentFile) {
-        self.note_lost_in_open(file);
+        let first = self.plan.loss.as_ref().map_or(self.next(), |loss| loss.last.next());
+        self.quarantine_open_at(file, first);
+    }
+
+    fn quarantine_open_at(&mut self, file: &SegmentFile, first: Index) {
+        self.note_lost_in_open(file, first);
         self.put_aside(&file.name, "it follows entries that are lost");
     }
 
     fn take_open(&mut self, file: &SegmentFile) -> Result<(), FormatError> {
         let defect =
             file.end.clone().err().map(|error| error.within(&format!("load open segment {}: ", file.name)));
-        let is_damaged = self.is_damaged(file);
+        let first = self.next();
+        let is_damaged = self.is_damaged(file) || !file.tail_zero && self.is_followed_by_unmarked(file);
         if !file.format_good {
             let defect = defect.unwrap_or_else(|| FormatError::new(Class::Corrupt, String::new()));
             if is_damaged {
                 self.lose(defect.text, false);
-                self.quarantine_open(file);
+                self.quarantine_open_at(file, first);
                 return Ok(());
             }
             if defect.class != Class::Corrupt || !self.settings.auto_recovery {
@@ -68,13 +74,19 @@ impl Planner<'_> {
         }
         if is_damaged {
             self.lose(why, false);
-            self.note_lost_in_open(file);
+            self.note_lost_in_open(file, first);
         } else if !file.tail_zero {
             let defect = defect.unwrap_or_else(|| FormatError::new(Class::Corrupt, why.clone()));
             self.plan.notes.push(format!("the log ends within {}: {}", file.name, file.defect()));
             self.cut_off = Some(defect);
         }
         Ok(())
+    }
+
+    /// Whether the C library has written entries to a later open segment. Marked ones are judged by [`Self::place`].
+    fn is_followed_by_unmarked(&self, file: &SegmentFile) -> bool {
+        let mut later = self.log.open.iter().skip_while(|other| other.name != file.name).skip(1);
+        later.any(|other| other.batches.first().is_some_and(|batch| batch.mark.is_none()))
     }
 
     fn close(&mut self, file: &SegmentFile, why: &str, is_damaged: bool) -> Result<(), FormatError> {

@@ -1,4 +1,5 @@
 mod loss;
+mod unmarked;
 
 use super::super::FormatError;
 use super::super::names::{SnapshotName, closed_name, open_name};
@@ -149,10 +150,9 @@ fn damage_before_the_snapshot_costs_nothing_in_either_setting() {
         let name = closed_name(Index(5), Index(8));
         assert_eq!(found.steps[0], RecoveryStep::Rename { to: format!("corrupt-9-{name}"), from: name });
     }
-    assert!(
-        refusal(&log, Some(7), RECOVER)
-            .starts_with("load closed segment 0000000000000005-0000000000000008: ")
-    );
+    let text = plan(&log, Some(7), RECOVER).unwrap().loss.unwrap().to_string();
+    assert!(text.starts_with("load closed segment 0000000000000005-0000000000000008: "), "{text}");
+    assert!(text.ends_with("entries 8 to 11 are lost"), "{text}");
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_damaged_end_before_the_snapshot_is_forgotten_with_all_that_came_before() {
 }
 
 #[test]
-fn what_follows_a_torn_end_is_put_aside_or_refused_but_never_moved_up() {
+fn what_follows_a_damaged_end_is_lost_and_never_moved_up() {
     let mut torn = segment_bytes(5, 7, 0);
     torn[8 + 40 + 33] ^= 1;
     torn.truncate(8 + 80);
@@ -177,12 +177,12 @@ fn what_follows_a_torn_end_is_put_aside_or_refused_but_never_moved_up() {
         found.steps[2],
         RecoveryStep::Rename { from: "open-2".to_owned(), to: "corrupt-10-open-2".to_owned() }
     );
-    let text = refusal(&log, None, STRICT);
+    let text = plan(&log, None, STRICT).unwrap().loss.unwrap().to_string();
     assert!(
         text.starts_with("load open segment open-1: entries batch 2 starting at byte 48: data checksum"),
         "{text}"
     );
-    assert!(text.ends_with("open-2 follows and has no known position in the log"), "{text}");
+    assert!(text.ends_with("entries 6 to 8 are lost"), "{text}");
 }
 
 #[test]
@@ -337,8 +337,10 @@ fn a_segment_whose_name_does_not_lie_within_the_log_is_never_dropped_as_redundan
 
 #[test]
 fn an_open_segment_of_another_format_is_put_aside_only_by_auto_recovery() {
-    let mut bytes = segment_bytes(5, 6, 0);
+    // It has no intact batch, which would make it a loss.
+    let mut bytes = segment_bytes(5, 5, 0);
     bytes[0] = 2;
+    bytes[8 + 33] ^= 1;
     let log = Log { closed: vec![closed(1, 4)], open: vec![file("open-1", &bytes)] };
     assert_eq!(refusal(&log, None, STRICT), "load open segment open-1: unexpected format version 2");
     let found = plan(&log, None, RECOVER).unwrap();

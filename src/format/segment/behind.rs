@@ -4,6 +4,8 @@
 //! An intact batch head gives the offset of the next batch. After a damaged head, the rest of the file is always
 //! scanned. The scan also covers clients' data, so the caller must check the marks of the batches that it finds.
 
+use std::ops::Range;
+
 use super::{BatchHead, Mark, SEGMENT_HEADER, decode_head};
 use crate::base::crc::checksum;
 use crate::base::limits::BATCH_ENTRIES_MAX;
@@ -21,6 +23,10 @@ const HEAD_BYTES_MIN: usize = 32;
 /// that each claim the rest of the file.
 const CHECKED_LENGTHS_MAX: usize = 4;
 
+/// The search for batches of the C library finds those with at most this many entries, which bounds its work for each
+/// word. It reaches larger ones from the batch before.
+const UNMARKED_ENTRIES_MAX: u64 = 64;
+
 /// A batch at or after a defect, whose head is intact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Behind {
@@ -37,6 +43,8 @@ pub struct Behind {
     /// Whether its data is good too.
     pub good: bool,
     pub change: LastChange,
+    /// The database of its first commit, as far as that can be read.
+    pub database: Option<Vec<u8>>,
 }
 
 /// The last configuration among some entries.
@@ -75,6 +83,8 @@ pub fn behind(bytes: &[u8], begin: u64) -> Vec<Behind> {
     }
     let may_be_torn = is_unwritten(bytes, at);
     let end = content_end(bytes);
+    let unread = at.saturating_add(8)..end;
+    let chained = found.len();
     while let Some(next) = (at.saturating_add(8)..end).step_by(8).find(|at| is_marked_head(bytes, *at)) {
         let run = search.run(next);
         at = run.searched_to;
@@ -82,7 +92,40 @@ pub fn behind(bytes: &[u8], begin: u64) -> Vec<Behind> {
             found.extend(run.batches);
         }
     }
+    if found.len() == chained {
+        found.extend(unmarked_batches(bytes, unread));
+    }
     found
+}
+
+/// The batches of the C library in `range`. It lets clients' data imitate heads, so only runs with a batch that spans a
+/// page count.
+fn unmarked_batches(bytes: &[u8], mut range: Range<usize>) -> Vec<Behind> {
+    let mut search = Search { bytes, unchecked: bytes.len().saturating_mul(CHECKED_LENGTHS_MAX) };
+    let is_head = |at: &usize| {
+        (1..=UNMARKED_ENTRIES_MAX).contains(&count(bytes, *at))
+            && entry_mark(word(bytes, at + 24)).is_some()
+            && head_at(bytes, *at).is_some()
+    };
+    let mut found = Vec::new();
+    while let Some(next) = range.clone().step_by(8).find(is_head) {
+        let run = search.run(next);
+        range.start = run.searched_to + 8;
+        if run.batches.iter().any(Behind::spans_a_page) {
+            found.extend(run.batches);
+        }
+    }
+    found
+}
+
+/// Whether a power failure can explain the defect at `begin`: a sector of that batch has only the segment's original
+/// zeros. Pages often have such sectors too, so this proves nothing.
+pub fn may_be_torn(bytes: &[u8], begin: u64) -> bool {
+    let at = usize::try_from(begin).unwrap_or(usize::MAX).max(SEGMENT_HEADER.len());
+    let Some(head) = head_at(bytes, at) else { return is_unwritten(bytes, at) };
+    let sectors = at.div_ceil(SECTOR_BYTES)..end_of(at, &head).div_ceil(SECTOR_BYTES);
+    // The format word shares its sector with the first head.
+    begin > 0 && bytes.chunks(SECTOR_BYTES).take(sectors.end).skip(sectors.start).any(page_pool::is_zero)
 }
 
 /// Whether the search could mistake something in this data for a head. A power failure must not leave such data after a
@@ -156,10 +199,11 @@ impl Search<'_> {
     /// The batch with this head, and whether it is good and all its entries can be applied.
     fn look(&mut self, at: usize, head: &BatchHead) -> (Behind, bool) {
         let begin = at.saturating_add(usize::try_from(head.head_bytes).unwrap_or(usize::MAX));
-        let data = self.bytes.get(begin..end_of(at, head)).filter(|data| {
+        let unverified = self.bytes.get(begin..end_of(at, head)).filter(|data| {
             self.unchecked = self.unchecked.saturating_sub(data.len());
-            self.unchecked > 0 && checksum(0, data) == head.data_crc
+            self.unchecked > 0
         });
+        let data = unverified.filter(|data| checksum(0, data) == head.data_crc);
         let mut reader = Reader::new(data.unwrap_or_default());
         let mut change = LastChange::None;
         let mut is_applicable = data.is_some();
@@ -182,9 +226,22 @@ impl Search<'_> {
             term: head.entries.last().map_or(Term(0), |(term, ..)| *term),
             good: data.is_some(),
             change,
+            database: unverified.and_then(|data| first_database(head, data)),
         };
         (batch, is_applicable)
     }
+}
+
+fn first_database(head: &BatchHead, data: &[u8]) -> Option<Vec<u8>> {
+    let mut reader = Reader::new(data);
+    head.entries.iter().find_map(|(_, kind, len)| {
+        match (kind, Command::decode(reader.take("", *len).ok()?)) {
+            (EntryKind::Command, Ok(Command::Frames(frames))) if frames.is_commit => {
+                Some(frames.filename.to_vec())
+            }
+            _ => None,
+        }
+    })
 }
 
 fn head_at(bytes: &[u8], at: usize) -> Option<BatchHead> {
