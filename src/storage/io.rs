@@ -178,12 +178,21 @@ impl<D: Disk> Io<D> {
         self.disk.free_bytes().unwrap_or(u64::MAX)
     }
 
-    /// Any failure of a sync is permanent: what was written before it may be lost while reads still show it.
+    /// Any failure of this sync is permanent: what was written before it may be lost while reads still show it.
     pub fn sync(&mut self, name: &str, file: &mut D::File) -> Result<(), StorageError> {
         self.check()?;
         self.syncs += 1;
         let done = self.disk.sync(file);
         done.map_err(|error| self.fail(format!("sync {name}: {error}")))
+    }
+
+    /// Syncs changes that the caller throws away if this fails, so that nothing relies on them. A full disk is then no
+    /// permanent failure: some file systems, such as NFS, report it only here.
+    pub fn sync_disposable(&mut self, name: &str, file: &mut D::File) -> Result<(), StorageError> {
+        self.check()?;
+        self.syncs += 1;
+        let done = self.disk.sync(file);
+        self.classify(done, || format!("sync {name}"))
     }
 
     pub fn sync_dir(&mut self) -> Result<(), StorageError> {
@@ -220,12 +229,8 @@ impl<D: Disk> Io<D> {
     pub fn write_temporary(&mut self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
         let mut file = self.create(name)?;
         let written = self.write_at(name, &mut file, 0, bytes);
-        if written.is_err() {
-            self.discard(name);
-        }
-        written?;
         // Sync before any rename. Otherwise a crash can leave the final name with old or no bytes.
-        self.sync(name, &mut file)
+        written.and_then(|()| self.sync_disposable(name, &mut file)).inspect_err(|_| self.discard(name))
     }
 
     /// Deletes a temporary file that is not needed; the next start deletes it if this does not.

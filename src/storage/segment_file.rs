@@ -110,7 +110,7 @@ impl<F> Preparation<F> {
         } else if self.zeroed == 0 {
             io.write_at(&self.name, file, 0, &SEGMENT_HEADER)?;
             // Sync before the first batch. Otherwise a crash can leave a later part of that without the format word.
-            io.sync(&self.name, file)?;
+            self.sync(io)?;
             self.zeroed = SEGMENT_HEADER.len() as u64;
         } else if !self.named {
             // Sync before the first acknowledged batch. Otherwise a crash can delete the file together with it.
@@ -120,22 +120,38 @@ impl<F> Preparation<F> {
             let end = (self.zeroed + 1).next_multiple_of(ZERO_STEP_BYTES).min(self.zero_to);
             write_zeros(io, &self.name, file, self.zeroed..end)?;
             // This sync is only for speed: without it, the first append's sync would have to write all the zeros.
-            io.sync(&self.name, file)?;
+            self.sync(io)?;
             self.zeroed = end;
         }
         Ok(!self.is_done())
     }
 
     fn reserve<D: Disk<File = F>>(&mut self, io: &mut Io<D>, len: u64) -> Result<(), StorageError> {
-        let Some(file) = &mut self.file else { return Ok(()) };
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => self.file.insert(io.create(&self.name)?),
+        };
         io.preallocate(&self.name, file, 0, len)?;
         // Sync before the first batch. Otherwise a crash can keep its beginning and forget the length that holds the
         // rest, and a C library that starts on this directory crashes.
-        io.sync(&self.name, file)?;
+        self.sync(io)?;
         self.reserved = true;
         self.len = len;
         self.zero_to = self.zero_to.min(len);
         Ok(())
+    }
+
+    /// Syncs the file. After a failure, nobody knows what it holds, and a second sync could succeed without writing it.
+    /// So the preparation then begins again, with a new file.
+    fn sync<D: Disk<File = F>>(&mut self, io: &mut Io<D>) -> Result<(), StorageError> {
+        let Some(file) = &mut self.file else { return Ok(()) };
+        io.sync_disposable(&self.name, file).inspect_err(|_| {
+            self.file = None;
+            self.reserved = false;
+            self.zeroed = 0;
+            self.named = false;
+            io.discard(&self.name);
+        })
     }
 
     /// Finishes the work that is needed before batches may go into it, if necessary before all of it is
@@ -213,6 +229,21 @@ impl<F> OpenSegment<F> {
     /// Whether no batch was written.
     pub fn is_empty(&self) -> bool {
         self.used == SEGMENT_HEADER.len() as u64
+    }
+
+    /// Makes the file `len` bytes long, durably. On a full disk it keeps its length.
+    pub fn grow<D: Disk<File = F>>(&mut self, io: &mut Io<D>, len: u64) -> Result<(), StorageError> {
+        io.preallocate(&self.name, &mut self.file, self.len, len)?;
+        // Sync before the batch. Otherwise a crash can leave its beginning in a file that is too short for the rest, and
+        // a C library that starts on this directory crashes.
+        if let Err(error) = io.sync_disposable(&self.name, &mut self.file) {
+            // The entries were synced before, so only zeros are in doubt. If they stayed, the next attempt would find
+            // nothing to allocate, and its sync could succeed without writing them.
+            io.set_len(&self.name, &mut self.file, self.len).map_err(|_| io.fail(error.to_string()))?;
+            return Err(error);
+        }
+        self.len = len;
+        Ok(())
     }
 
     /// Writes zeros after the last batch, without a sync, unless the next `bytes` are already zeroed. The file's length

@@ -230,7 +230,7 @@ fn write_data<D: Disk, T>(
     }
     streamed.map_err(|error| StorageError::Refused { text: format!("{name}: {error}") })?;
     // Sync before it takes its final name. Otherwise a crash can leave that name with old or no bytes.
-    io.sync(name, &mut file)?;
+    io.sync_disposable(name, &mut file)?;
     let form = data_form(io.disk(), &file)
         .map_err(|error| StorageError::Refused { text: format!("read back {name}: {error}") })?;
     let is_raw = form == DataForm::Uncompressed;
@@ -283,7 +283,7 @@ impl<D: Disk> DataWriter<'_, D> {
         let mut done = self.io.write_at(self.name, self.file, self.len, &self.chunk);
         self.len += self.chunk.len() as u64;
         if self.len - self.synced >= UNSYNCED_BYTES {
-            done = done.and_then(|()| self.io.sync(self.name, self.file));
+            done = done.and_then(|()| self.io.sync_disposable(self.name, self.file));
             self.synced = self.len;
         }
         self.sum = checksum(self.sum, &self.chunk);

@@ -135,6 +135,24 @@ fn a_failure_in_the_middle_of_the_stream_keeps_its_kind() {
 }
 
 #[test]
+fn a_failed_sync_keeps_its_kind_and_leaves_no_file() {
+    let large = [Pages(u32::try_from(UNSYNCED_BYTES / 4096).unwrap() + 100)];
+    let mut disk = SimulatedDisk::new(1);
+    write_snapshot(&mut disk, &header(), &large, false).unwrap();
+    let syncs = Vec::from_iter((0..).zip(disk.take_trace()).filter(|(_, line)| line.starts_with("sync ")));
+    assert_eq!(syncs.len(), 3, "within the data, after them, and of the other file");
+    for (at, line) in syncs {
+        for fault in [Fault::NoSpace, Fault::Broken] {
+            let mut disk = SimulatedDisk::new(1);
+            disk.fail_at(at, fault);
+            let failed = write_snapshot(&mut disk, &header(), &large, false).unwrap_err();
+            assert_eq!(failed.lacks_space(), fault == Fault::NoSpace, "{line}: {failed:?}");
+            assert_eq!(disk.list().unwrap(), []);
+        }
+    }
+}
+
+#[test]
 fn no_more_than_so_many_bytes_wait_for_a_sync_however_large_the_snapshot_is() {
     let mut disk = SimulatedDisk::new(1);
     let large = Pages(u32::try_from(5 * UNSYNCED_BYTES / 4096).unwrap());

@@ -47,14 +47,7 @@ impl<D: Disk> DirectoryWriter<D> {
         let Some(current) = &mut self.current else {
             return Err(self.io.fail("append: a prepared segment expected, none found".to_owned()));
         };
-        first_that_fits(candidate_lengths, |len| {
-            self.io.preallocate(&current.name, &mut current.file, current.len, len)?;
-            // Sync before the batch. Otherwise a crash can leave its beginning in a file that is too short for the
-            // rest, and a C library that starts on this directory crashes.
-            self.io.sync(&current.name, &mut current.file)?;
-            current.len = len;
-            Ok(())
-        })
+        first_that_fits(candidate_lengths, |len| current.grow(&mut self.io, len))
     }
 
     /// The preferred and the minimum length for a segment of `len` bytes that must grow to at least `end`. The

@@ -45,7 +45,7 @@ fn want_of_room_at_any_operation_is_over_when_there_is_room_again() {
                 match run.step(step) {
                     Ok(()) => {}
                     Err(StorageError::NoSpace { .. }) => again(&mut run, step),
-                    // A sync that fails, for whatever reason, is final.
+                    // A sync of entries or of names that fails, for whatever reason, is final.
                     Err(error) => {
                         let StorageError::Failed { text } = &error else {
                             panic!("{name} at {at}: {error:?}")
@@ -63,6 +63,54 @@ fn want_of_room_at_any_operation_is_over_when_there_is_room_again() {
         }
         assert!(at > 50, "{name}: {at}");
     }
+}
+
+#[test]
+fn want_of_room_in_a_sync_is_final_only_if_entries_or_names_are_in_doubt() {
+    type Work = fn(&mut DirectoryWriter<SimulatedDisk>, &SimulatedDisk) -> Result<(), StorageError>;
+    let works: [(&str, Work); 4] = [
+        ("a prepared segment", prepare),
+        ("a new segment", |writer, _| writer.provide_segment(64)),
+        ("a longer segment", |writer, _| writer.provide_segment(9000)),
+        ("a vote", |writer, _| writer.set_metadata(Term(1), NodeId(1))),
+    ];
+    for (name, work) in works {
+        let start = |seed| {
+            let disk = SimulatedDisk::new(seed);
+            let mut run = Run::new(&disk, true);
+            run.writer.begin().unwrap();
+            if name != "a new segment" {
+                run.step(&Step::Append { term: 1, sizes: &[(1, 64)] }).unwrap();
+            }
+            disk.take_trace();
+            (disk, run)
+        };
+        let (disk, mut run) = start(0);
+        work(&mut run.writer, &disk).unwrap();
+        let syncs =
+            Vec::from_iter((0..).zip(disk.take_trace()).filter(|(_, line)| line.starts_with("sync ")));
+        assert!(!syncs.is_empty(), "{name}");
+        for (seed, (at, line)) in (0..8).flat_map(|seed| syncs.iter().map(move |sync| (seed, sync))) {
+            let (disk, mut run) = start(seed);
+            disk.fail_at(*at, Fault::NoSpace);
+            // Without room for a whole segment, a short one may do.
+            if let Err(error) = work(&mut run.writer, &disk) {
+                assert!(error.lacks_space(), "{name}, {line}: {error:?}");
+                assert_eq!(disk.content("open-2"), None, "{name}, {line}");
+            }
+            for _ in 0..2 {
+                run.step(&Step::Append { term: 1, sizes: &[(1, 4000)] }).unwrap();
+                check_all(&run, 2);
+            }
+        }
+    }
+
+    let disk = SimulatedDisk::new(1);
+    let mut writer = fresh(&disk);
+    writer.append(&[entries(1, 1, 1, 64)]).unwrap();
+    disk.fail_at(1, Fault::NoSpace);
+    let error = writer.append(&[entries(2, 1, 1, 64)]).unwrap_err();
+    assert!(matches!(&error, StorageError::Failed { text } if text.starts_with("sync open-1")), "{error:?}");
 }
 
 #[test]
