@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dqlite::codec::client::{Request, extension};
 use dqlite::consensus::Reads;
 
 use crate::liveness::ELECTION;
@@ -68,4 +69,29 @@ fn refuses_when_cut_off(reads: Reads) {
         println!("{end}");
         refused(client.answer().unwrap(), NOT_LEADER);
     }
+}
+
+#[test]
+fn a_leader_without_followers_answers_a_plain_dump_but_no_dump_in_parts() {
+    let links = Links::default();
+    let cluster = Cluster::with(3, |options| {
+        options.connector = links.around(&options.address, options.connector.clone());
+        (options.heartbeat, options.election_timeout) = (HEARTBEAT, ELECTION);
+        options.settings.reads = Reads::Quorum;
+    });
+    let mut writer = cluster.connect(1);
+    writer.open("app").assert_ok();
+    writer.exec("CREATE TABLE t(a)", &[]).assert_ok();
+    let mut host = cluster.connect(1);
+    let committed = host.dump("app").assert_ok();
+    let mut backup = cluster.connect(1);
+    backup.call(&Request::Leader).unwrap().assert_ok();
+    backup.request(&Request::Client { id: extension::ASK }).unwrap();
+    backup.answer().unwrap().assert_ok();
+
+    links.cut(&declared(1));
+    writer.begin_exec("INSERT INTO t VALUES(1)");
+    backup.request(&Request::DumpParts { filename: b"app" }).unwrap();
+    assert_eq!(host.dump("app"), committed);
+    refused(backup.answer().unwrap(), NOT_LEADER);
 }

@@ -218,7 +218,10 @@ impl Clients {
 
     fn start_dump(&mut self, conn: ConnectionId, name: Vec<u8>, in_parts: bool, node: &mut Context<'_>) {
         let request = Queued::Dump { name: name.clone(), in_parts };
-        if self.with(conn, node, |client| client.is_confirmed(request)) == Some(true) {
+        // Hosts wait for a plain dump while their cluster shuts down, when no majority is left to confirm a leader.
+        // Backups use a dump in parts.
+        let is_immediate = !in_parts && node.replica.is_ready();
+        if is_immediate || self.with(conn, node, |client| client.is_confirmed(request)) == Some(true) {
             match self.dumps.start(conn, &name, in_parts, node) {
                 Ok(step) => self.send_dump(conn, step, node),
                 Err(failure) => self.fail(conn, failure, node),
