@@ -432,6 +432,53 @@ fn a_write_waits_longer_for_the_last_majority_but_not_for_ever() {
     }
 }
 
+/// One follower hears the leader and cannot answer. The other is reached for a moment in every second election timeout,
+/// first after `phase` ticks. Returns whether the leader keeps its place under steady writes.
+fn stays_beside_a_link_that_reconnects(phase: u32, passes_entries: bool) -> bool {
+    let (mut cluster, leader) = led(3);
+    let mute = leader % 3 + 1;
+    let far = mute % 3 + 1;
+    let term = cluster.node(leader).consensus.term();
+    let mut answered_at = 0;
+    for tick in 0..20 * TICKS {
+        let is_bad = tick >= 4 * TICKS + phase;
+        // Without entries, a connection hangs after its first answer.
+        let is_usable = passes_entries || tick > answered_at + TICKS;
+        let is_connected = !is_bad || is_usable && (tick - phase) % (2 * TICKS) < TICKS / 3;
+        if !cluster.node(leader).consensus.is_leader() || cluster.node(leader).consensus.term() != term {
+            return false;
+        }
+        cluster.node(leader).propose(tick.into());
+        cluster.nodes.iter_mut().for_each(|node| node.wait(HEARTBEAT / 5));
+        loop {
+            cluster.nodes.iter_mut().for_each(Node::persist_all);
+            cluster.collect();
+            let Some(packet) = cluster.wire.pop_front() else { break };
+            let is_large = matches!(&packet.message, Message::AppendEntries(it) if !it.entries.is_empty());
+            let is_lost = if (packet.from, packet.to) == (leader, far) {
+                !is_connected || is_bad && is_large && !passes_entries
+            } else {
+                (packet.from, packet.to) == (mute, leader)
+            };
+            if is_bad && packet.from == far && matches!(packet.message, Message::AppendResult(_)) {
+                answered_at = tick;
+            }
+            if !is_lost {
+                cluster.deliver(packet);
+            }
+        }
+    }
+    true
+}
+
+#[test]
+fn a_last_follower_that_answers_now_and_then_keeps_its_leader_only_if_it_stores_entries() {
+    for phase in (0..TICKS).step_by(3) {
+        assert!(!stays_beside_a_link_that_reconnects(phase, false), "without entries, phase {phase}");
+        assert!(stays_beside_a_link_that_reconnects(phase, true), "with entries, phase {phase}");
+    }
+}
+
 #[test]
 fn lost_votes_do_not_delay_an_election_once_the_link_works() {
     for timeouts in (40..52).step_by(3) {
