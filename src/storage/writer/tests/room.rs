@@ -443,13 +443,11 @@ fn a_start_that_has_no_room_for_a_copy_leaves_none() {
     let disk = SimulatedDisk::new(1);
     // Written by C, which does not report torn batches.
     let mut bytes = SEGMENT_HEADER.to_vec();
-    for (at, entry) in (1..=3).map(|index| entry(index, 1, 64)).enumerate() {
-        let entry = Entry { index: Index(0), ..entry };
-        encode_batch(&[entry], Before::Durable, &mut bytes);
-        if at == 1 {
-            *bytes.last_mut().unwrap() ^= 1;
-        }
+    for (index, len) in [(1, 64), (2, 1504), (3, 64)] {
+        encode_batch(&[Entry { index: Index(0), ..entry(index, 1, len) }], Before::Durable, &mut bytes);
     }
+    // A sector of the second batch was not written.
+    bytes[512..1024].fill(0);
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
     bytes.resize(8192, 0);
     disk.put("open-1", &bytes);
