@@ -13,7 +13,8 @@
 //! | a statement, or a PREPARE that fails | unless it only begins a transaction, is [blind](Outcome::is_blind) under the write lock, or is covered by the confirmation of an earlier statement |
 //! | a PREPARE that succeeds | by the statement's execution |
 //! | the beginning or end of a program's transaction, a commit's outcome, a load | always |
-//! | DUMP, and a dump in parts | before it begins; a follower sends what it has |
+//! | a dump in parts | before it begins; a follower sends what it has |
+//! | DUMP | never: every node sends what it has |
 //! | OPEN by a client that may not create the database | before it is refused |
 
 use std::collections::VecDeque;

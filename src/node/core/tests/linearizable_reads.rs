@@ -341,7 +341,9 @@ fn only_a_confirmed_leader_answers_with_anything_that_depends_on_data() {
         |world| world.dump_parts(B),
         |world| {
             world.connect(B);
-            world.send(B, &Request::Dump { filename: b"missing" });
+            world.send(B, &Request::Client { id: extension::ASK });
+            world.take(B, usize::MAX);
+            world.send(B, &Request::DumpParts { filename: b"missing" });
         },
         |world| {
             world.open(B);
