@@ -67,7 +67,7 @@ fn interfere(pairs: &[String]) -> bool {
     names.len() < options.len() || pairs.iter().rev().skip(1).any(|it| it.contains('#'))
 }
 
-/// The options that are neither null nor an empty list. An empty list of peers is kept, so that the start can warn of
+/// The options that are neither null nor an empty list. An empty list of peers is kept, so that the start can refuse
 /// it.
 fn entries(options: Option<&Argument>) -> Result<impl Iterator<Item = (String, Value)>, Failure> {
     let object = match options {

@@ -16,7 +16,7 @@ from harness import ROOT, free_address
 from harness.waiting import TIMEOUT
 
 PATH_OPTIONS = {"stale": [0.5, "5s", "forever"], "wait": ["10s"], "connect": ["15s", "forever"], "mode": ["ro", "rw"]}
-START_OPTIONS = {"timeout": 60, "config": "empty.toml", "log_level": "warn", "log-level": "warn", "address": None, "peers": []}
+START_OPTIONS = {"timeout": 60, "config": "empty.toml", "log_level": "warn", "log-level": "warn", "address": None}
 STATUS_FIELDS = r"leader|cache|connects|begins|reads|commits|local transactions|position requests|\bage"
 control = dqlite_embed._library._connect()
 

@@ -68,6 +68,7 @@ impl Builder {
 
     /// The addresses of all nodes, this one included, the same on each. An empty node joins their cluster. If all are
     /// empty, they wait for each other, and one creates it. Without peers, an empty node creates a cluster of its own.
+    /// A blank list fails the start.
     pub fn peers(self, addresses: impl IntoIterator<Item: Into<String>>) -> Self {
         self.set("peers", addresses.into_iter().map(Into::into).collect::<Vec<String>>().join(","))
     }
@@ -176,12 +177,10 @@ impl Builder {
 
     fn parse(&self) -> anyhow::Result<Options> {
         let settings = self.options.parse()?;
-        if self.options.has("peers") && settings.peers.is_empty() {
-            log::warn("the list of peers is blank, so an empty directory gets a cluster of its own");
-        }
         let options = Options::embedded(settings, self.config.as_deref())?;
         if !self.only_attaches {
             options.check_files()?;
+            self.options.check_peers(self.config.as_deref())?;
         }
         Ok(options)
     }

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::{self, Debug, Formatter};
+use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 use toml::Table;
 
-use super::Settings;
+use super::{Settings, letters, text_file};
 
 /// Substrings that identify keys in PEM, in PEM that is encoded with Base64, and in the format of age.
 const KEY_MARKS: [&str; 4] = ["-----BEGIN", "PRIVATE KEY", "LS0tLS1CRUdJT", "AGE-SECRET-KEY-"];
@@ -32,8 +33,21 @@ impl NamedOptions {
         self.0.insert(Self::key_of(name), (name.to_owned(), value));
     }
 
-    pub fn has(&self, key: &str) -> bool {
-        self.0.contains_key(key)
+    /// Refuses a blank list of peers, here or in the configuration file, unless another option names nodes.
+    /// Its usual cause is an unset variable, and each machine would then take writes in a cluster of its own. A blank
+    /// `join` is how a shared configuration describes the first node.
+    pub fn check_peers(&self, config: Option<&Path>) -> anyhow::Result<()> {
+        let file = config.map(Settings::read_config).transpose()?.unwrap_or_default();
+        let settings = self.parse()?.checked()?.or(file);
+        if !settings.peers.is_empty() || !settings.join.is_empty() {
+            return Ok(());
+        }
+        let written: Table = config.map(text_file::read).transpose()?.unwrap_or_default().parse()?;
+        ensure!(
+            !self.0.contains_key("peers") && !written.keys().any(|key| letters(key) == "peers"),
+            "peers: addresses expected, found a blank list: check where it comes from, or leave the option out to run alone"
+        );
+        Ok(())
     }
 
     /// The option's name as the caller has written it, or else as a configuration file has it.
