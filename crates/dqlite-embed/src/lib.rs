@@ -61,7 +61,8 @@
 //! ```
 //!
 //! **Run statements with `RETURNING` inside a transaction, or read all their rows.** A call that takes only the first row,
-//! such as rusqlite's `query_row`, discards the result of the statement's own commit. Only the log then shows a failure.
+//! such as rusqlite's `query_row`, discards the result of the statement's own commit. A failure then shows only in the log,
+//! and as an error of the connection's next statement.
 //!
 //! # Several processes
 //!

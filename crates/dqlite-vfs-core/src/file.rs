@@ -19,6 +19,7 @@ mod writes;
 use dqlite_formats::btree::header::{self, field};
 
 use crate::base::error::{VfsError, code};
+use crate::base::messages;
 use crate::stubs::target::Target;
 use busy::BusyWait;
 use exclusive::Exclusive;
@@ -105,6 +106,20 @@ impl MainFile {
     /// Records a failure for `PRAGMA dqlite_status`, and returns the code to report to SQLite.
     pub fn note_failure(&mut self, error: &VfsError) -> i32 {
         self.failures.report(error, &self.transaction)
+    }
+
+    /// Called at the end of each call of SQLite. If that has failed a write, and the program `may_discard` the result,
+    /// this logs the failure and has it repeated.
+    pub fn note_return(&mut self, may_discard: impl FnOnce() -> bool) {
+        if self.failures.take_write_failure() && may_discard() {
+            messages::print(format_args!(
+                "{:?}: a write with RETURNING or to a blob has failed outside a transaction: {}. Bindings may discard \
+                 that error, so the connection's next statement fails too",
+                self.source.target().database,
+                self.failures.text()
+            ));
+            self.failures.repeat();
+        }
     }
 
     fn n_stored_pages(&self) -> u32 {

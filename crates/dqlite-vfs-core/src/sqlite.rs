@@ -151,6 +151,28 @@ unsafe fn writes_alone(db: *mut ffi::sqlite3) -> bool {
     }
 }
 
+/// Whether the connection has a write that commits when it is reset or closed: outside a transaction, a statement that has
+/// returned a row, or a blob. Many bindings discard the result of those calls.
+///
+/// # Safety
+/// As for [`intent`].
+pub unsafe fn commits_at_reset(db: *mut ffi::sqlite3) -> bool {
+    let Some(Functions {
+        get_autocommit: Some(autocommit),
+        stmt_readonly: Some(only_reads),
+        data_count: Some(values),
+        ..
+    }) = table_for(db)
+    else {
+        return false;
+    };
+    // SAFETY: as in `intent`. Only the statement of a blob has no text.
+    unsafe {
+        autocommit(db) != 0
+            && running(db).any(|it| only_reads(it) == 0 && (values(it) > 0 || text_of(it).is_none()))
+    }
+}
+
 /// Whether exactly one statement of the connection is running.
 ///
 /// # Safety
@@ -217,6 +239,45 @@ pub unsafe fn schemas(db: *mut ffi::sqlite3) -> Vec<CString> {
     names
 }
 
+/// The name and the value of the first column of a PRAGMA. `None` if it fails, or has no result.
+///
+/// # Safety
+/// As for [`schemas`].
+pub unsafe fn ask(db: *mut ffi::sqlite3, schema: Option<&CStr>, pragma: &str) -> Option<(String, String)> {
+    unsafe extern "C" fn keep(
+        answer: *mut c_void,
+        count: c_int,
+        row: *mut *mut c_char,
+        names: *mut *mut c_char,
+    ) -> c_int {
+        // SAFETY: `answer` is the variable below. Both arrays have `count` strings, of which any may be null.
+        unsafe {
+            let first = |texts: *mut *mut c_char| {
+                let text =
+                    (count > 0 && !texts.is_null()).then(|| texts.read()).filter(|it| !it.is_null())?;
+                Some(CStr::from_ptr(text).to_string_lossy().into_owned())
+            };
+            *answer.cast::<Option<(String, String)>>() = first(names).zip(first(row));
+        }
+        ffi::SQLITE_OK
+    }
+    let exec = table_for(db)?.exec?;
+    let sql = pragma_text(schema, pragma);
+    let mut answer: Option<(String, String)> = None;
+    // SAFETY: by the contract above, and a C string; the answer outlives the call.
+    unsafe { exec(db, sql.as_ptr().cast(), Some(keep), (&raw mut answer).cast(), ptr::null_mut()) };
+    answer
+}
+
+/// The statement, with a NUL at its end.
+fn pragma_text(schema: Option<&CStr>, pragma: &str) -> Vec<u8> {
+    let prefix = schema.map_or_else(Vec::new, |schema| {
+        let quoted = schema.to_bytes().split(|byte| *byte == b'"').collect::<Vec<_>>().join(&b"\"\""[..]);
+        [&b"\""[..], &quoted, b"\"."].concat()
+    });
+    [&b"PRAGMA "[..], &prefix, pragma.as_bytes(), b"\0"].concat()
+}
+
 /// Whether `file` is the main file of this database of the connection.
 ///
 /// # Safety
@@ -238,8 +299,7 @@ pub unsafe fn run_pragma(db: *mut ffi::sqlite3, schema: &CStr, pragma: &str) -> 
     let Some(Functions { exec: Some(exec), errmsg: Some(message), .. }) = table() else {
         return Ok(());
     };
-    let quoted = schema.to_bytes().split(|byte| *byte == b'"').collect::<Vec<_>>().join(&b"\"\""[..]);
-    let sql = [&b"PRAGMA \""[..], &quoted, b"\".", pragma.as_bytes(), b"\0"].concat();
+    let sql = pragma_text(Some(schema), pragma);
     // SAFETY: by the contract above, and C strings.
     unsafe {
         match exec(db, sql.as_ptr().cast(), None, ptr::null_mut(), ptr::null_mut()) {

@@ -17,6 +17,7 @@ use crate::stubs::{marker, node_folder, route, stub};
 
 mod below;
 mod journal;
+mod locking_mode;
 mod methods;
 pub mod names;
 mod pragma;
@@ -53,7 +54,7 @@ pub fn register() -> c_int {
     let size = c_int::try_from(size_of::<RawFile>()).unwrap_or(c_int::MAX);
     let vfs = Box::new(ffi::sqlite3_vfs {
         zName: own_name().as_ptr(),
-        szOsFile: wrapper.szOsFile.max(size),
+        szOsFile: locking_mode::reserve(wrapper.szOsFile).max(size),
         xOpen: Some(open),
         xDelete: Some(delete),
         xAccess: Some(access),
@@ -102,6 +103,8 @@ unsafe extern "C" fn open(
             let Some(text) = text else { return code };
             // SAFETY: that VFS has just opened the file.
             if !unsafe { close_stub(path_of(text), to) } {
+                // SAFETY: as above.
+                unsafe { locking_mode::watch(to) };
                 return code;
             }
             Err(refuse(
@@ -199,7 +202,7 @@ fn target_of(name: &[u8]) -> Result<Option<Target>, String> {
         let target = Target::parse(&stub::decode(&content), path.parent().unwrap_or(path));
         match &target {
             Ok(Target { directory: Some(_), .. }) => _ = marker::record(path, &content),
-            _ => marker::note_stub(path, &content),
+            _ => marker::note_stub(path, &content).map_err(|error| error.text)?,
         }
         return target.map(Some);
     }
@@ -231,6 +234,7 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
                 is_shared: flags & ffi::SQLITE_OPEN_SHAREDCACHE != 0,
                 _name: names::note(name),
                 journal_owner: None,
+                has_locked: false,
                 new_stub: is_new_stub.then(|| path_of(name).into()),
             }),
             Err(reason) => Err(refuse(name, &reason)),

@@ -27,7 +27,7 @@ def test_the_file_name_decides_which_database_a_path_opens(python, dist):
     assert "a copy of the stub" in python(program, free_address(), free_address(), dist / "libdqlitevfs.so").stderr
 
 
-def test_a_copy_to_a_new_name_in_the_folder_warns_that_it_is_no_backup(python):
+def test_a_copy_to_a_new_name_in_the_folder_is_refused_and_leaves_nothing(python):
     done = python("""
         node = Node("data")
         path = "data/dqlite-embed/{}.db".format
@@ -36,12 +36,35 @@ def test_a_copy_to_a_new_name_in_the_folder_warns_that_it_is_no_backup(python):
         os.remove(path("configured"))
         run(path("configured"), "VACUUM INTO 'second.db'")
         run(path("attaching"), f"ATTACH '{path('attached')}' AS a", "BEGIN IMMEDIATE", "CREATE TABLE a.t (a)", "COMMIT")
-        for target in path("copied"), node.database("tenant"), "other.db":
-            sqlite3.connect(path("configured")).backup(sqlite3.connect(target))
-        for target in path("copied"), path("tenant"), "file.db", "other.db":
+        source = sqlite3.connect(path("configured"))
+        for _ in range(2):
+            with closing(sqlite3.connect(path("copied"))) as target:
+                failure(source.backup, target)
+                failure(source.backup, target)
+        assert not re.search("copied|vacuumed", str([os.listdir("data/dqlite-embed"), node.databases()]))
+        for target in node.database("copied"), "other.db":
+            source.backup(sqlite3.connect(target))
+        for target in path("copied"), "file.db", "other.db":
             assert run(target, "SELECT * FROM t") == [7]
     """)
-    assert re.findall(r"(\w+)\.db is not a backup", done.stderr) == ["vacuumed", "copied"]
+    assert re.findall(r"(\w+)\.db would not be a backup", done.stderr) == ["vacuumed", *["copied"] * 4]
+
+
+def test_a_file_that_was_moved_over_a_path_is_refused_until_it_is_loaded(python):
+    done = python("""
+        node = Node("data")
+        path = node.database("app")
+        run(path, "CREATE TABLE t AS SELECT 7", "VACUUM INTO 'compact.db'")
+        run("compact.db", "INSERT INTO t VALUES (8)")
+        os.rename("compact.db", path)
+        failure(run, path, "INSERT INTO t VALUES (9)")
+        os.rename(path, "moved.db")
+        assert run(path, "SELECT * FROM t") == [7]
+        subprocess.run(["dqlite-node", "load", "--data", "data", "app", "moved.db", "--replace"], check=True)
+        assert run(path, "SELECT * FROM t") == [7, 8]
+        assert run(shutil.copy("moved.db", path + ".bak"), "SELECT * FROM t") == [7, 8], "no database has this path"
+    """)
+    assert re.search(r'the stub of "app" expected.*dqlite-node load --data ".*/data" "app" FILE', done.stderr)
 
 
 def test_provisional_is_an_option_of_a_path(python):
@@ -63,7 +86,7 @@ def test_health_names_a_local_database_with_the_command_that_loads_it(python):
         path = "my data/dqlite-embed/=41pp.db"
         run(path, "CREATE TABLE t AS SELECT 7")
         node = Node("my data")
-        assert run(path, "SELECT * FROM t") == [7] and node.databases() == []
+        assert "unable to open" in str(failure(run, path, "SELECT * FROM t")) and node.databases() == []
         until(lambda: len(node.health().problems) == 1)
         assert status("--data", os.path.realpath("my data"))["problems"] == node.health().problems
         subprocess.run(node.health().problems[0].split("`")[1], shell=True, check=True)

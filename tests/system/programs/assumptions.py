@@ -12,14 +12,14 @@ API = ctypes.CDLL(None)
 API.sqlite3_errmsg.restype = API.sqlite3_libversion.restype = c_char_p
 ON_ROW = ctypes.CFUNCTYPE(c_int, c_void_p, c_int, POINTER(c_char_p), c_void_p)
 ON_BUSY = ctypes.CFUNCTYPE(c_int, c_void_p, c_int)
-READWRITE_WITH_URI = 0x42
+READWRITE_WITH_URI, CREATE = 0x42, 0x4
 STUB, PROVISIONAL = sys.argv[1:]
 
 
 class Connection:
-    def __init__(self, name):
+    def __init__(self, name, flags=READWRITE_WITH_URI):
         self.db = c_void_p()
-        assert API.sqlite3_open_v2(name.encode(), byref(self.db), READWRITE_WITH_URI, None) == 0
+        assert API.sqlite3_open_v2(name.encode(), byref(self.db), flags, None) == 0
 
     def __call__(self, sql):
         """The first value of each row."""
@@ -86,6 +86,29 @@ def the_value_of_a_pragma_can_be_overwritten():
     assert main("VACUUM INTO 'copy'; ATTACH 'copy' AS copy; PRAGMA copy.page_size") == ["4096"]
 
 
+def exclusive_mode_stays_with_a_local_main_file():
+    """SQLite can be asked for that mode during an ATTACH, and a PRAGMA's value can be replaced for a local file too."""
+    attach = f"ATTACH '{STUB}' AS stub"
+    for name in "local", ":memory:":
+        db = Connection(name, READWRITE_WITH_URI | CREATE)
+        db("PRAGMA locking_mode = EXCLUSIVE")
+        assert API.sqlite3_exec(db.db, attach.encode(), None, None, None) == 14
+        db(f"PRAGMA locking_mode = NORMAL; {attach}")
+        API.sqlite3_close(db.db)
+    for script, answer in [
+        (f"PRAGMA main.locking_mode = EXCLUSIVE; {attach}", "exclusive"),
+        (f"{attach}; PRAGMA main.locking_mode = EXCLUSIVE", "exclusive"),
+        (f"{attach}; PRAGMA LOCKING_MODE = Exclusive", "normal"),
+    ]:
+        db = Connection("local")
+        assert db(f"{script}; PRAGMA main.locking_mode") == [answer, "exclusive"]
+        for value in "45":
+            main(f"DELETE FROM t; INSERT INTO t VALUES({value})")
+            assert db("SELECT a FROM t") == [value]
+        API.sqlite3_close(db.db)
+    assert Connection(PROVISIONAL)(f"PRAGMA locking_mode = EXCLUSIVE; {attach}; SELECT a FROM stub.t") == ["exclusive", "5"]
+
+
 main = Connection(STUB)
 main("CREATE TABLE t(a)")
 a_file_is_told_its_connection()
@@ -95,4 +118,5 @@ a_refused_write_lock_restarts_the_statement(goes_on=True)
 the_first_prepare_function_needs_no_restart_to_change_rows()
 the_exclusive_lock_precedes_a_commit_and_a_journal_precedes_changes()
 the_value_of_a_pragma_can_be_overwritten()
+exclusive_mode_stays_with_a_local_main_file()
 print(API.sqlite3_libversion().decode())

@@ -32,7 +32,7 @@ fn a_transaction_on_two_databases_is_retried_only_if_neither_has_committed() {
 }
 
 #[test]
-fn a_failed_commit_is_logged_since_the_binding_may_discard_it() {
+fn a_failed_commit_that_the_binding_discards_is_logged_and_fails_the_next_statement() {
     record_log();
     let place = tempdir().unwrap();
     let node = start(Node::builder(place.path()));
@@ -44,4 +44,8 @@ fn a_failed_commit_is_logged_since_the_binding_may_discard_it() {
     drop(node);
     drop(returned);
     assert_ne!(logged(&["WARN", "\"returning\": a commit has failed"]), [""; 0]);
+
+    let _node = start(Node::builder(place.path()));
+    assert_eq!(outcome(&db.execute_batch("DELETE FROM t").unwrap_err()), Outcome::Failed);
+    assert_eq!(rows(&db), [1]);
 }

@@ -15,9 +15,12 @@ pub mod code {
     pub const ABORT_ROLLBACK: i32 = 516;
     /// Another program has written since the transaction began: it can be run again.
     pub const BUSY_SNAPSHOT: i32 = 517;
+    /// `SQLITE_IOERR_FSYNC`: an earlier write has failed, and the program may not have seen that. A code that asks for a
+    /// retry would hide the loss again.
+    pub const EARLIER_WRITE: i32 = 1034;
     /// SQLite rolls back, and reports code 7.
     pub const IOERR_NOMEM: i32 = 3082;
-    /// `SQLITE_IOERR_COMMIT_ATOMIC`: the transaction may have been committed. Only for embedded nodes.
+    /// `SQLITE_IOERR_COMMIT_ATOMIC`: the transaction may have been committed.
     pub const IN_DOUBT: i32 = 7690;
 }
 
@@ -58,7 +61,8 @@ pub enum Outcome {
     /// The commit was sent, but no leader has reported its result; or only some attached databases have
     /// committed. Running it again may apply it twice.
     MayHaveCommitted,
-    /// It failed as it would on a file, for example on a constraint or a full disk.
+    /// It failed as it would on a file, for example on a constraint or a full disk. Or it did not run, because the
+    /// connection's previous write has failed in a call whose result bindings discard.
     Failed,
 }
 

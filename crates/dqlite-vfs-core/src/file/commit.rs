@@ -73,7 +73,7 @@ impl MainFile {
         let source = &mut self.source;
         let committed =
             if n_pages == 0 { source.leader().delete() } else { source.leader().commit(n_pages, pages) };
-        // A statement with RETURNING may commit when it is reset, and Rust's bindings discard that result.
+        // SQLite's own message lacks the reason, and a program with an embedded node has a log for it.
         if let Err(error) = &committed
             && source.target().directory.is_some()
         {

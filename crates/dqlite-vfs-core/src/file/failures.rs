@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI32, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::transaction::{Lock, Transaction};
@@ -16,11 +16,19 @@ pub struct Failures {
     text: String,
     /// That failure ended the open transaction, so later failures are only its consequences.
     is_final: bool,
+    /// That failure left a commit in doubt.
+    is_in_doubt: bool,
+    /// That failure hit a write transaction, during the current call of SQLite.
+    has_write_failed: bool,
     siblings: Siblings,
 }
 
 impl Failures {
     pub fn text(&self) -> &str {
+        // A program asks its main database, which may be the one that has committed.
+        if self.siblings.shared.is_in_doubt.load(Relaxed) && !self.is_in_doubt {
+            return "commit in doubt in another database of this connection";
+        }
         &self.text
     }
 
@@ -30,10 +38,33 @@ impl Failures {
 
     pub fn note_begin(&mut self) {
         self.is_final = false;
+        self.siblings.shared.is_in_doubt.store(false, Relaxed);
+    }
+
+    /// Whether a write transaction has failed since the last call.
+    pub fn take_write_failure(&mut self) -> bool {
+        std::mem::take(&mut self.has_write_failed)
+    }
+
+    /// Makes the connection's next statement fail too.
+    pub fn repeat(&mut self) {
+        self.siblings.shared.is_repeat_due.store(true, Relaxed);
+    }
+
+    /// Fails once after [`Self::repeat`].
+    pub fn check_earlier_write(&mut self) -> Result<(), VfsError> {
+        if !self.siblings.shared.is_repeat_due.swap(false, Relaxed) {
+            return Ok(());
+        }
+        self.is_final = false;
+        let text = "this statement has not run, since the previous write with RETURNING or to a blob has failed, perhaps \
+                    unnoticed: look for its effect, and run such writes in a transaction";
+        Err(VfsError::new(code::EARLIER_WRITE, text))
     }
 
     pub fn set_notice(&mut self, text: String) {
         self.text = text;
+        self.is_in_doubt = false;
     }
 
     /// Records a failure, and returns the code to report to SQLite.
@@ -44,9 +75,16 @@ impl Failures {
         }
         let is_writing = transaction.lock() == Lock::Reserved;
         let reported = if is_writing && self.siblings.has_committed() { code::IN_DOUBT } else { error.code };
+        // The rollback of a database that has committed its part fails too.
+        self.is_final |= is_writing && self.siblings.shared.is_in_doubt.load(Relaxed);
         self.siblings.note_failure(reported, self.is_final);
         if !self.is_final {
             error.text.clone_into(&mut self.text);
+            if reported != error.code {
+                self.text.insert_str(0, "commit in doubt, since another database has committed its part: ");
+            }
+            self.is_in_doubt = reported == code::IN_DOUBT;
+            self.has_write_failed = is_writing;
             self.is_final = reported & 0xff != code::BUSY || transaction.ignores_writes();
         }
         reported
@@ -67,6 +105,10 @@ struct Shared {
     commits: AtomicU32,
     /// For `PRAGMA dqlite_last_code`: the code of the last failure, until it is read or a commit succeeds.
     last_code: AtomicI32,
+    /// The last transaction has left a commit in doubt.
+    is_in_doubt: AtomicBool,
+    /// The next statement has to fail, since the program may have discarded the failure of a write.
+    is_repeat_due: AtomicBool,
 }
 
 /// One file's view of all main files of its SQLite connection, which a COMMIT commits one after the other. A
@@ -89,7 +131,10 @@ impl Siblings {
         {
             let mut all = CONNECTIONS.lock().unwrap_or_else(PoisonError::into_inner);
             all.retain(|_, shared| shared.strong_count() > 0);
+            let is_repeat_due = self.shared.is_repeat_due.swap(false, Relaxed);
             self.shared = all.get(&key).and_then(Weak::upgrade).unwrap_or_default();
+            // The state of the earlier connection may end here.
+            self.shared.is_repeat_due.fetch_or(is_repeat_due, Relaxed);
             self.connection = connection;
             all.insert(key, Arc::downgrade(&self.shared));
         }
@@ -111,9 +156,17 @@ impl Siblings {
         if failure == code::IN_DOUBT || (!follows && self.shared.last_code.load(Relaxed) != code::IN_DOUBT) {
             self.shared.last_code.store(failure, Relaxed);
         }
+        self.shared.is_in_doubt.fetch_or(failure == code::IN_DOUBT, Relaxed);
+    }
+
+    /// Returns the last code. A program that asks has seen the failure, which is therefore not repeated.
+    pub fn acknowledge(&self) -> i32 {
+        self.shared.is_repeat_due.store(false, Relaxed);
+        self.shared.last_code.load(Relaxed)
     }
 
     pub fn take_last_code(&self) -> i32 {
+        self.acknowledge();
         self.shared.last_code.swap(0, Relaxed)
     }
 }

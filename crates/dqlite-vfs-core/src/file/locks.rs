@@ -33,10 +33,11 @@ impl Program for Lockless {
 impl MainFile {
     pub fn lock(&mut self, level: Lock, program: &mut dyn Program) -> Result<(), VfsError> {
         let before = self.transaction.lock();
-        // Track siblings only for embedded nodes. Programs that use other stubs rely on the plain error
-        // codes.
-        if before < Lock::Reserved && self.source.target().directory.is_some() {
+        if before < Lock::Reserved {
             self.failures.siblings().begin(program.connection());
+            if level > before {
+                self.failures.check_earlier_write()?;
+            }
         }
         if before == Lock::None && level > Lock::None {
             self.begin_transaction(program)?;

@@ -43,6 +43,9 @@ impl MainFile {
             ("auto_vacuum", Some(value)) => self.set_auto_vacuum(value, program)?,
             ("delete_database", None) => self.request_deletion()?,
             ("dqlite_wait", value) => self.wait(value.unwrap_or_default(), program)?,
+            ("dqlite_last_code", Some("keep")) => {
+                Answer::Text(self.failures.siblings().acknowledge().to_string())
+            }
             ("dqlite_last_code", _) => Answer::Text(self.failures.siblings().take_last_code().to_string()),
             ("dqlite_status", _) => Answer::Text(self.source.status(self.failures.text())),
             _ => Answer::Pass,

@@ -329,7 +329,7 @@ impl GroupMember {
                 }
                 Err(RecvTimeoutError::Disconnected) => {
                     let text = "commit in doubt: the thread that sent it has panicked";
-                    return Err(VfsError::new(self.session.target().code_in_doubt(), text));
+                    return Err(VfsError::new(code::IN_DOUBT, text));
                 }
             }
         }

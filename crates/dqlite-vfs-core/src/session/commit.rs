@@ -41,9 +41,7 @@ impl LeaderSession {
         // The leader forgets the database's name only when its last connection closes.
         self.drop_connection();
         deleted.map_err(|error| match error.is_in_doubt() {
-            true => {
-                self.failed(VfsError::new(self.target.code_in_doubt(), format!("deletion in doubt: {error}")))
-            }
+            true => self.failed(VfsError::new(code::IN_DOUBT, format!("deletion in doubt: {error}"))),
             false => self.failed(error.into()),
         })
     }
@@ -112,7 +110,7 @@ impl LeaderSession {
         if error.is_in_doubt() {
             let outcome = self.is_committed(id, base).map_err(|unknown| {
                 let text = format!("commit in doubt, {error}: {}", unknown.text);
-                self.failed(VfsError::new(self.target.code_in_doubt(), text))
+                self.failed(VfsError::new(code::IN_DOUBT, text))
             });
             if outcome? {
                 self.note_commit(asked);

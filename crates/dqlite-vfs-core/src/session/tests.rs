@@ -338,14 +338,14 @@ fn a_database_is_opened_with_its_first_page_at_hand() {
 
 #[test]
 fn a_commit_is_called_in_doubt_where_nobody_can_tell_its_outcome() {
-    for (directory, code) in [(None, 10), (Some("/data".into()), 7690)] {
+    for directory in [None, Some("/data".into())] {
         let (target, _) = leader(|number| Plan { serves: number == 0, ..PLAN });
         let mut session = LeaderSession::open(&target).unwrap();
         session.target.directory = directory;
         session.begin(Access::Write { provisional: false }, Duration::ZERO).unwrap();
         let error = session.commit(1, BTreeMap::from([(1, vec![7; 4096].into())]), false).unwrap_err();
         assert!(error.text.starts_with("commit in doubt"), "{error:?}");
-        assert_eq!(error.code, code);
+        assert_eq!(error.code, 7690);
     }
 }
 

@@ -11,6 +11,7 @@ const POSITIONS: &[(&CStr, usize)] = &[
     (c"sqlite3_column_count", 22),
     (c"sqlite3_context_db_handle", 149),
     (c"sqlite3_create_function", 45),
+    (c"sqlite3_data_count", 48),
     (c"sqlite3_db_mutex", 164),
     (c"sqlite3_errmsg", 53),
     (c"sqlite3_exec", 55),

@@ -56,5 +56,6 @@ functions! {
     sql sqlite3_sql(*mut sqlite3_stmt) -> *const c_char;
     get_autocommit sqlite3_get_autocommit(*mut sqlite3) -> c_int;
     filename_journal sqlite3_filename_journal(*const c_char) -> *const c_char;
+    data_count sqlite3_data_count(*mut sqlite3_stmt) -> c_int;
     column_count sqlite3_column_count(*mut sqlite3_stmt) -> c_int;
 }

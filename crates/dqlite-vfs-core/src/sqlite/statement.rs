@@ -35,10 +35,23 @@ pub fn intent(text: &[u8], is_autocommit: bool) -> Option<Intent> {
     } else if !is_autocommit || first.is(&["BEGIN"]) {
         // Had it begun as a read, a later write of the transaction could be refused.
         Intent::Write { is_single: false }
-    } else if first.is(&["PRAGMA"]) || has(&["SELECT", "FROM", "EXISTS"]) {
+    } else if (first.is(&["PRAGMA"]) || has(&["SELECT", "FROM", "EXISTS"]))
+        && !(changes_rows && calls_changes(text))
+    {
         Intent::MayWrite(StatementKey { hash: hash_head(text), writes_again: changes_rows })
     } else {
         Intent::Write { is_single: true }
+    })
+}
+
+/// Whether a statement calls `changes()`. It must not be restarted after a conflict, since that resets the count.
+fn calls_changes(text: &[u8]) -> bool {
+    let mut last = [Token::Symbol(b';'); 2];
+    Tokens::new(text).any(|token| {
+        let [name, bracket] = last;
+        last = [bracket, token];
+        // SQLite takes `changes(*)` too.
+        name.unquoted().is(&["changes"]) && matches!(last, [Token::Symbol(b'('), Token::Symbol(b')' | b'*')])
     })
 }
 
@@ -85,6 +98,21 @@ mod tests {
         assert_eq!(alone("-- note\n begin immediate"), Some(Intent::Write { is_single: false }));
         assert_eq!(alone("create\n temporary view x AS SELECT 1"), None);
         assert_eq!(intent(b"VACUUM main INTO ?", false), Some(Intent::Read));
+    }
+
+    #[test]
+    fn a_write_that_calls_changes_is_never_restarted() {
+        let late = format!("INSERT INTO t SELECT {} changes()", "a, ".repeat(1000));
+        for text in ["INSERT INTO t SELECT changes()", "UPDATE t SET a = (SELECT \"CHANGES\" /**/ ())", &late]
+        {
+            assert_eq!(alone(text), Some(Intent::Write { is_single: true }), "{text}");
+        }
+        for text in [
+            "INSERT INTO changes(a) SELECT changes FROM t",
+            "INSERT INTO t SELECT 'changes()', total_changes()",
+        ] {
+            assert!(matches!(alone(text), Some(Intent::MayWrite(_))), "{text}");
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The folder of an embedded node, in which a file's name decides which database it is.
 //!
 //! `app.db` is the database `app`, and `app.stale=500,mode=ro.db` the same with options. A missing stub is written, so a
-//! path works on every machine. A stub under another name is refused. A file with other content is never touched.
+//! path works on every machine. A stub under another name is refused, and so is another file under a stub's name, which is
+//! never touched.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -13,8 +14,8 @@ use twox_hash::XxHash3_64;
 
 use crate::base::error::{VfsError, code};
 use crate::base::messages;
-use crate::stubs::stub;
 use crate::stubs::target::{Target, check_embedded_stub};
+use crate::stubs::{marker, stub};
 
 /// Limit for a file name without `.db`. File systems allow 255 bytes, and the marker's longer name must fit
 /// too.
@@ -87,7 +88,7 @@ impl EmbeddedStub {
     }
 }
 
-/// Before a main file is opened: in a node's folder, writes a missing stub and refuses a copied one. Returns whether it
+/// Before a main file is opened: in a node's folder, writes a missing stub, and refuses a copied or replaced one. Returns whether it
 /// has written the stub.
 pub fn prepare(path: &Path) -> Result<bool, VfsError> {
     let Some(data) = data_directory(path).filter(|data| data.join(folder::LOCK).exists()) else {
@@ -104,7 +105,13 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
         });
     }
     match EmbeddedStub::of_name(&name) {
-        _ if has_content(path) => Ok(false),
+        Some(stub) if has_content(path) => refuse(format!(
+            "the stub of {database:?} expected, found another file, whose commits would not reach the cluster: move the file \
+             away. To import it, run `dqlite-node load --data {data:?} {database:?} FILE`, with --replace if the database \
+             exists",
+            database = folder::database_of(&stub.stem).unwrap_or_default()
+        )),
+        None if has_content(path) => Ok(false),
         Some(stub) => {
             stub.write(data).map(|_| true).or_else(|error| refuse(format!("cannot write the stub: {error}")))
         }
@@ -115,13 +122,13 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
     }
 }
 
-/// Warns that a database is being copied into a stub that was only created by opening it. This is not
-/// refused, because a program makes the same calls to create a tenant's database from a template at a
-/// configured path.
-pub fn warn_of_copy(path: &Path) {
+/// A database is being copied into a stub that was only created by opening it. The program expects a file with the data, so
+/// the caller fails the copy. This says why, and deletes the stub, so that the next attempt fails too.
+pub fn refuse_copy(path: &Path) {
+    let _gone_after_an_earlier_attempt = marker::remove_stub(path);
     messages::print(format_args!(
-        "{} is not a backup: a new name in this folder is a database of the cluster, and the file is only its stub. Write \
-         backups to another folder. To create a database without this warning, ask the node for its path",
+        "{} would not be a backup: a new name in this folder is a database of the cluster, and the file is only its stub. \
+         Write backups to another folder. To fill a database of the cluster, first ask the node for its path",
         path.display()
     ));
 }

@@ -13,7 +13,6 @@ use percent_encoding::percent_decode_str;
 
 use super::certificate::Certificate;
 use super::stub::{self, SCHEME};
-use crate::base::error::code;
 
 const EMBEDDED: &str = "@..";
 
@@ -91,12 +90,6 @@ impl Target {
             target.set(option, folder)?;
         }
         Ok(target)
-    }
-
-    /// SQLite's code for a commit in doubt. Only embedded nodes use the extended code, because programs with
-    /// other stubs may compare it with the documented value 10.
-    pub fn code_in_doubt(&self) -> i32 {
-        if self.directory.is_some() { code::IN_DOUBT } else { code::IOERR }
     }
 
     fn set(&mut self, option: &str, folder: &Path) -> Result<(), String> {

@@ -293,10 +293,7 @@ impl Writer {
             Ok(is_committed) => return Ok(is_committed),
             Err(unknown) => unknown.text,
         };
-        Err(VfsError::new(
-            session.target().code_in_doubt(),
-            format!("commit in doubt, {NODE_LOST}: {reason}"),
-        ))
+        Err(VfsError::new(code::IN_DOUBT, format!("commit in doubt, {NODE_LOST}: {reason}")))
     }
 
     /// See [`LeaderSession::end`].
@@ -341,10 +338,9 @@ impl Writer {
             }
             Err(Failure::Refused(error)) => Err(error),
             Err(Failure::Broken(Broken::NotSent)) => Err(lost()),
-            Err(Failure::Broken(Broken::Ended | Broken::Silent)) => Err(VfsError::new(
-                session.target().code_in_doubt(),
-                format!("deletion in doubt: {NODE_LOST}"),
-            )),
+            Err(Failure::Broken(Broken::Ended | Broken::Silent)) => {
+                Err(VfsError::new(code::IN_DOUBT, format!("deletion in doubt: {NODE_LOST}")))
+            }
         }
     }
 

@@ -51,6 +51,11 @@ pub fn find() -> *mut ffi::sqlite3_vfs {
     ptr::with_exposed_provenance_mut(if is_there { *vfs } else { *builtin })
 }
 
+/// Whether the underlying VFS is SQLite's built-in one.
+pub fn is_builtin() -> bool {
+    find() == sqlite::find_vfs(Some(c"unix"))
+}
+
 type Symbol = Option<unsafe extern "C" fn(*mut ffi::sqlite3_vfs, *mut c_void, *const c_char)>;
 
 /// Defines forwarding methods. Each line has the VFS version that introduced the method, its field, our

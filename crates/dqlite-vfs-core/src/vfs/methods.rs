@@ -11,13 +11,13 @@ use libsqlite3_sys as ffi;
 
 use super::journal::Journal;
 use super::names::JournalOwner;
-use super::{name_of, names, pragma};
+use super::{locking_mode, name_of, names, pragma};
 use crate::base::error::{self, VfsError};
 use crate::base::messages;
 use crate::base::program::{Intent, Probe, Program};
 use crate::file::{Lock, MainFile};
 use crate::sqlite;
-use crate::stubs::{node_folder, route};
+use crate::stubs::node_folder;
 
 /// The state behind a file of this VFS.
 pub enum File {
@@ -31,7 +31,9 @@ pub enum File {
         _name: Arc<[u8]>,
         /// Only a provisional transaction has to know whether it has a journal.
         journal_owner: Option<Arc<JournalOwner>>,
-        /// The stub's path if opening this file created it. Cleared at the first write.
+        /// SQLite has asked for a lock.
+        has_locked: bool,
+        /// The stub's path if opening this file created it. Cleared at the first write that is not refused.
         new_stub: Option<Box<Path>>,
     },
     Journal(Journal),
@@ -68,7 +70,7 @@ impl File {
         Some((file, Caller { db, busy: *busy, is_shared: *is_shared }))
     }
 
-    /// Called once the file knows its connection. Warns if a new stub is the target of `VACUUM INTO`, which
+    /// Called once the file knows its connection. If a new stub is the target of `VACUUM INTO`, SQLite
     /// will refuse it as an existing file.
     fn note_connection(&mut self) {
         let Some((_, Caller { db, .. })) = self.main() else { return };
@@ -76,21 +78,24 @@ impl File {
             // SAFETY: this runs within a method of the connection's main file.
             && unsafe { sqlite::runs_vacuum_into(db) }
         {
-            node_folder::warn_of_copy(path);
+            node_folder::refuse_copy(path);
         }
     }
 
-    /// Called when SQLite requests the write lock. Warns of a backup into a new stub, since the program may
+    /// Called when SQLite requests the write lock. Returns false for a backup into a new stub, since the program may
     /// expect a real file.
-    fn note_write(&mut self) {
-        let Some((_, Caller { db, .. })) = self.main() else { return };
-        if let Self::Main { new_stub, .. } = self
-            && let Some(path) = new_stub.take()
+    fn admit_write(&mut self) -> bool {
+        let Some((_, Caller { db, .. })) = self.main() else { return true };
+        let Self::Main { new_stub, .. } = self else { return true };
+        if let Some(path) = new_stub
             // SAFETY: this runs within a method of the connection's main file.
             && unsafe { sqlite::is_backup_target(db) }
         {
-            node_folder::warn_of_copy(&path);
+            node_folder::refuse_copy(path);
+            return false;
         }
+        *new_stub = None;
+        true
     }
 
     /// SQLite is about to commit or to give up a lock. Only another statement would read afterwards.
@@ -158,7 +163,17 @@ unsafe fn with_file(
     let Some(file) = (unsafe { file.cast::<RawFile>().as_mut().and_then(|raw| raw.file.as_mut()) }) else {
         return failure;
     };
-    catch_unwind(AssertUnwindSafe(|| body(file))).unwrap_or(failure)
+    let call = || {
+        let code = body(file);
+        if code != ffi::SQLITE_OK
+            && let Some((file, caller)) = file.main()
+        {
+            // SAFETY: this runs within a method of the connection's main file.
+            file.note_return(|| unsafe { sqlite::commits_at_reset(caller.db) });
+        }
+        code
+    };
+    catch_unwind(AssertUnwindSafe(call)).unwrap_or(failure)
 }
 
 /// Runs `body` on a main file, and returns SQLite's code. The reason of a failure is kept, and printed if `DQLITE_TRACE`
@@ -323,10 +338,35 @@ fn level(number: c_int) -> Lock {
     }
 }
 
-unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, number: c_int) -> c_int {
+/// Whether SQLite may take a lock on this file. The first one of an attached file is part of its ATTACH.
+///
+/// # Safety
+/// `file` is open, and not borrowed.
+unsafe fn admit_lock(file: *mut ffi::sqlite3_file) -> bool {
+    let mut first = None;
     let body = |file: &mut File| {
-        if level(number) > Lock::Shared {
-            file.note_write();
+        if let File::Main { has_locked, .. } = file
+            && !std::mem::replace(has_locked, true)
+        {
+            first = file.main().map(|(_, caller)| caller.db);
+        }
+        ffi::SQLITE_OK
+    };
+    // SAFETY: by the contract above. The file is not borrowed any more when SQLite is called.
+    unsafe {
+        with_file(file, ffi::SQLITE_OK, body);
+        first.is_none_or(|db| locking_mode::admit(db, file))
+    }
+}
+
+unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, number: c_int) -> c_int {
+    // SAFETY: SQLite passes an open file.
+    if !unsafe { admit_lock(file) } {
+        return ffi::SQLITE_CANTOPEN;
+    }
+    let body = |file: &mut File| {
+        if level(number) > Lock::Shared && !file.admit_write() {
+            return ffi::SQLITE_CANTOPEN;
         }
         match file.main() {
             Some((file, mut caller)) => code(file, |file| file.lock(level(number), &mut caller)),
@@ -408,7 +448,7 @@ unsafe extern "C" fn file_control(
     };
     // A panic may happen after the commit was sent, and `Outcome` would treat a plain `SQLITE_IOERR` as safe
     // to retry.
-    let failure = if commits && route::has_host() { error::code::IN_DOUBT } else { ffi::SQLITE_IOERR };
+    let failure = if commits { error::code::IN_DOUBT } else { ffi::SQLITE_IOERR };
     // SAFETY: SQLite passes an open file.
     unsafe { with_file(file, failure, body) }
 }

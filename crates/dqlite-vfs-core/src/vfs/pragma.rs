@@ -24,10 +24,7 @@ pub unsafe fn finish(
         let (code, text) = match answer {
             Answer::Pass => return ffi::SQLITE_NOTFOUND,
             Answer::PassZero => {
-                let value = texts.add(2).read();
-                if !value.is_null() && value.read() != 0 {
-                    value.copy_from_nonoverlapping(c"0".as_ptr(), 2);
-                }
+                set_zero(texts);
                 return ffi::SQLITE_NOTFOUND;
             }
             Answer::PassReloaded => {
@@ -57,6 +54,20 @@ pub unsafe fn finish(
         };
         texts.write(sqlite::text(&text));
         code
+    }
+}
+
+/// Replaces the value of a PRAGMA with 0.
+///
+/// # Safety
+/// `texts` is the argument of `SQLITE_FCNTL_PRAGMA`.
+pub unsafe fn set_zero(texts: *mut *mut c_char) {
+    // SAFETY: the third text is null or SQLite's own copy of the value. Unless it is empty, it has two bytes.
+    unsafe {
+        let value = texts.add(2).read();
+        if !value.is_null() && value.read() != 0 {
+            value.copy_from_nonoverlapping(c"0".as_ptr(), 2);
+        }
     }
 }
 

@@ -169,8 +169,8 @@ class Layout(Case):
 
     def test_a_connection_that_keeps_its_lock_mixes_no_converted_pages_with_its_own(self):
         self.make_source("old", ".filectrl reserve_bytes 8")
-        commands = [f"ATTACH '{self.stub()}' AS s", "PRAGMA s.cache_size=5", ".restore s old", "SELECT sum(length(v)) FROM w"]
-        out, err = self.start(self.launcher, "sqlite3", "local.db", "PRAGMA locking_mode=EXCLUSIVE", *commands, DQLITE_TRACE="1").communicate()
+        commands = [f"ATTACH '{self.stub()}' AS s", "PRAGMA locking_mode=EXCLUSIVE", "PRAGMA s.cache_size=5", ".restore s old", "SELECT sum(length(v)) FROM w"]
+        out, err = self.start(self.launcher, "sqlite3", ":memory:", *commands, DQLITE_TRACE="1").communicate()
         self.assertEqual(out, "exclusive\n")
         self.assertIn("reopen the database", err)
         self.assertEqual(self.client().query("SELECT count(*) FROM w"), [[60]])

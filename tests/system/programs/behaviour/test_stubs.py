@@ -122,11 +122,35 @@ class Places(Case):
         with self.serve(self.folder / "node", address, "--new-cluster"):
             self.assertEqual(self.finish(program)[0], "ok")
 
-    def test_a_database_that_was_put_in_place_of_a_stub_opens_with_a_warning(self):
-        self.python("connect().close(); connect('other.db').execute('CREATE TABLE u(a)')", self.stub())
-        (self.folder / "other.db").rename(self.folder / "app.db")
-        out, err = self.python(f"connect(); {CREATE}", "app.db")
-        self.assertEqual((out, err.count("is a local database now")), ("ok", 1))
+    def test_a_database_that_was_put_in_place_of_a_stub_is_refused(self):
+        compact = """connect().executescript("CREATE TABLE u(a); VACUUM INTO 'new.db'"); os.rename('new.db', 'app.db')"""
+        for out, err in [self.python(f"{compact}; {CREATE}", self.stub()), self.python(CREATE, "app.db")]:
+            self.assertEqual(out, REFUSED)
+            self.assertRegex(err, "this was a stub.*dqlite-node load --replace.*.app.db.dqlite")
+        marker = (self.folder / ".app.db.dqlite").rename(self.folder / "marker")
+        self.assertEqual(self.python(CREATE, "app.db"), ("ok", ""), "on purpose")
+        self.finish(self.start(self.node_program, "load", "--replace", "--servers", self.address, self.name, "app.db"))
+        marker.rename(self.folder / "app.db")
+        self.assertEqual(self.python(CREATE, "app.db"), ("table t already exists", ""))
+
+    def test_a_copy_beside_a_stub_is_refused_until_it_has_a_comment(self):
+        self.python("connect()", self.stub())
+        self.python("connect()", self.stub(self.url + "-tenant", "tenant.db"))
+        for edit, copy in [("", "app.db.trial"), ("", "tenant.db"), ("?wait=5", "edited.db")]:
+            shutil.copy(self.folder / self.stub(self.url + edit + "\n"), self.folder / copy)
+            for _ in range(2):
+                out, err = self.python(CREATE, copy)
+                self.assertEqual(out, REFUSED)
+                self.assertRegex(err, 'a copy of the stub ".*/app.db"')
+        self.assertEqual(self.python(CREATE, "app.db")[0], "ok")
+        self.assertEqual(self.python(CREATE, self.stub(f"{self.url}\n# twin", "app.db.trial")), ("table t already exists", ""))
+
+    def test_a_stub_opens_through_links_and_after_a_rename(self):
+        self.python("connect()", self.stub())
+        (self.folder / "soft.db").symlink_to("app.db")
+        os.link(self.folder / "app.db", self.folder / "hard.db")
+        code = "connect('soft.db'); connect('hard.db'); os.remove('hard.db'); os.rename('app.db', 'new.db'); "
+        self.assertEqual(self.python(code + CREATE, "new.db"), ("ok", ""))
 
     def test_a_copy_of_a_stub_is_reported_as_no_backup(self):
         self.assertEqual(self.python("connect()", self.stub())[1], "")

@@ -1,5 +1,7 @@
 """Transactions that last, cross a fork, or meet a planned change of the leader."""
 
+import re
+import sys
 
 from harness import free_address, retry, until
 from programs.behaviour.support import Case
@@ -36,6 +38,69 @@ class Forks(Case):
             print(one(db, "SELECT count(*) FROM t"))
         """
         self.assertRegex(self.python(code, self.stub())[0], "^disk I/O error .*forked.*\n0\n1$")
+
+
+class LostCommits(Case):
+    """The node restarts while a transaction is open, and another client writes."""
+
+    CODE = """
+        def code(work):
+            try:
+                work()
+                return 0
+            except sqlite3.Error as error:
+                return error.sqlite_errorcode
+    """
+
+    def setUp(self):
+        super().setUp()
+        if sys.version_info < (3, 11):
+            self.skipTest("blobs and error codes need Python 3.11")
+        self.second_address = free_address()
+        self.second = self.serve(self.folder / "node", self.second_address, "--new-cluster")
+
+    def lose(self, code, *databases):
+        """The program is interrupted where it prints an empty line and reads one."""
+        program = self.start_python(self.CODE + code, *(f"dqlite://{self.second_address}/{name}" for name in databases))
+        self.assertEqual(program.stdout.readline(), "\n")
+        self.second.kill()
+        self.serve(self.folder / "node", self.second_address)
+        for name in databases:
+            self.python("connect().execute('CREATE TABLE rival(a)')", f"dqlite://{self.second_address}/{name}")
+        return self.finish(program)
+
+    def test_half_a_commit_is_in_doubt(self):
+        code = f"""
+        db = connect({self.stub()!r})
+        db.execute("ATTACH ? AS other", sys.argv[1:])
+        db.executescript("BEGIN IMMEDIATE; CREATE TABLE main.t(a); CREATE TABLE other.u(a)")
+        print(flush=True)
+        sys.stdin.read()
+        print(code(db.commit), *("in doubt" in one(db, f"PRAGMA {{it}}.dqlite_status") for it in ("main", "other")))
+        print(one(db, "PRAGMA dqlite_last_code"), one(db, "SELECT count(*) FROM t"), "in doubt" in one(db, "PRAGMA dqlite_status"))
+        """
+        self.assertEqual(self.lose(code, "other")[0], "7690 True True\n7690 0 False")
+
+    def test_a_failure_that_the_binding_discards_fails_the_next_statement_once(self):
+        code = """
+        returning, blob, asking, explicit = all = [connect(name) for name in sys.argv[1:]]
+        for db in all:
+            db.execute("CREATE TABLE t AS SELECT CAST('old' AS BLOB) AS a")
+        explicit.execute("BEGIN")
+        handles = [db.execute("UPDATE t SET a = 'new' RETURNING a") for db in (returning, asking, explicit)]
+        handles.append(blob.blobopen("t", "a", 1))
+        handles[-1].write(b"new")
+        print(flush=True)
+        sys.stdin.read()
+        for handle in handles:
+            code(handle.close)
+        print(code(explicit.commit), one(asking, "PRAGMA dqlite_last_code = keep"), one(asking, "PRAGMA dqlite_last_code = keep"))
+        for db in all:
+            print(code(lambda: db.execute("DELETE FROM t")), one(db, "SELECT count(*) FROM t"))
+        """
+        out, err = self.lose(code, "returning", "blob", "asking", "explicit")
+        self.assertEqual(out.splitlines(), ["516 517 517", "1034 1", "1034 1", "0 0", "0 0"])
+        self.assertEqual(re.findall(r'"(\w+)": a write with RETURNING or to a blob has failed', err), ["returning", "asking", "blob"])
 
 
 class LongStatements(Case):
