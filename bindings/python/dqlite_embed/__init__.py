@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal, Union
 
+from ._corrections import correct_connect
 from ._library import Error, call, call_interruptibly
 
 __all__ = ["Error", "Health", "Member", "Node"]
@@ -80,6 +81,7 @@ class Node:
         self._directory = directory
         self._number: int = call_interruptibly("start", os.fsencode(directory), json.dumps(options, default=_encode))
         _running.add(self._number)
+        correct_connect()
 
     def database(
         self,

@@ -16,7 +16,7 @@ def test_the_first_example_and_the_command(python, site):
     assert [python(example).stdout for _ in range(2)] == ["1\n", "2\n"]
     python("""
         import pathlib
-        with Node(pathlib.Path("data"), memory=None, voters=1, insecure=False, peers=[]) as node:
+        with Node(pathlib.Path("data"), memory=None, voters=1, insecure=False, peers=None) as node:
             node.wait_until_ready()
             until(lambda: node.health() == dqlite_embed.Health(True, True, []))
             until(lambda: node.members() == [node.leader()])
@@ -51,6 +51,110 @@ def test_an_option_of_a_path_cannot_override_or_hide_another(python):
         assert node.database("app", stale="1s&wait=2s") == node.database("app", stale="1s", wait="2s")
         run(node.database("app", connect="5s&", wait="2s&"), "CREATE TABLE t(a)")
         assert "readonly" in str(failure(run, node.database("app", connect="5s&mode=ro", mode="ro"), "DROP TABLE t"))
+    """)
+
+
+def test_a_blank_list_of_peers_is_refused(python):
+    program = """
+        def config(text):
+            with open("node.toml", "w") as file:
+                file.write(text)
+            return "node.toml"
+
+        def check(**options):
+            error = failure(Node, "data", address=sys.argv[1], **options)
+            assert error.kind == "invalid-option" and "peers: addresses expected" in str(error), error
+            assert not os.path.exists("data")
+
+        for blank in "", " , ", [], [""]:
+            check(peers=blank)
+            check(config=config(f"peers = {json.dumps(blank)}"))
+        with Node("data", peers=None, join="", config=config("")):
+            assert Node("data", peers="", attach_only=True).attached
+        Node("one", address=sys.argv[1], peers=sys.argv[1], config=config("peers = ''")).stop()
+        Node("two", address=sys.argv[1], peers="", config=config(f"peers = '{sys.argv[1]}'")).stop()
+    """
+    python(program, free_address())
+
+
+def test_execute_finishes_a_write_with_returning(python):
+    python("""
+        class Translating(sqlite3.Cursor):
+            def execute(self, query, params=()):
+                return sqlite3.Cursor.execute(self, query.replace("%s", "?"), params)
+
+        class Fetching(sqlite3.Cursor):
+            def fetchone(self):
+                return list(sqlite3.Cursor.fetchone(self))
+
+        node = Node("data")
+        path, write = node.database("app"), "INSERT INTO t VALUES (1), (2), (3), (4), (5) RETURNING a"
+        run(path, "CREATE TABLE t (a)")
+        os.symlink(path, "link.db")
+        for name, connect in (path, sqlite3.connect), ("link.db", sqlite3.dbapi2.connect), (f"file:{path}?mode=rw", sqlite3.connect):
+            db = connect(database=name, isolation_level=None, uri=True)
+            for execute in db.execute, db.cursor().execute, db.cursor(factory=Translating).execute:
+                run(path, "DELETE FROM t")
+                cursor = execute(write)
+                assert run(path, "SELECT count(*) FROM t") == [5] and (cursor.rowcount, cursor.description[0][0]) == (5, "a")
+                assert [cursor.fetchone(), next(cursor), *cursor.fetchmany(), *cursor.fetchall(), cursor.fetchone()] == [(1,), (2,), (3,), (4,), (5,), None]
+                assert list(cursor.execute(write).execute("SELECT 7")) == [(7,)]
+                cursor.execute(write).close()
+                assert "closed" in str(failure(cursor.fetchone))
+        assert db.cursor(Fetching).execute(write).fetchone() == [1]
+        db.row_factory = sqlite3.Row
+        assert db.execute(write).fetchone()["a"] == 1
+        endless = "WITH RECURSIVE n(returning_id) AS (SELECT 'returning' UNION ALL SELECT 1 FROM n) SELECT * FROM n -- returning"
+        assert db.execute(endless).fetchone()[0] == "returning"
+        assert type(sqlite3.connect("file.db")) is type(sqlite3.connect(path, factory=sqlite3.Connection)) is sqlite3.Connection
+
+        # A commit that fails: a deferred constraint is checked only then.
+        db.executescript("PRAGMA foreign_keys = ON; CREATE TABLE tree (id PRIMARY KEY, parent REFERENCES tree DEFERRABLE INITIALLY DEFERRED)")
+        assert "FOREIGN KEY" in str(failure(db.execute, "INSERT INTO tree VALUES (1, 2) RETURNING id"))
+    """)
+
+
+@pytest.mark.parametrize("which", ["system", "newest"])
+def test_a_lost_write_with_returning_fails_in_execute_and_can_be_retried(python, sqlite_release, which):
+    program = """
+        def lose_the_write():
+            global node
+            node.stop()
+            node = Node("data")
+            run(node.database("app"), "INSERT INTO t VALUES (1)")
+
+        class Losing(sqlite3.Cursor):
+            def execute(self, sql):
+                super().execute(sql)
+                lose_the_write()
+                return self
+
+        node = Node("data")
+        db = node.connect("app", isolation_level=None)
+        db.execute("CREATE TABLE t (a)")
+        failure(db.cursor(Losing).execute, "INSERT INTO t VALUES (2) RETURNING a")
+        assert db.execute("INSERT INTO t VALUES (2) RETURNING a").fetchall() == [(2,)]
+        assert db.execute("SELECT a FROM t").fetchall() == [(1,), (2,)]
+    """
+    python(program, **({} if which == "system" else {"LD_PRELOAD": str(sqlite_release(which)[1])}))
+
+
+def test_a_write_that_meets_another_writer_keeps_the_count_of_changes(python):
+    python("""
+        def has_met():
+            top = json.loads(subprocess.check_output(["dqlite-node", "top", "--data", "data", "--json"]))
+            return any(it["conflicts"] for it in top["statements"])
+
+        node = Node("data")
+        db, other = (node.connect("app", isolation_level=None, wait=120, check_same_thread=False) for _ in range(2))
+        db.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1), (2), (3)")
+        other.executescript("BEGIN IMMEDIATE; DELETE FROM t")
+        waiter = threading.Thread(target=db.execute, args=["INSERT INTO t SELECT changes()"])
+        waiter.start()
+        until(has_met)
+        other.commit()
+        waiter.join()
+        assert db.execute("SELECT a FROM t").fetchall() == [(3,)]
     """)
 
 
