@@ -47,7 +47,7 @@ def fail_to_commit(main, other):
         db.execute("COMMIT")
     except sqlite3.OperationalError as error:
         print(error)
-    print(*db.execute("SELECT text FROM other.v").fetchone())
+    print(*db.execute("SELECT * FROM main.v, other.v").fetchone(), sep=", ")
 
 
 main, other, ordinary = sys.argv[1:]

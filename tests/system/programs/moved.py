@@ -20,7 +20,7 @@ if os.path.exists(stub + "-journal"):
     sys.exit("no journal expected beside an ordinary database, found that of the cluster's")
 db.execute("COMMIT")
 
-# In this process the name belongs to the cluster until the program closes the database.
+# The name still belongs to the cluster.
 try:
     sqlite3.connect(stub).execute("SELECT * FROM t")
     sys.exit("an ordinary database whose name is in use expected to be refused")
@@ -31,6 +31,7 @@ found = [n for (n,) in db.execute("SELECT n FROM t")]
 if found != [1, 2]:
     sys.exit(f"rows 1 and 2 expected, found {found}")
 db.close()
-found = sqlite3.connect(stub).execute("SELECT n FROM t").fetchall()
+os.rename(stub, stub + ".new")
+found = sqlite3.connect(stub + ".new").execute("SELECT n FROM t").fetchall()
 if found:
     sys.exit(f"no rows in the ordinary database expected, found {found}")

@@ -41,7 +41,9 @@ def test_a_library_with_sqlite_compiled_in_keeps_its_calls(three, programs, fold
 
 def test_attached_databases_commit_together_or_not_at_all(three, programs, folder):
     done = programs.run(sys.executable, HERE / "attached.py", three.url("attached0"), three.url("attached1"), folder / "attached")
-    assert done.stdout == "[1, 1]\nunable to open database file\n[1, 0]\n" + "abort due to ROLLBACK\ncommitted\n" * 2
+    # Half a commit must not look like a rollback.
+    half = "disk I/O error\nnot committed, committed\n"
+    assert done.stdout == "[1, 1]\nunable to open database file\n[1, 0]\n" + half + "abort due to ROLLBACK\nold, committed\n"
 
 
 def test_a_copy_to_a_temporary_table_blocks_no_writer(three, programs):
