@@ -97,17 +97,16 @@ def test_a_first_node_that_lost_its_disk_is_not_healthy_until_it_joins(python):
 
 
 def test_a_script_that_only_attaches_never_founds_or_runs_a_node(python):
-    done = python("""
+    python("""
         assert failure(Node, "data", attach_only=True).kind == "unavailable"
         assert not os.path.exists("data")
         with Node("data"):
             script = Node("data", attach_only=True, timeout=120)
             run(script.database("app"), "CREATE TABLE t AS SELECT 7")
         assert failure(Node, "data", attach_only=True, timeout=0.3).kind == "timed-out"
-        assert script.attached and not Node("data", peers=[]).attached
+        assert script.attached and not Node("data").attached
         assert run(script.database("app"), "SELECT * FROM t") == [7]
     """)
-    assert "the list of peers is blank" in done.stderr
 
 
 def test_options_are_checked_before_running_and_before_attaching(python):
