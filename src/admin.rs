@@ -27,8 +27,9 @@ pub use node::Node;
 pub use server::ManagedServer;
 
 pub use crate::base::crc::page_checksum;
-pub use crate::base::{Index, NodeId, ProcessMutex, sql_tokens};
+pub use crate::base::{Index, NodeId, PageNo, ProcessMutex, controls_display, sql_tokens};
 pub use crate::node::LastWrites;
+pub use crate::pages::{Freelist, Page};
 pub use crate::runtime::access::{LocalNode, unlocked_writer};
 pub use crate::runtime::event_loop::WriteGate;
 pub use crate::runtime::local_reads::{CommitMark, LocalReader, LocalReplica, LocalVersion};

@@ -3,6 +3,7 @@
 pub mod backlog;
 pub mod counters;
 pub mod crc;
+pub mod display;
 pub mod entry;
 pub mod flight_recorder;
 pub mod fork_safe;
@@ -20,6 +21,7 @@ pub mod space;
 pub mod time;
 
 pub use backlog::{Backlog, Chunk};
+pub use display::controls_display;
 pub use dqlite_formats::protocol::sql_tokens;
 pub use dqlite_formats::protocol::{DecodeError, Part, Reader, Writer, bytes, health};
 pub use dqlite_os::mutex::{lock, try_lock};

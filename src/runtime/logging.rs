@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-use crate::base::ProcessOnce;
+use crate::base::{ProcessOnce, controls_display};
 use crate::codec::RELEASE;
 pub use queue::WhenFull;
 
@@ -212,7 +212,7 @@ fn line(format: LogFormat, now: Duration, pid: u32, thread: &str, record: &Recor
     let mut line = head;
     for (_, found) in message.char_indices().take_while(|(at, it)| at + it.len_utf8() <= MESSAGE_BYTES_MAX) {
         // Clients choose names and addresses, which must neither forge a line nor control a terminal.
-        if found.is_control() && format != LogFormat::Trace {
+        if controls_display(found) && format != LogFormat::Trace {
             line.extend(found.escape_default());
         } else {
             line.push(found);
@@ -303,10 +303,10 @@ mod tests {
     #[test]
     fn short_lines_have_the_level_and_no_control_characters() {
         let now = Duration::new(1_700_000_000, 123_456_789);
-        let record = Record::builder().args(format_args!("a\n<0>\u{1b}b")).level(Level::Warn).build();
+        let record = Record::builder().args(format_args!("a\n<0>\u{1b}\u{202e}b")).level(Level::Warn).build();
         let line = |format| line(format, now, 42, "loop", &record);
-        assert_eq!(line(LogFormat::Plain), "2023-11-14T22:13:20.123Z WARN  a\\n<0>\\u{1b}b\n");
-        assert_eq!(line(LogFormat::Journal), "<4>a\\n<0>\\u{1b}b\n");
+        assert_eq!(line(LogFormat::Plain), "2023-11-14T22:13:20.123Z WARN  a\\n<0>\\u{1b}\\u{202e}b\n");
+        assert_eq!(line(LogFormat::Journal), "<4>a\\n<0>\\u{1b}\\u{202e}b\n");
     }
 
     #[test]

@@ -147,6 +147,9 @@ mod tests {
     fn nothing_is_left_that_a_terminal_obeys() {
         let text = b"\x1b[2J\x07\r\n\t\x7f\xc2\x9b\x9b caf\xc3\xa9 \\";
         assert_eq!(visible(text), "\\u{1b}[2J\\u{7}\\r\\n\\t\\u{7f}\\u{9b}\\x9b café \\");
+        assert_eq!(visible("\u{2028}\u{2029}\u{202e}\u{2066}"), r"\u{2028}\u{2029}\u{202e}\u{2066}");
+        let words = "שלום\u{200f} می\u{200c}شود 1\u{202f}234";
+        assert_eq!(visible(words), words);
         assert_eq!(escape(b"a\r\n\tb", &['\n', '\t']), "a\\r\n\tb");
     }
 }

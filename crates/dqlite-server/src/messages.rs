@@ -8,6 +8,7 @@ use std::fmt::{Display, Write as _};
 use std::sync::OnceLock;
 
 use ::log::Level;
+use dqlite::admin::controls_display;
 
 use progress::{Progress, Unshown};
 
@@ -78,12 +79,12 @@ impl Sink for LogCrate {
     }
 }
 
-/// The text with escapes for bytes that are not UTF-8, and for control characters other than those `kept`.
+/// The text with escapes for bytes that are not UTF-8, and for characters that control the display, except those `kept`.
 pub fn escape(text: &[u8], kept: &[char]) -> String {
     let mut shown = String::with_capacity(text.len());
     for chunk in text.utf8_chunks() {
         for found in chunk.valid().chars() {
-            if found.is_control() && !kept.contains(&found) {
+            if controls_display(found) && !kept.contains(&found) {
                 shown.extend(found.escape_default());
             } else {
                 shown.push(found);

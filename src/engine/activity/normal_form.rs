@@ -2,6 +2,7 @@
 
 mod lists;
 
+use crate::base::controls_display;
 use crate::base::sql_tokens::{Lexeme, Token, Tokens};
 use crate::engine::class::SCANNED_BYTES;
 
@@ -86,7 +87,7 @@ fn truncate(text: &mut String, bytes: usize) {
 /// Appends the text with escapes for control characters, including those that reverse the direction of a line.
 pub(super) fn push_escaped(out: &mut String, text: &[u8]) {
     for found in String::from_utf8_lossy(text).chars() {
-        if found.is_control() || matches!(found, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+        if controls_display(found) {
             out.extend(found.escape_default());
         } else {
             out.push(found);

@@ -83,7 +83,7 @@ fn ctrl_c_stops_a_statement_and_the_session_goes_on() {
 #[test]
 fn no_format_lets_control_characters_reach_a_terminal() {
     let scene = Scene::new();
-    let red = "\x1b[31m\u{9b}31m";
+    let red = "\x1b[31m\u{9b}31m\u{202e}";
     scene.csv(&format!("CREATE TABLE t(\n\"{red}\" NOT NULL); INSERT INTO t VALUES('{red}')"));
     assert_eq!(scene.csv("SELECT * FROM t"), format!("{red}\n{red}\n"), "a pipe gets them");
     let Some(mut shell) = Shell::start(&scene) else { return };
@@ -92,7 +92,10 @@ fn no_format_lets_control_characters_reach_a_terminal() {
         shell.enter(&format!(".format {format}"));
         for line in ["SELECT * FROM t;", ".schema", ".dump", "INSERT INTO t VALUES(NULL);"] {
             let shown = shell.enter(line);
-            assert!(shown.contains("\\u{9b}31m") && !shown.contains("\x1b[31m"), "{format}: {shown:?}");
+            assert!(
+                shown.contains("\\u{9b}31m\\u{202e}") && !shown.contains("\x1b[31m"),
+                "{format}: {shown:?}"
+            );
         }
     }
 }
@@ -100,8 +103,8 @@ fn no_format_lets_control_characters_reach_a_terminal() {
 #[test]
 fn names_in_errors_and_reports_stay_on_their_line() {
     let scene = Scene::new();
-    let name = "x\x1b[31m\nmember    forged";
-    let shown = "x\\u{1b}[31m\\nmember    forged";
+    let name = "x\x1b[31m\nmember\u{2028}    \u{202e}forged";
+    let shown = "x\\u{1b}[31m\\nmember\\u{2028}    \\u{202e}forged";
     quiet(&scene.script(name, "CREATE TABLE t(a)"));
     let error = refused(&scene.print("csv", &format!("SELECT * FROM \"{name}\"")));
     assert_eq!(error, format!("dqlite-node: no such table: {shown}\n"));
