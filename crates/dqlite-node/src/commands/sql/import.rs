@@ -8,6 +8,7 @@ mod convert;
 mod csv;
 mod date;
 mod layout;
+mod named;
 mod notation;
 mod number;
 mod outliers;
@@ -28,7 +29,7 @@ use crate::terminal::warn;
 use column::{Column, is_number};
 use convert::Converter;
 use csv::{Reader, Row};
-use layout::Layout;
+use layout::{DroppedLabels, Layout};
 use notation::{Ambiguous, Evidence, Notation};
 use outliers::Outliers;
 
@@ -59,7 +60,7 @@ pub struct Options {
     decimal: Option<Notation>,
     #[arg(long, value_parser = date_order)]
     date_order: Option<Notation>,
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["decimal", "date_order"])]
     as_is: bool,
     file: PathBuf,
     table: String,
@@ -159,10 +160,10 @@ fn import(
     let mut skipped = None;
     let mut ambiguous = None;
     let mut needs_empty_text = false;
-    let mut labelled = None;
+    let mut labels = DroppedLabels::default();
     let mut outliers = Outliers::default();
     let sqlite = rusqlite::Connection::open_in_memory()?;
-    let mut converter = Converter::new(&sqlite, options, reader.separator(), layout.is_padded())?;
+    let mut converter = Converter::new(&sqlite, options, reader.separator(), &layout)?;
     converter.handle_survey(&evidence);
     evidence.resize_with(layout.kinds().count(), Evidence::default);
     let mut read_ahead = [Ok(Some(first)), second].into_iter().skip(layout.has_header().into());
@@ -183,8 +184,8 @@ fn import(
             ambiguous = Some(line);
         }
         needs_empty_text |= layout.needs_empty_text(&row);
-        if labelled.is_none() && layout.drops_label(&row) {
-            labelled = Some(line);
+        if let Some(label) = layout.dropped_label(&row) {
+            labels.handle_label(line, label)?;
         }
         outliers.handle_row(&row, options.null.as_deref());
         converter.begin_row(line);
@@ -199,12 +200,8 @@ fn import(
         let advice = if needs_empty_text { "" } else { "; --null '' makes it NULL" };
         format!("line {line}: all fields are quoted, and \"\" is taken for an empty text{advice}")
     }));
-    warnings.extend(labelled.map(|line| {
-        format!(
-            "line {line}: the first field has no name, and is left out as a row label; to import it, give it the name of a column"
-        )
-    }));
-    warnings.extend(converter.warnings());
+    warnings.extend(labels.warning());
+    warnings.extend(converter.finish()?);
     if !options.as_is {
         warnings.extend(outliers.warning(layout.numeric_fields()));
     }

@@ -129,6 +129,20 @@ fn the_row_labels_of_pandas_and_r_get_a_column_or_a_warning() {
 }
 
 #[test]
+fn row_labels_are_left_out_only_if_they_count_the_rows() {
+    let scene = Scene::new();
+    scene.csv(TABLE);
+    for labels in [",name\n0,a\n1,b\n", ",name\n1,a\n2,b\n"] {
+        warned(&import(&scene, "", labels), "is left out as a row label");
+    }
+    for labels in [",name\nBerlin,a\n", ",name\n17,a\n", ",name\n1,a\n3,b\n"] {
+        assert!(refused(&import(&scene, "", labels)).contains("give the field the name of a column"));
+        assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+    }
+    assert!(quiet(&import(&scene, "", "id,name\n1,a\n3,b\n")).ends_with("1,a,,,\n3,b,,,\n"));
+}
+
+#[test]
 fn rows_of_units_or_totals_get_a_warning() {
     let scene = Scene::new();
     scene.csv("CREATE TABLE t(name TEXT, weight TEXT)");

@@ -40,10 +40,14 @@ fn one_value_decides_for_its_column_wherever_it_stands_and_that_is_said_once() {
         ),
         ("x", ["\"1,234\"", "2.5"], ["1234.0", "2.5"], "a decimal point"),
         ("x", ["\"1,234\"", "\"2,5\""], ["1.234", "2.5"], "a decimal comma"),
-        ("n", ["\"1,234\"", "\"1,234,567\""], ["1234", "1234567"], "a decimal point"),
         ("n", ["1.234", "1.234.567"], ["1234", "1234567"], "a decimal comma"),
     ] {
-        for (separator, at) in [",", ";", "\t"].into_iter().flat_map(|it| (0..3).map(move |at| (it, at))) {
+        let separators: &[&str] = match notation {
+            "a decimal point" => &[",", "\t"],
+            "a decimal comma" => &[";", "\t"],
+            _ => &[",", ";", "\t"],
+        };
+        for (separator, at) in separators.iter().flat_map(|it| (0..3).map(move |at| (*it, at))) {
             let list = |separator: &str, one: &str, others: &str| {
                 let row = |id| format!("{id}{separator}{}", if id == at { one } else { others });
                 (0..3).map(row).collect::<Vec<_>>().join("|")
@@ -63,12 +67,11 @@ fn one_value_decides_for_its_column_wherever_it_stands_and_that_is_said_once() {
 
 #[test]
 fn each_column_has_its_own_notation() {
-    let output =
-        import(&scene(), "", "a,b,x,y", "3/4/2023,3/4/2023,1.234,\"1,234\"|1/13/2023,13/1/2023,2.5,\"2,5\"");
-    assert_eq!(
-        rows(&text(&output.stdout)),
-        "2023-03-04,2023-04-03,1.234,1.234|2023-01-13,2023-01-13,2.5,2.5"
-    );
+    let clear = "1/13/2023,13/1/2023,2.5,\"2,5\"";
+    let content = format!("3/4/2023,3/4/2023,1.234,\"1,234\"|{clear}|{clear}");
+    let output = import(&scene(), "", "a,b,x,y", &content);
+    let clear = "2023-01-13,2023-01-13,2.5,2.5";
+    assert_eq!(rows(&text(&output.stdout)), format!("2023-03-04,2023-04-03,1.234,1.234|{clear}|{clear}"));
     let warnings = text(&output.stderr);
     let named = ["a", "b", "x", "y"].map(|name| warnings.contains(&format!("column \"{name}\"")));
     assert_eq!(named, [true, true, false, true], "{warnings}");
@@ -124,7 +127,7 @@ fn the_note_shows_a_value_that_the_notation_has_decided() {
     let scene = scene();
     for (header, content, example) in [
         ("id;x", "1;7|2;1,200|3;3,400|4;1,50", "\"1,200\" is stored as 1.2\n"),
-        ("id;n", "1;1,200|2;1,234,567", "\"1,200\" is stored as 1200\n"),
+        ("id;n", "1;1.200|2;1.234.567", "\"1.200\" is stored as 1200\n"),
         ("id;a", "1;1/13/2023|2;3/4/2023", "\"3/4/2023\" is stored as '2023-03-04'\n"),
     ] {
         warned(&import(&scene, "", header, content), example);
@@ -151,9 +154,9 @@ fn no_decimal_mark_is_offered_that_another_column_contradicts() {
 fn a_refused_integer_names_the_value_that_made_it_a_fraction() {
     let scene = scene();
     for (content, cause) in [
-        ("1;1.234|2;2.000|3;5.0", "a decimal point, as \"5.0\" in line 4 requires"),
+        ("1;1.234|2;2.000|3;5.0|4;6.0|5;7.0", "a decimal point, as \"5.0\" in line 4 requires"),
         ("1;2,000|2;1,234|3;5,0", "a decimal comma, as \"5,0\" in line 4 requires"),
-        ("1;2.000|2;5.5", "an integer of at most 64 bits expected"),
+        ("1;2.000|2;5.5|3;6.0", "an integer of at most 64 bits expected"),
     ] {
         let error = refused(&import(&scene, "", "id;n", content));
         assert!(error.contains(cause), "{error}");
@@ -178,9 +181,116 @@ fn a_year_of_two_digits_is_named_as_the_fault() {
 }
 
 #[test]
-fn values_with_one_reading_need_not_agree() {
-    let output = import(&scene(), "", "a;x", "1/13/2023;2.5|13/1/2023;2,5");
-    assert_eq!(rows(&warned(&output, "with a decimal comma")), "2023-01-13,2.5|2023-01-13,2.5");
+fn dates_with_one_reading_need_not_agree() {
+    let output = import(&scene(), "", "id;a", "1;1/13/2023|2;13/1/2023");
+    assert_eq!(rows(&quiet(&output)), "1,2023-01-13|2,2023-01-13");
+}
+
+#[test]
+fn a_number_with_the_other_decimal_mark_is_refused_until_it_is_corrected() {
+    let scene = scene();
+    for (header, content, typo, corrected, error, stored) in [
+        ("id,x", "1,\"2,400.50\"|2,\"?\"|3,99.5", "1,23", "1,230", "found both", "1,2400.5|2,1230.0|3,99.5"),
+        (
+            "id;x",
+            "1;2,5|2;?|3;3,5|4;?",
+            "1.5",
+            "1,5",
+            "\"1.5\" in line 3 and \"2,5\" in line 2",
+            "1,2.5|2,1.5|3,3.5|4,1.5",
+        ),
+        ("x;y", "2.5;7|3.5;?", "1,23", "1230", "\"1,23\" in line 3, the only number", "2.5,7.0|3.5,1230.0"),
+    ] {
+        let found = refused(&import(&scene, "", header, &content.replace('?', typo)));
+        assert!(found.contains(error), "{found}");
+        assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+        assert_eq!(rows(&text(&import(&scene, "", header, &content.replace('?', corrected)).stdout)), stored);
+    }
+}
+
+/// 200 rows for `import`. The first `count` end with `rare`, and the others with `usual`.
+fn long_column(start: &str, usual: &str, rare: &str, count: usize) -> String {
+    let row = |at| format!("{start}\"{}\"", if at < count { rare } else { usual });
+    (0..200).map(row).collect::<Vec<_>>().join("|")
+}
+
+#[test]
+fn a_few_values_do_not_decide_for_many() {
+    let scene = scene();
+    for (header, start, usual, typo, count, option, stored) in [
+        ("y;x", "40,5;", "1,799", "1.83", 1, "--decimal ,", "40.5,1.799"),
+        ("y;x", "40.5;", "1.799", "1,83", 1, "--decimal .", "40.5,1.799"),
+        ("y,x", "40.5,", "1,250", "3,10", 1, "--decimal .", "40.5,1250.0"),
+        ("y,n", "40.5,", "25,000", "3,00", 1, "--decimal .", "40.5,25000"),
+        // Nothing else in these files shows the notation.
+        ("y\tx", "7\t", "1,799", "1.83", 1, "--decimal ,", "7.0,1.799"),
+        ("y;x", "7;", "1.799", "1,83", 18, "--decimal .", "7.0,1.799"),
+        ("y;a", "7;", "1/4/2023", "1/14/2023", 1, "--date-order dmy", "7.0,2023-04-01"),
+        // A habit of typing, against the separator or against another column.
+        ("y;x", "7;", "1,799", "1.83", 100, "--decimal ,", "7.0,1.799"),
+        ("y\tx", "40,5\t", "1,799", "1.83", 100, "--decimal ,", "40.5,1.799"),
+    ] {
+        let error = refused(&import(&scene, "", header, &long_column(start, usual, typo, count)));
+        assert!(error.contains(&format!("\"{typo}\" in line 2")), "{error}");
+        assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+        let output = import(&scene, option, header, &long_column(start, usual, typo, 0));
+        assert_eq!(rows(&quiet(&output)), [stored; 200].join("|"));
+    }
+    for (count, rare, stored) in [(19, "1,83", "7.0,1.799"), (101, "1.83", "7.0,1799.0")] {
+        let output = import(&scene, "", "y;x", &long_column("7;", "1,799", rare, count));
+        assert!(rows(&warned(&output, "all values are read with")).ends_with(stored));
+    }
+}
+
+#[test]
+fn a_comma_in_an_integer_separates_thousands_unless_the_file_contradicts_that() {
+    let scene = scene();
+    assert_eq!(rows(&quiet(&import(&scene, "", "n\tx", "1,234\t2.5|25,000\t7"))), "1234,2.5|25000,7.0");
+    assert_eq!(rows(&warned(&import(&scene, "", "n", "\"1,234\""), "is stored as 1234")), "1234");
+    for (header, content) in [("n;x", "25,000;7"), ("n\tx", "25,000\t7|1\t2,5"), ("n\tx", "1\t2,5|25,000\t7")]
+    {
+        assert!(refused(&import(&scene, "", header, content)).contains("--decimal ,"));
+        assert!(rows(&quiet(&import(&scene, "--decimal ,", header, content))).contains("25,7.0"));
+    }
+}
+
+#[test]
+fn a_named_notation_is_applied_or_the_import_fails() {
+    let scene = Scene::new();
+    let import = |columns: &str, options: &str, value: &str| {
+        scene.write("a.csv", format!("id;v\n1;{value}\n"));
+        let create = if columns.is_empty() { String::new() } else { format!("CREATE TABLE u({columns});") };
+        scene.print("csv", &format!("BEGIN; {create}\n.import {options} a.csv u\nSELECT v FROM u; ROLLBACK"))
+    };
+    for (option, value, stored, types) in [
+        ("--decimal ,", "1.234,5", "1234.5", "REAL|NUMERIC|DEC(9,2)|MONEY|smallmoney"),
+        ("--decimal ,", "1.234", "1234", "NUMERIC|DEC"),
+        (
+            "--date-order dmy",
+            "3/4/2023",
+            "2023-04-03",
+            "DATE|DATETIME|TIMESTAMPTZ|SMALLDATETIME|DATETIMEOFFSET",
+        ),
+    ] {
+        for declared in types.split('|') {
+            assert_eq!(rows(&quiet(&import(&format!("id INT, v {declared}"), option, value))), stored);
+        }
+        for columns in ["", "id INT, v TEXT", "id, v", "id REAL, v AMOUNT"] {
+            let error = refused(&import(columns, option, value));
+            assert!(error.contains("line 2: column \"v\"") && error.contains("a column of type"), "{error}");
+        }
+        assert!(refused(&import("", &format!("--as-is {option}"), value)).contains("cannot be used with"));
+    }
+    // Text stays text beside a column that the notation is for, and where there is nothing to convert.
+    for (columns, option, value) in [
+        ("id REAL, v TEXT", "--decimal ,", "1.234"),
+        ("id DATE, v TEXT", "--date-order dmy", "3/4/2023"),
+        ("", "--decimal .", "1.5"),
+        ("", "--date-order dmy", "2023-04-03"),
+        ("id INT, v UUID", "--decimal , --date-order dmy", "a.b"),
+    ] {
+        assert_eq!(rows(&quiet(&import(columns, option, value))), value);
+    }
 }
 
 #[test]

@@ -38,8 +38,11 @@ impl Kind {
         }
         let kind = |word| match word {
             "INT" | "INTEGER" | "TINYINT" | "SMALLINT" | "MEDIUMINT" | "BIGINT" => Some(Self::Integer),
-            "REAL" | "FLOAT" | "DOUBLE" | "NUMERIC" | "NUMBER" | "DECIMAL" => Some(Self::Number),
-            "DATE" | "DATETIME" | "TIMESTAMP" => Some(Self::Date),
+            "REAL" | "FLOAT" | "DOUBLE" | "NUMERIC" | "NUMBER" | "DECIMAL" | "DEC" | "MONEY"
+            | "SMALLMONEY" => Some(Self::Number),
+            "DATE" | "DATETIME" | "TIMESTAMP" | "TIMESTAMPTZ" | "SMALLDATETIME" | "DATETIMEOFFSET" => {
+                Some(Self::Date)
+            }
             "BOOL" | "BOOLEAN" => Some(Self::Boolean),
             _ => None,
         };

@@ -13,6 +13,8 @@ use super::Options;
 use super::column::{CORRECT_IT, Column, Kind, excerpt, is_number};
 use super::csv::Field;
 use super::date::Dates;
+use super::layout::Layout;
+use super::named::Named;
 use super::notation::Evidence;
 use super::number::Numbers;
 use crate::commands::sql::float;
@@ -33,6 +35,7 @@ pub struct Converter<'a> {
     may_be_export: bool,
     numbers: Numbers,
     dates: Dates<'a>,
+    named: Vec<Named>,
     to_real: Statement<'a>,
     line: u64,
     /// The first warning of each kind, for each column.
@@ -44,13 +47,15 @@ impl<'a> Converter<'a> {
         sqlite: &'a Connection,
         options: &'a Options,
         separator: Option<u8>,
-        is_padded: bool,
+        layout: &Layout,
     ) -> rusqlite::Result<Self> {
+        let notations = options.decimal.into_iter().chain(options.date_order);
         Ok(Self {
             options,
-            may_be_export: matches!(separator, None | Some(b',')) && !is_padded,
+            may_be_export: matches!(separator, None | Some(b',')) && !layout.is_padded(),
             numbers: Numbers::new(options.decimal, separator),
             dates: Dates::new(sqlite, options.date_order)?,
+            named: notations.map(|it| Named::new(it, layout.kinds().flatten())).collect(),
             to_real: sqlite.prepare("SELECT CAST(?1 AS REAL)")?,
             line: 0,
             doubts: BTreeMap::new(),
@@ -63,16 +68,15 @@ impl<'a> Converter<'a> {
 
     pub fn begin_row(&mut self, line: u64) {
         self.line = line;
+        self.numbers.begin_row(line);
         self.dates.begin_row(line);
     }
 
-    pub fn warnings(self) -> Vec<String> {
-        self.dates
-            .warning()
-            .into_iter()
-            .chain(self.numbers.warning())
-            .chain(self.doubts.into_values())
-            .collect()
+    /// Makes the checks that need all rows, and returns the warnings.
+    pub fn finish(self) -> anyhow::Result<Vec<String>> {
+        self.numbers.finish()?;
+        self.named.iter().try_for_each(Named::finish)?;
+        Ok(self.dates.warning().into_iter().chain(self.doubts.into_values()).collect())
     }
 
     /// The field as SQL.
@@ -90,8 +94,9 @@ impl<'a> Converter<'a> {
         }
         let name = || excerpt(column.name());
         let was_used = evidence.is_used();
-        let (value, doubt) = self
-            .convert(column.kind, field, evidence)
+        let watched = self.named.iter_mut().try_for_each(|it| it.handle_field(self.line, column, text));
+        let (value, doubt) = watched
+            .and_then(|()| self.convert(column.kind, field, evidence))
             .with_context(|| format!("column {}, value {}", name(), excerpt(text)))?;
         if !was_used && let Some(note) = evidence.note() {
             let stored = String::from_utf8_lossy(&value);

@@ -8,7 +8,7 @@ use rusqlite::{Connection, Statement};
 
 use super::column::{CORRECT_IT, excerpt, is_number};
 use super::notation::{Evidence, Notation};
-pub use spelling::required_order;
+pub use spelling::{clue, has_order};
 
 const EXPECTED: &str = "a date like 2024-12-31 or 2024-12-31 23:59 expected";
 

@@ -23,6 +23,38 @@ pub struct Layout {
     quotes_all: bool,
 }
 
+/// Row labels for which the table has no column. They are left out only if they count the rows, since others are data.
+#[derive(Default)]
+pub struct DroppedLabels {
+    /// The line of the first label, and the latest number.
+    seen: Option<(u64, u64)>,
+}
+
+impl DroppedLabels {
+    pub fn handle_label(&mut self, line: u64, label: &[u8]) -> anyhow::Result<()> {
+        // pandas counts from 0, and R from 1.
+        let (first_line, number) = match self.seen {
+            Some((first_line, latest)) => (first_line, latest + 1),
+            None => (line, u64::from(label != b"0")),
+        };
+        ensure!(
+            label == number.to_string().as_bytes(),
+            "line {line}: the row number {number} expected in the first field, which has no name, found {}: give the \
+             field the name of a column, or write the file without row labels",
+            excerpt(label)
+        );
+        self.seen = Some((first_line, number));
+        Ok(())
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let (line, _) = self.seen?;
+        Some(format!(
+            "line {line}: the first field has no name, and is left out as a row label; to import it, give it the name of a column"
+        ))
+    }
+}
+
 /// The column for row labels, which pandas and R write as a first field without a name.
 pub fn label_column(header: &Row) -> String {
     let mut name = "row_label".to_owned();
@@ -140,9 +172,10 @@ impl Layout {
             .any(|(column, field)| field.text.is_empty() && is_required(column))
     }
 
-    /// Whether the row has a label for which the table has no column.
-    pub fn drops_label(&self, row: &Row) -> bool {
-        matches!(self.columns.first(), Some(None)) && starts_with_value(row)
+    /// The row's label, if the table has no column for it.
+    pub fn dropped_label<'a>(&self, row: &'a Row) -> Option<&'a [u8]> {
+        let first = row.fields.first().filter(|_| matches!(self.columns.first(), Some(None)))?;
+        Some(first.text.trim_ascii()).filter(|label| !label.is_empty())
     }
 
     /// The row as SQL. `evidence` has an element for each field.

@@ -1,9 +1,17 @@
 //! The notation of a column: its decimal mark, or its order of day and month. A value with two readings, such as `1,234`
-//! or `3/4/2023`, takes the notation that the column's other values require.
+//! or `3/4/2023`, takes the notation that the column's other values require, unless those are so few that they may be
+//! typing errors.
 
 use std::fmt;
 
 use super::column::excerpt;
+
+/// For how many values with two readings a single witness decides. A witness is a value that requires a notation.
+const DECIDED_BY_ONE: u64 = 2;
+
+/// For how many values each of several witnesses decides. Numbers with three decimals reach this share if their
+/// trailing zeros are left out.
+const DECIDED_BY_EACH: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notation {
@@ -11,6 +19,23 @@ pub enum Notation {
     DecimalComma,
     DayFirst,
     MonthFirst,
+}
+
+impl Notation {
+    /// The option that names it.
+    pub fn option(self) -> &'static str {
+        match self {
+            Self::DecimalPoint | Self::DecimalComma => "--decimal",
+            Self::DayFirst | Self::MonthFirst => "--date-order",
+        }
+    }
+}
+
+/// What a value shows of its column's notation.
+#[derive(Clone, Copy)]
+pub enum Clue {
+    Requires(Notation),
+    TwoReadings,
 }
 
 impl fmt::Display for Notation {
@@ -42,6 +67,9 @@ pub struct Evidence {
     /// The first value that requires a notation, and the first that requires the other.
     first: Option<Example>,
     contrary: Option<Example>,
+    /// How many values a survey has found that require a notation, and how many with two readings.
+    witnesses: u64,
+    ambiguous: u64,
     is_used: bool,
 }
 
@@ -53,6 +81,17 @@ struct Example {
 }
 
 impl Evidence {
+    /// Counts a value of the survey.
+    pub fn count(&mut self, clue: Clue, line: u64, value: &str) {
+        match clue {
+            Clue::Requires(notation) => {
+                self.witnesses += 1;
+                self.add(notation, line, value);
+            }
+            Clue::TwoReadings => self.ambiguous += 1,
+        }
+    }
+
     /// Records a value that is valid only in this notation.
     pub fn add(&mut self, notation: Notation, line: u64, value: &str) {
         let slot = match &self.first {
@@ -66,9 +105,23 @@ impl Evidence {
         });
     }
 
-    /// The only notation that fits all values, if there is one.
+    /// The only notation that fits all values, if a survey has found enough witnesses of it.
     pub fn notation(&self) -> Option<Notation> {
-        self.first.as_ref().filter(|_| self.contrary.is_none()).map(|first| first.notation)
+        let first = self.first.as_ref().filter(|_| self.contrary.is_none())?;
+        (self.witnesses > 0 && !self.has_few_witnesses()).then_some(first.notation)
+    }
+
+    fn has_few_witnesses(&self) -> bool {
+        match self.witnesses {
+            0 => false,
+            1 => self.ambiguous > DECIDED_BY_ONE,
+            several => self.ambiguous > several.saturating_mul(DECIDED_BY_EACH),
+        }
+    }
+
+    /// Whether the witnesses outnumber the values that they would decide.
+    pub fn has_majority(&self) -> bool {
+        self.witnesses > self.ambiguous
     }
 
     /// The first value that requires this notation, with its line.
@@ -97,12 +150,16 @@ impl Evidence {
 
     /// The error for a value that has two readings because of `cause`. `remedy` names the option that decides.
     pub fn refusal(&self, cause: &str, remedy: &str) -> Ambiguous {
-        Ambiguous(match self.first.as_ref().zip(self.contrary.as_ref()) {
-            Some((first, contrary)) => format!(
+        Ambiguous(match (&self.first, &self.contrary) {
+            (Some(first), Some(contrary)) => format!(
                 "{cause}, and the column has both {} and {}: correct the values that differ from the rest, then {remedy}",
                 first.text, contrary.text
             ),
-            None => format!("{cause}: {remedy}"),
+            (Some(first), None) if self.has_few_witnesses() => format!(
+                "{cause}, and {} value(s) like {} are too few to decide for {} others: {remedy}",
+                self.witnesses, first.text, self.ambiguous
+            ),
+            _ => format!("{cause}: {remedy}"),
         })
     }
 }

@@ -1,10 +1,10 @@
 //! Reads numbers as people and spreadsheets write them. A field is tried with each decimal mark, and must have one value,
-//! unless the user or the other values of its column decide the mark.
+//! unless the user or the other values of its column decide the mark. A column has only one decimal mark.
 
 use anyhow::{Context, bail, ensure};
 
 use super::column::{CORRECT_IT, excerpt, is_number};
-use super::notation::{Ambiguous, Evidence, Notation};
+use super::notation::{Ambiguous, Clue, Evidence, Notation};
 
 /// The signs between groups of digits.
 const GROUP_MARKS: [char; 8] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}'];
@@ -15,28 +15,45 @@ const NAME_THE_MARK: &str = "name the decimal mark with --decimal . or --decimal
 pub struct Numbers {
     /// The decimal mark, if the user has named it.
     decimal: Option<Notation>,
-    /// Locales that separate fields with semicolons use the comma as the decimal mark.
-    has_semicolons: bool,
-    /// The first field that needs a decimal comma.
-    with_comma: Option<String>,
-    /// The first field like `1.234`, whose point was taken for the decimal mark.
-    with_point: Option<String>,
-    /// The first field that needs a decimal point.
-    needs_point: Option<String>,
+    /// The decimal mark that the separator suggests. Locales that separate fields with semicolons use the comma.
+    suggested: Option<Notation>,
+    /// The line of the row that is being read.
+    line: u64,
+    needs_point: Witnesses,
+    needs_comma: Witnesses,
+    /// The first field with two readings for which the decimal point was assumed.
+    assumed_point: Option<String>,
     /// A value of any column that needs a decimal point, and one that needs a comma, if a survey has found them.
     surveyed: [Option<String>; 2],
+}
+
+/// The fields so far that need one decimal mark.
+#[derive(Default)]
+struct Witnesses {
+    count: u64,
+    /// The first of them, with its line.
+    first: Option<String>,
 }
 
 impl Numbers {
     pub fn new(decimal: Option<Notation>, separator: Option<u8>) -> Self {
         Self {
             decimal,
-            has_semicolons: separator == Some(b';'),
-            with_comma: None,
-            with_point: None,
-            needs_point: None,
+            suggested: match separator {
+                Some(b';') => Some(Notation::DecimalComma),
+                Some(b',') => Some(Notation::DecimalPoint),
+                _ => None,
+            },
+            line: 0,
+            needs_point: Witnesses::default(),
+            needs_comma: Witnesses::default(),
+            assumed_point: None,
             surveyed: [None, None],
         }
+    }
+
+    pub fn begin_row(&mut self, line: u64) {
+        self.line = line;
     }
 
     pub fn handle_survey(&mut self, columns: &[Evidence]) {
@@ -44,10 +61,18 @@ impl Numbers {
             .map(|mark| columns.iter().find_map(|column| column.example(mark)).map(str::to_owned));
     }
 
-    /// A file with both decimal marks may have a typing error, such as `1,23` for `1,230`.
-    pub fn warning(&self) -> Option<String> {
-        let (point, comma) = self.needs_point.as_ref().zip(self.with_comma.as_ref())?;
-        Some(format!("{point:.60} was read with a decimal point, but {comma:.60} with a decimal comma"))
+    /// After the last row: refuses the only value with its decimal mark in a file that has the other, since `1,23` may
+    /// be a typing error for `1,230`.
+    pub fn finish(&self) -> anyhow::Result<()> {
+        let [point, comma] = [&self.needs_point, &self.needs_comma];
+        for (rare, usual) in [(comma, point), (point, comma)] {
+            if let (1, Some(lone), Some(other)) = (rare.count, &rare.first, &usual.first) {
+                bail!(
+                    "the decimal mark of {other} expected, found {lone}, the only number with the other mark: correct it"
+                );
+            }
+        }
+        Ok(())
     }
 
     /// The field as an SQL number.
@@ -55,17 +80,17 @@ impl Numbers {
         if matches!(field, "inf" | "Inf" | "-inf" | "-Inf") {
             return Ok(if field.starts_with('-') { "-9e999" } else { "9e999" }.to_owned());
         }
-        let plain = self.plain(field, !self.has_semicolons, column)?;
+        let plain = self.plain(field, '.', column)?;
         ensure!(plain.parse().is_ok_and(f64::is_finite), "a number below 1.8e308 expected");
         Ok(plain)
     }
 
     pub fn integer(&mut self, field: &str, column: &mut Evidence) -> anyhow::Result<String> {
-        let plain = self.plain(field, false, column)?;
+        let plain = self.plain(field, ',', column)?;
         let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
         let is_whole = fraction.bytes().all(|byte| byte == b'0');
         if !is_whole
-            && required_mark(field).is_none()
+            && matches!(clue(field), Some(Clue::TwoReadings))
             && let Some(note) = column.note()
         {
             bail!(
@@ -82,8 +107,9 @@ impl Numbers {
         }
     }
 
-    /// `trusts_point` says whether `1.234` is a fraction, as programs write it.
-    fn plain(&mut self, field: &str, trusts_point: bool, column: &mut Evidence) -> anyhow::Result<String> {
+    /// A field with two readings and the mark `trusted` is read with a decimal point, unless the file contradicts that:
+    /// `1.234` is a fraction, as programs write it, and `1,234` is an integer where one is expected.
+    fn plain(&mut self, field: &str, trusted: char, column: &mut Evidence) -> anyhow::Result<String> {
         let text = in_ascii(field);
         let readings = (reading(&text, '.'), reading(&text, ','));
         if let Some(mark) = self.decimal
@@ -96,8 +122,8 @@ impl Numbers {
         let plain = match readings {
             (None, None) => bail!("a number without units expected: {CORRECT_IT}"),
             (Some(point), Some(comma)) if point != comma => {
-                let is_usual = trusts_point && point == text;
-                match column.notation() {
+                let is_usual = text.contains(trusted) && self.suggested != Some(Notation::DecimalComma);
+                match column.notation().filter(|mark| column.has_majority() || !self.speaks_against(*mark)) {
                     Some(Notation::DecimalPoint) if is_usual => point,
                     // A comma never overturns the usual reading: one typing error would multiply a column by 1,000.
                     Some(mark @ (Notation::DecimalPoint | Notation::DecimalComma)) if !is_usual => {
@@ -105,7 +131,7 @@ impl Numbers {
                         if mark == Notation::DecimalPoint { point } else { comma }
                     }
                     _ if is_usual => {
-                        self.with_point.get_or_insert(text);
+                        self.assumed_point.get_or_insert(text);
                         point
                     }
                     _ => bail!(self.refusal("the mark may separate thousands or decimals", column)),
@@ -113,30 +139,56 @@ impl Numbers {
             }
             (Some(point), Some(_)) => point,
             (Some(point), None) => {
-                self.needs_point.get_or_insert(text);
+                self.handle_witness(Notation::DecimalPoint, field, column)?;
                 point
             }
             (None, Some(comma)) => {
-                self.with_comma.get_or_insert(text);
+                self.handle_witness(Notation::DecimalComma, field, column)?;
                 comma
             }
         };
-        if let (Some(point), Some(comma)) = (&self.with_point, &self.with_comma) {
-            let cause =
-                format!("the point in {point} may separate thousands, since the file also has {comma:.60}");
-            bail!(self.refusal(&cause, column));
+        if let (Some(assumed), Some(comma)) = (&self.assumed_point, &self.needs_comma.first) {
+            let doubt = if assumed.contains('.') {
+                format!("the point in {assumed} may separate thousands")
+            } else {
+                format!("the comma in {assumed} may separate decimals")
+            };
+            bail!(self.refusal(&format!("{doubt}, since the file also has {comma}"), column));
         }
         Ok(plain)
+    }
+
+    /// Records a field that needs this decimal mark. Fails if its column has the other mark too.
+    fn handle_witness(&mut self, mark: Notation, field: &str, column: &mut Evidence) -> anyhow::Result<()> {
+        column.add(mark, self.line, field);
+        if let Some(point) = column.example(Notation::DecimalPoint)
+            && let Some(comma) = column.example(Notation::DecimalComma)
+        {
+            bail!(
+                "one decimal mark expected in a column, found both {point} and {comma}: correct the values that differ \
+                 from the rest"
+            );
+        }
+        let all = if mark == Notation::DecimalPoint { &mut self.needs_point } else { &mut self.needs_comma };
+        all.count += 1;
+        all.first.get_or_insert_with(|| format!("{} in line {}", excerpt(field.as_bytes()), self.line));
+        Ok(())
+    }
+
+    /// Whether the separator or a value of any column points to the other decimal mark.
+    fn speaks_against(&self, mark: Notation) -> bool {
+        let [point, comma] = &self.surveyed;
+        let other = if mark == Notation::DecimalPoint { comma } else { point };
+        other.is_some() || self.suggested.is_some_and(|it| it != mark)
     }
 
     /// The error for a value with two readings. `--decimal` holds for all columns, so it offers no mark that a value of
     /// the file contradicts.
     fn refusal(&self, cause: &str, column: &Evidence) -> Ambiguous {
-        let known = |surveyed: &Option<String>, seen: &Option<String>| {
-            surveyed.clone().or_else(|| seen.as_ref().map(|text| excerpt(text.as_bytes())))
-        };
+        let known =
+            |surveyed: &Option<String>, seen: &Witnesses| surveyed.clone().or_else(|| seen.first.clone());
         let [point, comma] = &self.surveyed;
-        let remedy = match (known(point, &self.needs_point), known(comma, &self.with_comma)) {
+        let remedy = match (known(point, &self.needs_point), known(comma, &self.needs_comma)) {
             (Some(point), None) => {
                 format!(
                     "correct {point} if it is a typing error, or else name the decimal mark with --decimal ."
@@ -158,14 +210,20 @@ impl Numbers {
     }
 }
 
-/// The decimal mark without which the field is no number.
-pub fn required_mark(field: &str) -> Option<Notation> {
+/// What the field shows of the decimal mark.
+pub fn clue(field: &str) -> Option<Clue> {
     let text = in_ascii(field);
     match (reading(&text, '.'), reading(&text, ',')) {
-        (Some(_), None) => Some(Notation::DecimalPoint),
-        (None, Some(_)) => Some(Notation::DecimalComma),
-        (Some(_), Some(_)) | (None, None) => None,
+        (Some(_), None) => Some(Clue::Requires(Notation::DecimalPoint)),
+        (None, Some(_)) => Some(Clue::Requires(Notation::DecimalComma)),
+        (point, comma) => (point != comma).then_some(Clue::TwoReadings),
     }
+}
+
+/// Whether the field has a point or a comma, and is a number with this decimal mark that SQLite would not read as such.
+pub fn needs_conversion(field: &str, mark: Notation) -> bool {
+    let decimal = if mark == Notation::DecimalPoint { '.' } else { ',' };
+    field.contains(['.', ',']) && reading(&in_ascii(field), decimal).is_some_and(|plain| plain != field)
 }
 
 fn in_ascii(field: &str) -> String {
@@ -234,13 +292,12 @@ mod tests {
     }
 
     #[test]
-    fn a_file_with_both_decimal_marks_gets_a_warning() {
+    fn a_lone_decimal_mark_among_the_other_is_refused() {
         let mut numbers = Numbers::new(None, None);
-        for field in ["7", "1,23", "1,234.5"] {
-            assert_eq!(numbers.warning(), None);
+        for (field, is_accepted) in [("1,23", true), ("1,234.5", false), ("2.5", false), ("2,5", true)] {
             numbers.real(field, &mut Evidence::default()).unwrap();
+            assert_eq!(numbers.finish().is_ok(), is_accepted, "{field}");
         }
-        assert!(numbers.warning().unwrap().contains("1,23 with"));
     }
 
     #[test]

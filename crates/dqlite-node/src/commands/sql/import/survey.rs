@@ -19,16 +19,16 @@ pub fn run(session: &mut Session, mut reader: Reader, options: &Options) -> anyh
         ensure!(!session.take_interrupt(), "interrupted");
         for ((field, kind), evidence) in row.fields.iter().zip(layout.kinds()).zip(&mut found) {
             let text = String::from_utf8_lossy(field.text.trim_ascii());
-            let required = match kind {
+            let clue = match kind {
                 _ if options.null.as_deref() == Some(&text) => None,
-                Some(Kind::Integer | Kind::Number) => number::required_mark(&text),
-                Some(Kind::Date) => date::required_order(&text),
+                Some(Kind::Integer | Kind::Number) => number::clue(&text),
+                Some(Kind::Date) => date::clue(&text),
                 Some(Kind::Text | Kind::TextOrBlob | Kind::Untyped | Kind::Mixed | Kind::Boolean) | None => {
                     None
                 }
             };
-            if let Some(notation) = required {
-                evidence.add(notation, row.line, &text);
+            if let Some(clue) = clue {
+                evidence.count(clue, row.line, &text);
             }
         }
         next = reader.next_row()?;

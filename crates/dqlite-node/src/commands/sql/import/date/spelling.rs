@@ -3,7 +3,7 @@
 use anyhow::{bail, ensure};
 use jiff::civil::{Date, Time};
 
-use crate::commands::sql::import::notation::{Evidence, Notation};
+use crate::commands::sql::import::notation::{Clue, Evidence, Notation};
 
 /// A format of a day, and the order of day and month that it assumes.
 type Format = (&'static str, Option<Notation>);
@@ -44,9 +44,18 @@ pub fn to_iso(field: &str, named: Option<Notation>, column: &mut Evidence) -> an
     })
 }
 
-/// The order of day and month without which the field is no date.
-pub fn required_order(field: &str) -> Option<Notation> {
-    if let [(_, order)] = *split(field).0 { order } else { None }
+/// What the field shows of the order of day and month.
+pub fn clue(field: &str) -> Option<Clue> {
+    match *split(field).0 {
+        [(_, order)] => order.map(Clue::Requires),
+        [(one, _), (other, _)] if one != other => Some(Clue::TwoReadings),
+        _ => None,
+    }
+}
+
+/// Whether the field is a date that begins with its day and month as numbers.
+pub fn has_order(field: &str) -> bool {
+    split(field).0.iter().any(|(_, order)| order.is_some())
 }
 
 /// Whether the field's day is valid only with a century before its last two digits.
