@@ -42,10 +42,10 @@ def test_a_file_that_would_stop_a_c_member_is_refused_before_anything_changes(cl
     assert load("without-c", files["collation"]) == (0, "")
 
 
-def test_a_check_of_nothing_gets_a_warning_under_a_c_leader(cluster, c_library):
+def test_a_check_of_nothing_fails_under_a_c_leader(cluster, c_library):
     cluster.grow(1, host=c_library)
     cluster.execute("CREATE TABLE t(a)", database="db.bin")
     sound, missing = (cluster.run("sql", name, "PRAGMA quick_check") for name in ("db.bin", "app"))
     assert (sound.returncode, sound.stderr, sound.stdout.split()[-1:]) == (0, "", ["ok"])
-    assert (missing.returncode, missing.stdout) == (0, sound.stdout)
+    assert (missing.returncode, missing.stdout) == (1, "")
     assert "the database app is empty or does not exist" in missing.stderr

@@ -5,7 +5,7 @@
 
 use std::io::{BufWriter, Write};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use dqlite_wire::Value;
 
 use super::float;
@@ -68,6 +68,13 @@ struct Object {
 }
 
 fn write_objects(session: &mut Session, patterns: &[String], out: &mut dyn Write) -> anyhow::Result<()> {
+    // A name without `%` that matches nothing is misspelt.
+    for name in patterns.iter().filter(|pattern| !pattern.contains('%')) {
+        ensure!(
+            !objects(session, std::slice::from_ref(name))?.is_empty(),
+            "nothing was dumped: the database has no table or view {name}; .tables lists those that it has"
+        );
+    }
     let objects = objects(session, patterns)?;
     let encoding = match session.select("PRAGMA encoding")?.concat().as_slice() {
         [Value::Text(name)] => encoding_rs::Encoding::for_label(name).unwrap_or(encoding_rs::UTF_8),

@@ -1,39 +1,36 @@
-//! Warns of an integrity check that has checked nothing. Any name opens a database, and an empty database is `ok`.
+//! Refuses to check or to dump a database that does not exist. Any name opens a database, and an empty one is `ok`.
 
-use dqlite_wire::Value;
+use anyhow::bail;
 
-use super::session::Session;
+use super::session::{Session, refusal};
 use super::state::tokens;
-use crate::terminal::warn;
 
 const CHECKS: [&str; 2] = ["QUICK_CHECK", "INTEGRITY_CHECK"];
 
-/// Warns if the statement, which has succeeded, is a check of a database that the cluster does not have.
-pub fn warn_if_missing(session: &Session, statement: &[u8]) {
+/// Fails if the cluster does not have the session's database.
+pub fn require_database(session: &Session) -> anyhow::Result<()> {
     // The leader lists a new database only after its first commit.
-    if session.state().has_uncommitted_writes() || !is_check(&String::from_utf8_lossy(statement)) {
-        return;
+    if session.state().has_uncommitted_writes() {
+        return Ok(());
     }
-    // The check has its result, so a failure of this lookup must not change the exit status.
-    if let Ok(Some(doubt)) = doubt(session) {
-        warn(format_args!("nothing was checked: {doubt}"));
+    // A second session leaves the first as it is, whatever fails.
+    match session.another().select("SELECT 1 FROM sqlite_master LIMIT 1") {
+        Ok(rows) if rows.is_empty() => {}
+        // The statement itself reports a damaged schema.
+        Err(error) if refusal(&error).is_none() => return Err(error),
+        Ok(_) | Err(_) => return Ok(()),
     }
-}
-
-fn doubt(session: &Session) -> anyhow::Result<Option<String>> {
     let name = session.database();
-    if let Some(names) = session.databases()? {
-        let is_missing = !names.iter().any(|it| it == name);
-        return Ok(is_missing
-            .then(|| format!("the cluster has no database {name}; .databases lists those that it has")));
+    match session.databases()? {
+        Some(names) if names.iter().any(|it| it == name) => Ok(()),
+        Some(_) => bail!("the cluster has no database {name}; .databases lists those that it has"),
+        // The C library has no list.
+        None => bail!("the database {name} is empty or does not exist: check its name"),
     }
-    // The C library has no list. A second session leaves the first as it is, whatever fails.
-    let is_empty = session.another().select("SELECT count(*) FROM sqlite_master")? == [[Value::Integer(0)]];
-    Ok(is_empty.then(|| format!("the database {name} is empty or does not exist")))
 }
 
 /// Whether the statement checks the main database, as a PRAGMA or with its table-valued function.
-fn is_check(sql: &str) -> bool {
+pub fn is_check(sql: &str) -> bool {
     let first: Vec<String> = tokens(sql).take(4).collect();
     match *first.iter().map(String::as_str).collect::<Vec<_>>() {
         ["PRAGMA", schema, ".", name] => schema == "MAIN" && CHECKS.contains(&name),

@@ -1,7 +1,7 @@
 //! Prints rows as they arrive: as a table for people, or as CSV or JSON for programs.
 //!
-//! Programs parse these formats, so they stay fixed even where two different values print the same. A warning reports
-//! such cases.
+//! Programs parse these formats, so they stay fixed. A statement fails if its output lacks a part of a value. Where only
+//! the type is lost, as is usual in CSV, there is a warning.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -31,26 +31,31 @@ pub enum Format {
 /// Returns the next row.
 type Next<'a> = dyn FnMut() -> anyhow::Result<Option<Vec<Value>>> + 'a;
 
-/// Prints a result; nothing if the statement has no columns.
-pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow::Result<()> {
+/// Prints a result; nothing if the statement has no columns. Returns what the output lacks. That is no error here, since
+/// the statement must run to its end either way.
+pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow::Result<Vec<String>> {
     let names = rows.columns().to_vec();
     if names.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let mut losses =
-        Losses { format, names: &names, rows: 0, warnings: Vec::new(), like_blobs: BTreeSet::new() };
+        Losses { format, names: &names, rows: 0, found: Vec::new(), like_blobs: BTreeSet::new() };
     let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row, rows.cut_column())));
     print_rows(&names, &mut next, format, out)?;
     // Warn after the rows, so that the two do not interleave on a terminal.
-    for (_, warning) in losses.warnings {
-        warn(warning);
+    let mut lacking = Vec::new();
+    for (loss, text) in losses.found {
+        match loss {
+            Loss::SameName | Loss::Infinity | Loss::NotUtf8 | Loss::Cut => lacking.push(text),
+            Loss::LoneNull | Loss::LikeBlob => warn(text),
+        }
     }
     if rows.has_guessed() {
         warn(
             "this server sends NULL like an empty date or a false boolean: select +column to tell them apart",
         );
     }
-    Ok(())
+    Ok(lacking)
 }
 
 /// Prints a result with one column, `name`.
@@ -80,7 +85,6 @@ enum Loss {
     Infinity,
     NotUtf8,
     LoneNull,
-    LoneBlanks,
     LikeBlob,
     Cut,
 }
@@ -90,7 +94,7 @@ struct Losses<'a> {
     format: Format,
     names: &'a [String],
     rows: u64,
-    warnings: Vec<(Loss, String)>,
+    found: Vec<(Loss, String)>,
     like_blobs: BTreeSet<&'a str>,
 }
 
@@ -98,10 +102,10 @@ impl Losses<'_> {
     fn handle_row(&mut self, row: &[Value], cut_column: Option<usize>) {
         self.rows += 1;
         if let Some(name) = cut_column.and_then(|column| self.names.get(column))
-            && self.warnings.iter().all(|(known, _)| *known != Loss::Cut)
+            && self.found.iter().all(|(known, _)| *known != Loss::Cut)
         {
             let what = "a text shows only up to its first NUL; select hex() of it";
-            self.warnings.push((Loss::Cut, format!("row {}, column {name}: {what}", self.rows)));
+            self.found.push((Loss::Cut, format!("row {}, column {name}: {what}", self.rows)));
         }
         if self.format == Format::Table {
             return;
@@ -112,11 +116,11 @@ impl Losses<'_> {
             if is_json && self.rows == 1 && !seen.insert(name) {
                 let text =
                     format!("several columns are named {name}, and most JSON parsers keep one: use AS");
-                self.warnings.push((Loss::SameName, text));
+                self.found.push((Loss::SameName, text));
             }
             let Some(loss) = loss(value, is_json, row.len()) else { continue };
             let is_new_column = loss == Loss::LikeBlob && self.like_blobs.insert(name);
-            if is_new_column || self.warnings.iter().all(|(known, _)| *known != loss) {
+            if is_new_column || self.found.iter().all(|(known, _)| *known != loss) {
                 let what = match value {
                     Value::Float(number) => format!("JSON has no {number}, and shows null; use --format csv"),
                     Value::Text(text) if loss == Loss::NotUtf8 => {
@@ -126,15 +130,12 @@ impl Losses<'_> {
                             bytes.unwrap_or_default()
                         )
                     }
-                    _ if loss == Loss::LoneBlanks => {
-                        "blanks as the only field show like an empty line; use --format json".to_owned()
-                    }
                     Value::Null => {
                         "NULL as the only field shows like an empty text; use --format json".to_owned()
                     }
                     _ => "a text shows like a blob; select typeof() of it".to_owned(),
                 };
-                self.warnings.push((loss, format!("row {}, column {name}: {what}", self.rows)));
+                self.found.push((loss, format!("row {}, column {name}: {what}", self.rows)));
             }
         }
     }
@@ -145,14 +146,6 @@ fn loss(value: &Value, is_json: bool, columns: usize) -> Option<Loss> {
         Value::Float(number) if is_json && !number.is_finite() => Some(Loss::Infinity),
         Value::Text(text) if is_json && str::from_utf8(text).is_err() => Some(Loss::NotUtf8),
         Value::Text(text) if literal::is_blob(text) => Some(Loss::LikeBlob),
-        Value::Text(text)
-            if !is_json
-                && columns == 1
-                && !text.is_empty()
-                && text.iter().all(|byte| b" \t\x0c".contains(byte)) =>
-        {
-            Some(Loss::LoneBlanks)
-        }
         Value::Null if !is_json && columns == 1 => Some(Loss::LoneNull),
         _ => None,
     }
@@ -201,9 +194,10 @@ fn print_csv(
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
     let field = |value: &Value| match value {
-        // Parsers skip an empty line.
+        // Parsers skip a line that is empty or blank.
         Value::Null if names.len() == 1 => text_field(b""),
         Value::Null => Vec::new(),
+        Value::Text(text) if names.len() == 1 && text.trim_ascii().is_empty() => literal::quoted(text, b'"'),
         Value::Text(text) => text_field(text),
         // A spreadsheet would interpret `-inf` as a formula.
         Value::Float(number) if number.is_infinite() => text_field(&text(value)),

@@ -48,7 +48,12 @@ impl Interpreter {
     pub fn run_text(&mut self, text: &str) -> anyhow::Result<Flow> {
         let mut splitter = Splitter::verbatim();
         let mut rest = text.as_bytes();
-        while let Some(piece) = splitter.feed(&mut rest)?.or_else(|| splitter.take()) {
+        let mut pieces = Vec::new();
+        while let Some(piece) = splitter.feed(&mut rest)? {
+            pieces.push(piece);
+        }
+        pieces.extend(last_piece(&mut splitter)?);
+        for piece in pieces {
             if self.run_piece(&piece)? == Flow::Quit {
                 return Ok(Flow::Quit);
             }
@@ -95,7 +100,7 @@ impl Interpreter {
                 };
             let before = kind;
             kind = kind.after(&piece.text).check_encoding(&source, &piece, name)?;
-            // The last piece of a file may lack its semicolon, or end inside a comment.
+            // The last piece of a file may lack its semicolon, or end with a line comment.
             if kind.is_dump() && !source.is_drained() && self.is_plain_insert(&piece.text) {
                 inserts.push(piece);
                 continue;
@@ -146,7 +151,10 @@ impl Interpreter {
     fn run_command(&mut self, command: Command) -> anyhow::Result<Flow> {
         match command {
             Command::Databases => self.print_databases()?,
-            Command::Dump { patterns } => dump::write_dump(&mut self.session, &patterns, &mut self.out)?,
+            Command::Dump { patterns } => {
+                integrity::require_database(&self.session).context("nothing was dumped")?;
+                dump::write_dump(&mut self.session, &patterns, &mut self.out)?;
+            }
             Command::Format { format } => self.format = format,
             Command::Help => writeln!(self.out, "{}", command::HELP)?,
             Command::Import(options) => import::run(&mut self.session, &options)?,
@@ -170,8 +178,19 @@ impl Interpreter {
         if self.is_plain_insert(sql) {
             return self.session.execute_all(sql, "INSERT");
         }
-        self.session.run(sql, &mut |rows| output::print(rows, self.format, &mut self.out))?;
-        integrity::warn_if_missing(&self.session, sql);
+        if integrity::is_check(&String::from_utf8_lossy(sql)) {
+            integrity::require_database(&self.session).context("nothing was checked")?;
+        }
+        let mut lacking = Vec::new();
+        self.session.run(sql, &mut |rows| {
+            lacking = output::print(rows, self.format, &mut self.out)?;
+            Ok(())
+        })?;
+        ensure!(
+            lacking.is_empty(),
+            "the statement has run, but its output is incomplete: {}",
+            lacking.join(". ")
+        );
         Ok(())
     }
 
@@ -242,15 +261,21 @@ fn next_piece(source: &mut Source, splitter: &mut Splitter) -> anyhow::Result<Ne
     let mut bytes = source.peek()?;
     let length = bytes.len();
     if length == 0 {
-        if splitter.in_block_comment() {
-            warn("the script ends inside a comment: is */ missing?");
-        }
-        return Ok(splitter.take().map_or(Next::End, Next::Piece));
+        return Ok(last_piece(splitter)?.map_or(Next::End, Next::Piece));
     }
     let piece = splitter.feed(&mut bytes)?;
     let consumed = length - bytes.len();
     source.consume(consumed);
     Ok(piece.map_or(Next::Incomplete, Next::Piece))
+}
+
+/// The piece with which the input ends. SQLite would accept an open comment, which may hide statements or a WHERE clause.
+fn last_piece(splitter: &mut Splitter) -> anyhow::Result<Option<Piece>> {
+    ensure!(
+        !splitter.in_block_comment(),
+        "*/ expected, found the end of the input inside a comment: close it"
+    );
+    Ok(splitter.take())
 }
 
 /// Bounds the server's work for one request. Servers of the C library may use stack for each statement.

@@ -70,6 +70,10 @@ fn check_round_trip(scene: &Scene, name: &str, script: &str, is_same_release: bo
     let dump = sqlite_dump(scene, "first", script.as_bytes());
     let loaded = scene.script(name, &dump);
     assert!(loaded.status.success(), "{name}: {}\n{}", text(&loaded.stderr), text(&dump));
+    if script.is_empty() {
+        // Only a write makes the database exist.
+        quiet(&scene.script(name, "PRAGMA user_version = 1"));
+    }
     let ours = scene.script(name, ".dump");
     quiet(&ours);
     let expected = sqlite_dump(scene, "second", &dump);

@@ -1,9 +1,9 @@
-//! Values that differ in the database differ in the output, or there is a warning.
+//! Values that differ in the database differ in the output, or there is an error or a warning.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use super::{Scene, quiet, warned};
+use super::{Scene, quiet, refused, text, warned};
 use crate::support::{Node, PATIENCE};
 
 #[test]
@@ -17,19 +17,32 @@ fn null_differs_from_an_empty_text() {
 }
 
 #[test]
-fn what_json_cannot_hold_keeps_its_spelling_and_gets_a_warning() {
+fn what_json_cannot_hold_fails_and_the_advice_shows_it() {
     let scene = Scene::new();
-    for (sql, printed, warning) in [
+    for (sql, printed, error) in [
         ("SELECT -9e999 AS a", "{\"a\":null}", "row 1, column a: JSON has no -inf"),
         ("SELECT CAST(x'61e9' AS TEXT) AS a", "{\"a\":\"a\u{fffd}\"}", "\\xe9 is not UTF-8"),
         ("SELECT 1 AS a, 2 AS a", "{\"a\":1,\"a\":2}", "several columns are named a"),
-        ("SELECT 'x''00''' AS a", "{\"a\":\"x'00'\"}", "shows like a blob"),
     ] {
-        assert_eq!(warned(&scene.print("json", sql), warning), format!("[{printed}]\n"));
+        let output = scene.print("json", &format!("{sql}; SELECT 'not reached'"));
+        assert!(refused(&output).contains(error), "{output:?}");
+        assert_eq!(text(&output.stdout), format!("[{printed}]\n"));
     }
+    let advised = scene.print("json", "SELECT hex(CAST(x'61e9' AS TEXT)) AS a, 2 AS b");
+    assert_eq!(quiet(&advised), "[{\"a\":\"61E9\",\"b\":2}]\n");
+    let like_blob = scene.print("json", "SELECT 'x''00''' AS a");
+    assert_eq!(warned(&like_blob, "shows like a blob"), "[{\"a\":\"x'00'\"}]\n");
     let sql = "SELECT 9e999 AS a, CAST(x'e9' AS TEXT) AS a";
     assert_eq!(scene.print("csv", sql).stdout, b"a,a\ninf,\xe9\n");
     assert_eq!(quiet(&scene.print("table", sql)), "a    a\n---  ----\ninf  \\xe9\n");
+}
+
+#[test]
+fn a_write_whose_rows_cannot_be_shown_says_that_it_has_run() {
+    let scene = Scene::new();
+    let output = scene.print("json", "CREATE TABLE t(a); INSERT INTO t VALUES(9e999), (1) RETURNING a");
+    assert!(refused(&output).contains("the statement has run, but its output is incomplete"));
+    assert_eq!(scene.csv("SELECT a FROM t"), "a\ninf\n1\n");
 }
 
 #[test]
@@ -42,7 +55,7 @@ fn no_text_becomes_a_formula_in_a_spreadsheet() {
 }
 
 #[test]
-fn a_text_that_is_cut_at_a_nul_gets_one_warning() {
+fn a_text_that_is_cut_at_a_nul_fails_with_one_message() {
     let scene = Scene::new();
     scene.csv(
         "CREATE TABLE t(n, a, d DATE); INSERT INTO t VALUES(1, 'whole', x'00'), \
@@ -50,12 +63,14 @@ fn a_text_that_is_cut_at_a_nul_gets_one_warning() {
     );
     for format in ["table", "csv", "spreadsheet", "json"] {
         let output = scene.print(format, "SELECT * FROM t");
-        warned(&output, "row 2, column a: a text shows only up to its first NUL");
-        assert_eq!(super::text(&output.stderr).lines().count(), 1);
+        assert!(refused(&output).contains("row 2, column a: a text shows only up to its first NUL"));
+        assert_eq!(text(&output.stderr).lines().count(), 1);
         quiet(&scene.print(format, "SELECT * FROM t WHERE n = 1"));
     }
     let output = scene.print("csv", "SELECT d, a FROM t WHERE n = 2");
-    assert_eq!(warned(&output, "row 1, column d: "), "d,a\n\"\",a\n");
+    assert!(refused(&output).contains("row 1, column d: "));
+    assert_eq!(text(&output.stdout), "d,a\n\"\",a\n");
+    assert_eq!(scene.csv("SELECT hex(a) AS a FROM t WHERE n = 2"), "a\n610062\n");
 }
 
 /// The types of the first row that a client without open flags gets, two in a byte.

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use super::{Scene, quiet, text, warned};
+use super::{Scene, quiet, text};
 
 const TYPES: &str = "|TEXT|VARCHAR(9)|DATE TEXT|BLOB|LONGBLOB|BLOB SUB_TYPE TEXT|ANY|INTEGER|INTEGER_OR_TEXT|REAL|\
                      DECIMAL(9,2)|DATETIME|BOOLEAN|GEOMETRY|POINT|BINARY(16)|UUID";
@@ -93,7 +93,7 @@ fn ordinary_values_return_exactly() {
         ("INTEGER_OR_TEXT", "7|1.5|'a'|''|'1,234'", true),
         ("TEXT|VARCHAR(9)", "'7'|'1,5'|'4 Mar 2026'|' yes'|''|'inf'", true),
         ("TEXT", "'x''00'''", false),
-        ("REAL|MONEY", &reals, true),
+        ("REAL|MONEY|AMOUNT", &reals, true),
     ] {
         let values: Vec<_> = values.split('|').map(str::to_owned).collect();
         for declared in types.split('|') {
@@ -117,5 +117,8 @@ fn blanks_are_not_lost_silently() {
     let file = scene.csv("CREATE TABLE t([a ] TEXT, b); INSERT INTO t VALUES(' a ', NULL); SELECT * FROM t");
     scene.write("a.csv", &file);
     assert_eq!(quiet(&scene.print("csv", ".import a.csv t\nSELECT DISTINCT * FROM t")), file);
-    warned(&scene.print("csv", "SELECT ' ' AS a"), "column a: blanks as the only field");
+    let alone = scene.csv("SELECT ' ' AS b");
+    assert_eq!(alone, "b\n\" \"\n");
+    scene.write("a.csv", &alone);
+    assert_eq!(scene.csv(".import a.csv u\nSELECT * FROM u"), alone);
 }

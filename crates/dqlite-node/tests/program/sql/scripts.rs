@@ -9,7 +9,7 @@ use std::thread;
 
 use tempfile::TempDir;
 
-use super::{Scene, quiet, refused, utf16, warned};
+use super::{Scene, quiet, refused, text, utf16};
 use crate::support::{Node, address, wait_for};
 
 #[test]
@@ -47,7 +47,22 @@ fn errors_name_the_file_the_line_and_the_cause() {
         let error = refused(&scene.script("app", script));
         assert!(error.contains(expected), "{error}");
     }
-    warned(&scene.script("app", "/* a\nSELECT 1;"), "ends inside a comment");
+}
+
+#[test]
+fn input_that_ends_inside_a_comment_fails_and_its_last_statement_does_not_run() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE t(a); INSERT INTO t VALUES(1), (2)");
+    for script in ["/* a\nDELETE FROM t;", "DELETE FROM t /* only one *\nWHERE a = 1;"] {
+        scene.write("a.sql", script);
+        for output in
+            [scene.script("app", script), scene.print("csv", script), scene.print("csv", ".read a.sql")]
+        {
+            assert!(refused(&output).contains("*/ expected"), "{output:?}");
+        }
+    }
+    refused(&scene.print("csv", "DELETE FROM t; /* an argument is checked first"));
+    assert_eq!(scene.csv("DELETE FROM t /* only one */\nWHERE a = 1; SELECT a FROM t -- /*"), "a\n2\n");
 }
 
 #[test]
@@ -205,7 +220,7 @@ fn a_dump_that_needs_foreign_keys_off_names_the_option_that_loads_it() {
 }
 
 #[test]
-fn a_check_of_a_database_that_does_not_exist_gets_a_warning() {
+fn a_check_of_a_database_that_does_not_exist_fails() {
     let scene = Scene::new();
     assert_eq!(quiet(&scene.script("a,%2C.bin", "CREATE TABLE t(a)")), "");
     quiet(&scene.script("bare", "PRAGMA user_version = 1"));
@@ -220,7 +235,9 @@ fn a_check_of_a_database_that_does_not_exist_gets_a_warning() {
         assert!(output.ends_with("\nok\n"), "{output}");
         assert_eq!(quiet(&scene.script("bare", check)), output);
         for name in ["app", "a", "BARE"] {
-            assert_eq!(warned(&scene.script(name, check), &format!("has no database {name};")), output);
+            let missing = scene.script(name, check);
+            assert!(refused(&missing).contains(&format!("has no database {name};")), "{missing:?}");
+            assert_eq!(text(&missing.stdout), "");
         }
     }
     for other in [
@@ -232,5 +249,24 @@ fn a_check_of_a_database_that_does_not_exist_gets_a_warning() {
         quiet(&scene.script("app", other));
     }
     quiet(&scene.script("bare", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT"));
-    warned(&scene.script("bare", "PRAGMA quick_check"), "has no database bare;");
+    assert!(refused(&scene.script("bare", "PRAGMA quick_check")).contains("has no database bare;"));
+}
+
+#[test]
+fn a_dump_of_a_misspelt_name_fails_and_prints_nothing() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE users(a)");
+    quiet(&scene.script("bare", "PRAGMA user_version = 1"));
+    for (database, dump, error) in [
+        ("ap", ".dump", "has no database ap;"),
+        ("app", ".dump user", "has no table or view user;"),
+        ("app", ".dump users order_lines", "has no table or view order_lines;"),
+    ] {
+        let output = scene.script(database, dump);
+        assert!(refused(&output).contains(error) && output.stdout.is_empty(), "{output:?}");
+    }
+    assert!(scene.csv(".dump USERS log%").contains("CREATE TABLE users"));
+    for (database, dump) in [("bare", ".dump"), ("new", "BEGIN; CREATE TABLE t(a);\n.dump\nROLLBACK")] {
+        assert!(quiet(&scene.script(database, dump)).ends_with("COMMIT;\n"));
+    }
 }
