@@ -73,7 +73,7 @@ def test_options_choose_what_is_printed(cluster):
     assert chosen.process.wait(TIMEOUT) == 0, "the status of an idle feed whose consumer has gone"
     follow(cluster, node.address, state="chosen", database="later").fails(1, "belongs to the database 'app'")
     follow(cluster, node.address).fails(1, "another process")
-    follow(cluster, free_address(), "--timeout", "0", state="chosen").fails(1, "no server can be followed")
+    follow(cluster, free_address(), "--timeout", "0", "--from-now", state="chosen").fails(1, "no server can be followed")
     for wrong in ["--after", "12"], ["--initial", "--after", everything.position], ["--since", "12:00"], ["--from", "archive"]:
         follow(cluster, node.address, *wrong).fails(2, wrong[0])
 
@@ -123,6 +123,7 @@ def test_a_flipped_bit_in_the_state_gives_no_wrong_row(cluster):
     db.execute("INSERT INTO t VALUES(2, 'next')")
     assert feed.fails(1, "the local copy is damaged") == [], "the events from a damaged page"
     follow(cluster, node.address, "--after", feed.position).fails(POSITION_LOST, "the local copy is damaged")
+    follow(cluster, node.address).fails(POSITION_LOST, "the local copy is damaged")
 
     feed = follow(cluster, node.address, "--initial")
     assert [event["new"]["a"] for event in feed.changes() if event["op"] != "schema"] == ["written", "next"], "the rows of a new copy"

@@ -5,8 +5,8 @@ import shutil
 import signal
 
 from changes.feeds import POSITION_LOST, changes, follow, insert, start_piped
-from harness import retry, until
-from harness.basics import first_node
+from harness import free_address, retry, until
+from harness.basics import first_node, now
 
 ARCHIVE = ("--archive", "archive", "--archive-interval", "100ms")
 
@@ -45,7 +45,7 @@ def outrun_the_log(cluster, node, position, state):
             other.execute("INSERT INTO u VALUES(1)")
         shutil.rmtree(cluster.folder / "probe", ignore_errors=True)
         shutil.copytree(cluster.folder / state, cluster.folder / "probe")
-        stopped_feed(cluster, node, state="probe")
+        stopped_feed(cluster, node, "--from-now", state="probe")
         return (cluster.folder / "probe/replica-previous").exists()
 
     until(f"a log without {position}", is_lost)
@@ -79,23 +79,33 @@ def test_a_killed_feed_leaves_whole_lines_and_the_next_marks_its_start(cluster):
         feed.kill()
 
 
-def test_a_run_without_after_warns_and_destroys_nothing(cluster, c_host):
+def test_a_run_without_after_must_name_its_start_and_destroys_nothing(cluster, c_host):
     node, db = node_with_a_short_log(cluster, c_host)
     first = stopped_feed(cluster, node)
     assert first.errors() == "", "the messages for a new directory"
-    for key, options in enumerate([[], [], ["--initial"]]):
+    for key, options in enumerate([["--from-now"], ["--from-now"], ["--initial"]]):
         db.execute("INSERT INTO t VALUES(?, 'missed')", [key])
+        assert follow(cluster, node.address).fails(1, "--from-now") == [], "the lines of a run that names no start"
         present, feed = stopped_feed(cluster, node, state=f"new-{key}"), stopped_feed(cluster, node, *options)
-        assert (feed.position, "--after" in feed.errors()) == (present.position, True), f"the start and the warning with {options}"
+        assert (feed.position, feed.errors()) == (present.position, ""), f"the start and the messages with {options}"
     feed = follow(cluster, node.address, "--after", first.position)
     assert [feed.changes() for _ in range(3)] == [[insert(key, "missed")] for key in range(3)], "the missed rows"
     feed.kill()
 
     outrun_the_log(cluster, node, feed.position, "state")
-    stopped_feed(cluster, node)
+    stopped_feed(cluster, node, "--from-now")
     assert len(follow(cluster, node.address, "--after", first.position).fails(POSITION_LOST, "too old")) == 7, "the lines before the gap"
     stopped_feed(cluster, node, "--after", stopped_feed(cluster, node, "--initial").position)
     assert sorted(path.name for path in (cluster.folder / "state").iterdir()) == ["database", "replica"], "what stays"
+
+
+def test_a_directory_is_used_once_it_has_had_a_copy(cluster):
+    node, _ = first_node(cluster)
+    follow(cluster, free_address(), "--timeout", "0").fails(1, "no server can be followed")
+    stopped_feed(cluster, node)
+    stopped_feed(cluster, node, "--initial")
+    shutil.rmtree(cluster.folder / "state/replica")  # as after a kill at the start of a new copy
+    follow(cluster, node.address).fails(1, "a feed has used")
 
 
 def test_repeated_new_copies_keep_the_one_that_was_resumed(cluster):
@@ -119,6 +129,23 @@ def test_a_restarted_node_marks_the_times_that_it_has_forgotten(cluster):
     assert [feed.event().get("time_uncertain") for _ in range(3)][2] is True, "the mark of an old commit"
     node.open("app").execute("INSERT INTO t VALUES(2, 'after')")
     assert [list(feed.event()) for _ in range(2)][1] == ["op", "position", "time"], "the keys of a new one"
+
+
+def test_until_fails_among_commits_whose_times_are_lost(cluster):
+    node, db = first_node(cluster)
+    command = [*cluster.program.command, "archive", "--servers", node.address, "--to", "archive", "--interval", "100ms"]
+    archiver = start_piped(cluster, *command)
+    position = wait_for_archive(cluster, node)
+    archiver.process.terminate()
+    archiver.process.wait()
+    db.execute("INSERT INTO t VALUES(1, 'undated')")
+    moment = now()
+    node.stop()
+    cluster.start(node)
+    retry("a leader", lambda: node.open("app").query("SELECT * FROM t"))
+    start_piped(cluster, *command)
+    until("the row", lambda: archived(cluster, position) == [insert(1, "undated")])
+    changes(cluster, "--from", "archive", "--after", position, "--until", moment, "app").fails(1, "Leave out --until")
 
 
 def test_a_replaced_timeline_ends_with_its_status(cluster):

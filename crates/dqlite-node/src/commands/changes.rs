@@ -60,6 +60,9 @@ struct Consumer {
     /// First print the schema and the existing rows, as one commit
     #[arg(long, conflicts_with = "after")]
     initial: bool,
+    /// Start at the present although --state was used before, and so skip the commits since then
+    #[arg(long, conflicts_with_all = ["after", "initial", "from"])]
+    from_now: bool,
     /// Print only this table; may be repeated
     #[arg(long = "table", value_name = "NAME")]
     tables: Vec<String>,

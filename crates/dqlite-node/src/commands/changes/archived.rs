@@ -8,7 +8,7 @@ use dqlite_archive::{Archive, Moment, NotKept, Place, Replay, Span, Target, Time
 use dqlite_wire::follow::{CommitTime, FollowEvent, Position};
 
 use super::feed::Feed;
-use super::state::State;
+use super::state::{Origin, State};
 use super::{Consumer, Options, PositionLost};
 use crate::files;
 use crate::sqlite::with_deep_stack;
@@ -72,7 +72,7 @@ impl Run<'_> {
     fn print(&self, start: Start) -> anyhow::Result<()> {
         let start = self.within_archive(start)?;
         let replay = self.replay(start);
-        let replica = self.state.open(false)?;
+        let replica = self.state.open(Origin::Named)?;
         let end = match (replay, self.consumer.after) {
             (Ok(replay), None) => self.print_replay(replay, start, self.state.renew(replica)?),
             (Ok(replay), Some(_)) => self.print_replay(replay, start, replica),
@@ -172,7 +172,7 @@ impl Run<'_> {
         loop {
             if !replica.redo()? {
                 if !has_more {
-                    return Ok(finish(&replay));
+                    return finish(&replay);
                 }
                 has_more = advance(&mut replay, &mut replica)?;
             }
@@ -231,7 +231,7 @@ impl Run<'_> {
         if replay.moment().is_some_and(|end| end.position.index > received.index) {
             pass_other_databases(&replay, &mut replica)?;
         }
-        Ok(finish(&replay))
+        finish(&replay)
     }
 
     /// Prints the first commit, with the time of the database's last change unless the archive has a later one.
@@ -254,10 +254,15 @@ impl Run<'_> {
     }
 }
 
-/// Returns where the replay ended, and warns if `--until` was ambiguous.
-fn finish(replay: &Replay) -> Option<Moment> {
-    replay.doubts().iter().for_each(|doubt| warn(format_args!("--until: {doubt}")));
-    replay.moment()
+/// Returns where the replay ended. Fails if the commits' times do not show where `--until` lies.
+fn finish(replay: &Replay) -> anyhow::Result<Option<Moment>> {
+    let doubts = replay.doubts();
+    ensure!(
+        doubts.is_empty(),
+        "--until: the output may not end at that time: {}. Leave out --until, and stop at a position of your choice",
+        doubts.join("; ")
+    );
+    Ok(replay.moment())
 }
 
 fn end_of(timeline: &Timeline) -> Option<Moment> {

@@ -13,7 +13,7 @@ use mio::{Events, Interest, Poll, Token};
 
 use super::backlog::{Reader, Writer};
 use super::feed::Feed;
-use super::state::State;
+use super::state::{Origin, State};
 use super::{Consumer, OutputFailed, PositionLost};
 use crate::connect;
 use crate::terminal::{print_error, warn};
@@ -31,7 +31,12 @@ const OUTAGE_WARNING: Duration = Duration::from_secs(5);
 pub fn print(cluster: &connect::Options, consumer: &Consumer) -> anyhow::Result<()> {
     let state = State::new(consumer.state.as_deref().context("--state expected")?, consumer);
     let source = Source { servers: cluster.cluster()?, patience: cluster.patience(), consumer, state };
-    let mut replica = state.open(consumer.after.is_some())?;
+    let origin = match consumer.after {
+        Some(_) => Origin::Replica,
+        None if consumer.initial || consumer.from_now => Origin::Named,
+        None => Origin::Default,
+    };
+    let mut replica = state.open(origin)?;
     let (mut replica, mut backlog) = match consumer.after {
         Some(position) => {
             let mut backlog = source.resume(&replica)?;

@@ -1,6 +1,6 @@
 //! The state directory: a replica with its backlog, and the name of its database.
 //!
-//! A run without `--after` may be a mistake. If it needs a new copy, the previous replica is kept until a run with
+//! On a used directory, a run must say where it starts. One without `--after` may still be a mistake. If it needs a new copy, the previous replica is kept until a run with
 //! `--after` shows which one the consumer has followed. A process supervisor may repeat the mistaken run, so the
 //! replica that `--after` last used is kept too.
 
@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use dqlite_archive::replica::{Replica, ReplicaError, Rewind};
 use dqlite_wire::follow::Position;
 
@@ -38,6 +38,21 @@ const DATABASE: &str = "database";
 const LOCK_TRIES: u32 = 60;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
+/// The remedy for a run that does not say where it starts.
+const NAME_THE_START: &str = "pass --after with the last position that the consumer has stored, --initial to print all \
+                              rows again, or --from-now to skip the commits since then";
+
+/// Where a run starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// At a position that only the replica has.
+    Replica,
+    /// Where an option says, with a new copy if necessary.
+    Named,
+    /// At the present, which would skip commits unless the directory is new.
+    Default,
+}
+
 /// A consumer's directory. Its open replica locks it.
 #[derive(Clone, Copy)]
 pub struct State<'a> {
@@ -55,13 +70,15 @@ impl<'a> State<'a> {
         format!("--state {}", self.directory.display())
     }
 
-    /// Opens or creates the replica. A damaged one is emptied, unless the run `resumes` from it.
-    pub fn open(self, resumes: bool) -> anyhow::Result<Replica> {
+    /// Opens or creates the replica. A damaged one is emptied if the run has another origin.
+    pub fn open(self, origin: Origin) -> anyhow::Result<Replica> {
         let name_file = self.directory.join(DATABASE);
         let database = self.consumer.database.as_bytes();
         let opened = || {
             let replica = match self.lock(REPLICA) {
-                Err(error @ ReplicaError::Damaged) if resumes => bail!(PositionLost(error.to_string())),
+                Err(error @ ReplicaError::Damaged) if origin != Origin::Named => {
+                    bail!(PositionLost(error.to_string()))
+                }
                 Err(error @ ReplicaError::Damaged) => {
                     warn(format_args!("{}: {error}; a new copy replaces it", self.name()));
                     files::remove(&self.directory.join(REPLICA))?;
@@ -79,10 +96,10 @@ impl<'a> State<'a> {
                 }
                 Err(error) => bail!(error),
             }
-            let Some(after) = self.consumer.after else {
-                self.warn_if_used(&replica);
-                return Ok(replica);
-            };
+            if origin == Origin::Default {
+                self.check_unused(&replica)?;
+            }
+            let Some(after) = self.consumer.after else { return Ok(replica) };
             self.choose(replica, after)
         };
         opened().with_context(|| self.name())
@@ -113,15 +130,11 @@ impl<'a> State<'a> {
         self.directory.join(REPLICA).join(SCRATCH)
     }
 
-    fn warn_if_used(self, replica: &Replica) {
-        let Some(position) = replica.position() else { return };
-        let effect =
-            if self.consumer.initial { "prints all rows again" } else { "may skip or repeat commits" };
-        warn(format_args!(
-            "{} was used up to position {position}, and a run without --after {effect}. To resume, pass --after \
-             with the last position that the consumer has stored",
-            self.name()
-        ));
+    fn check_unused(self, replica: &Replica) -> anyhow::Result<()> {
+        // A run that was killed while it made a new copy leaves only the previous one.
+        let is_used = replica.position().is_some() || self.directory.join(PREVIOUS).try_exists()?;
+        ensure!(!is_used, "a new directory expected, found one that a feed has used: {NAME_THE_START}");
+        Ok(())
     }
 
     /// The replica that has the consumer's position. If one has it, the others are deleted.
