@@ -1,16 +1,18 @@
 //! Writes databases of a stopped node or an archive as ordinary SQLite files. It needs no cluster, and only reads its source.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
-use dqlite::admin::Index;
 use dqlite::admin::export::{Export, Finding};
+use dqlite::admin::{Freelist, Index, Page, PageNo};
 use dqlite_archive::{Place, Target};
 use dqlite_formats::btree::header;
 
@@ -38,6 +40,9 @@ pub struct Options {
     /// Write all databases to this new or empty directory
     #[arg(long, value_name = "DIR", conflicts_with_all = ["database", "file"])]
     all: Option<PathBuf>,
+    /// Keep the deleted data that free pages may hold, for a rescue; damaged exports always keep it
+    #[arg(long)]
+    keep_free_pages: bool,
     /// The database to write
     #[arg(required_unless_present = "all", requires = "file")]
     database: Option<OsString>,
@@ -106,7 +111,8 @@ fn write_one(options: &Options, database: &[u8], target: &Path) -> anyhow::Resul
         move |options, progress| {
             let write = if archive::is_archive(&options.from) { from_archive } else { from_directory };
             let written = write(options, &database, &file, progress)?;
-            Ok(Written { is_damaged: !finish(&file, progress)? || written.is_damaged, ..written })
+            let is_intact = finish(&file, options.keep_free_pages || written.is_damaged, progress)?;
+            Ok(Written { is_damaged: !is_intact || written.is_damaged, ..written })
         }
     })?;
     // Check again, since a program may have opened the existing target in the meantime.
@@ -124,8 +130,9 @@ fn write_all(options: &Options, target: &Path) -> anyhow::Result<(String, Writte
     let (count, written) = with_progress(options, move |options, progress| {
         let write = if archive::is_archive(&options.from) { all_from_archive } else { all_from_directory };
         let (files, mut written) = write(options, &directory, progress)?;
+        let keeps_free_pages = options.keep_free_pages || written.is_damaged;
         for file in &files {
-            written.is_damaged |= !finish(file, progress)?;
+            written.is_damaged |= !finish(file, keeps_free_pages, progress)?;
         }
         Ok((files.len(), written))
     })?;
@@ -231,10 +238,8 @@ fn from_directory(
 
 /// Makes the file an ordinary database, and syncs it. Returns whether its structure is intact. That check is needed
 /// because the C library's uncompressed snapshots have no checksum, and a missing segment may leave no other trace.
-fn finish(file: &Path, progress: &Progress) -> anyhow::Result<bool> {
+fn finish(file: &Path, keeps_free_pages: bool, progress: &Progress) -> anyhow::Result<bool> {
     sqlite::leave_wal_mode(file)?;
-    // Sync before the file is renamed. Otherwise a crash could leave an incomplete file under the final name.
-    platform::sync_all(&File::open(file)?)?;
     progress.stage("checking", Some(fs::metadata(file)?.len()));
     let found = match header::page_size(&sqlite::read_header(file)?) {
         Some(_) => damage(file, progress)?,
@@ -242,6 +247,40 @@ fn finish(file: &Path, progress: &Progress) -> anyhow::Result<bool> {
     };
     if let Some(text) = &found {
         progress.note(format_args!("damage: the exported database is corrupt: {text}"));
+    } else if !keeps_free_pages {
+        // Only the check shows that no table uses a page of the freelist.
+        blank_free_pages(file)?;
     }
+    // Sync before the file is renamed. Otherwise a crash could leave an incomplete file under the final name.
+    platform::sync_all(&File::open(file)?)?;
     Ok(found.is_none())
+}
+
+/// Erases the deleted data in the free pages of an intact database, as a backup does.
+fn blank_free_pages(path: &Path) -> anyhow::Result<()> {
+    let size = header::page_size(&sqlite::read_header(path)?).context("an SQLite header expected")?;
+    let file = File::options().read(true).write(true).open(path)?;
+    let count = u32::try_from(file.metadata()?.len() / u64::from(size))?;
+    let offset = |no: PageNo| u64::from(no.0 - 1) * u64::from(size);
+    let read = |no: PageNo| {
+        let mut image = vec![0; size as usize];
+        file.read_exact_at(&mut image, offset(no)).map(|()| image)
+    };
+    // The pages that make up the list, which are page 1 and the trunks, or the error of reading one.
+    let listing = RefCell::new(Ok(BTreeSet::new()));
+    let freelist = Freelist::read_from(count, |no| {
+        if let Ok(pages) = &mut *listing.borrow_mut() {
+            pages.insert(no);
+        }
+        read(no).map_err(|error| listing.replace(Err(error))).ok()
+    });
+    let listing = listing.into_inner()?;
+    for no in (1..=count).map(PageNo).filter(|no| freelist.is_leaf(*no) || listing.contains(no)) {
+        let image = read(no)?;
+        let blanked = freelist.blank(no, Page::from_slice(&image));
+        if blanked.as_slice() != image {
+            file.write_all_at(blanked.as_slice(), offset(no))?;
+        }
+    }
+    Ok(())
 }

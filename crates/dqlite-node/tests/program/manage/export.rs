@@ -93,6 +93,42 @@ fn a_stopped_node_gives_each_state_of_its_log_and_stays_as_it_is() {
     assert_eq!(stderr(&at(last - 3)), "");
 }
 
+#[test]
+fn deleted_rows_are_exported_only_on_request_or_from_damage() {
+    let place = TempDir::new().unwrap();
+    let directory = place.path().join("node");
+    let archive = place.path().join("archive");
+    let options = ["--address", &address(), "--new-cluster", "--archive", archive.to_str().unwrap()];
+    let node = Node::start(&directory, &options);
+    // More pages than one trunk of the freelist holds.
+    sql(
+        &node,
+        "PRAGMA secure_delete = OFF; CREATE TABLE t AS SELECT 'kept'; CREATE TABLE gone AS \
+         WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1100) SELECT printf('secret%3000d', i) FROM n; \
+         DROP TABLE gone",
+    );
+    stdout(&on(&node, "verify", &["--timeout", "60", "--from", archive.to_str().unwrap()]));
+    sql(&node, "CREATE VIEW v AS SELECT 'the last commit'");
+    node.stop();
+    let file = place.path().join("app.db");
+    let secrets = |file: &Path| {
+        assert_eq!(rows(file), 1);
+        String::from_utf8_lossy(&fs::read(file).unwrap()).matches("secret").count()
+    };
+    for source in [&directory, &archive] {
+        stdout(&export(source, "app", &file, &[]));
+        assert_eq!(secrets(&file), 0);
+        stdout(&export(source, "app", &file, &["--keep-free-pages"]));
+        assert!(secrets(&file) > 1000);
+        let all = source.with_extension("all");
+        stdout(&program().args(["export", "--from"]).arg(source).arg("--all").arg(&all).output().unwrap());
+        assert_eq!(secrets(&all.join("app")), 0);
+    }
+    damage(&directory, b"the last commit");
+    assert_says(&export(&directory, "app", &file, &[]), "missing");
+    assert!(secrets(&file) > 1000);
+}
+
 /// A node that was restored from a database with so many rows of 1 MiB, and has a further table in its log.
 fn restored(place: &Path, mib: u32, program: fn() -> Command) -> PathBuf {
     let source = place.join("source.db");
