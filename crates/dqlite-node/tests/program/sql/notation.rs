@@ -236,6 +236,18 @@ fn a_few_values_do_not_decide_for_many() {
         let output = import(&scene, option, header, &long_column(start, usual, typo, 0));
         assert_eq!(rows(&quiet(&output)), [stored; 200].join("|"));
     }
+    for (column, usual, rare, most) in [("x", "1,799", "1,83", 2), ("a", "1/4/2023", "14/1/2023", 10)] {
+        let attempt = |count| {
+            import(
+                &scene,
+                "",
+                &format!("y;{column}"),
+                &format!("{}7;{rare}", format!("7;{usual}|").repeat(count)),
+            )
+        };
+        warned(&attempt(most), "all values are read with");
+        assert!(refused(&attempt(most + 1)).contains("too few to decide"));
+    }
     for (count, rare, stored) in [(19, "1,83", "7.0,1.799"), (101, "1.83", "7.0,1799.0")] {
         let output = import(&scene, "", "y;x", &long_column("7;", "1,799", rare, count));
         assert!(rows(&warned(&output, "all values are read with")).ends_with(stored));

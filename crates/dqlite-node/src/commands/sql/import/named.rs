@@ -18,7 +18,7 @@ pub struct Named {
 impl Named {
     /// `kinds` are those of the file's columns.
     pub fn new(notation: Notation, mut kinds: impl Iterator<Item = Kind>) -> Self {
-        let converted = if is_for_numbers(notation) { Kind::Number } else { Kind::Date };
+        let converted = if notation.is_for_numbers() { Kind::Number } else { Kind::Date };
         Self { notation, is_applied: kinds.any(|kind| kind == converted), kept: None }
     }
 
@@ -37,7 +37,7 @@ impl Named {
                     Some(format!("line {line}: column {}, value {}", excerpt(column.name()), excerpt(field)));
             }
             // Nearly every table has an integer, so its column counts only once it needs the notation.
-            Kind::Integer if !self.is_applied && is_for_numbers(self.notation) => {
+            Kind::Integer if !self.is_applied && self.notation.is_for_numbers() => {
                 self.is_applied = field.iter().any(|byte| b".,".contains(byte));
             }
             _ => {}
@@ -58,7 +58,7 @@ impl Named {
 
     fn would_convert(&self, field: &[u8]) -> bool {
         let text = String::from_utf8_lossy(field.trim_ascii());
-        if is_for_numbers(self.notation) {
+        if self.notation.is_for_numbers() {
             number::needs_conversion(&text, self.notation)
         } else {
             date::has_order(&text)
@@ -66,10 +66,6 @@ impl Named {
     }
 
     fn converted_type(&self) -> &'static str {
-        if is_for_numbers(self.notation) { "REAL or NUMERIC" } else { "DATE or DATETIME" }
+        if self.notation.is_for_numbers() { "REAL or NUMERIC" } else { "DATE or DATETIME" }
     }
-}
-
-fn is_for_numbers(notation: Notation) -> bool {
-    matches!(notation, Notation::DecimalPoint | Notation::DecimalComma)
 }

@@ -6,12 +6,12 @@ use std::fmt;
 
 use super::column::excerpt;
 
-/// For how many values with two readings a single witness decides. A witness is a value that requires a notation.
-const DECIDED_BY_ONE: u64 = 2;
-
-/// For how many values each of several witnesses decides. Numbers with three decimals reach this share if their
-/// trailing zeros are left out.
+/// For how many values with two readings each witness decides. A witness is a value that requires a notation. Numbers
+/// with three decimals reach this share if their trailing zeros are left out.
 const DECIDED_BY_EACH: u64 = 10;
+
+/// The same for the only witness of a decimal mark, which one wrong or missing key produces.
+const DECIDED_BY_ONE_NUMBER: u64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notation {
@@ -22,12 +22,13 @@ pub enum Notation {
 }
 
 impl Notation {
+    pub fn is_for_numbers(self) -> bool {
+        matches!(self, Self::DecimalPoint | Self::DecimalComma)
+    }
+
     /// The option that names it.
     pub fn option(self) -> &'static str {
-        match self {
-            Self::DecimalPoint | Self::DecimalComma => "--decimal",
-            Self::DayFirst | Self::MonthFirst => "--date-order",
-        }
+        if self.is_for_numbers() { "--decimal" } else { "--date-order" }
     }
 }
 
@@ -112,10 +113,11 @@ impl Evidence {
     }
 
     fn has_few_witnesses(&self) -> bool {
+        let is_number = self.first.as_ref().is_some_and(|first| first.notation.is_for_numbers());
         match self.witnesses {
             0 => false,
-            1 => self.ambiguous > DECIDED_BY_ONE,
-            several => self.ambiguous > several.saturating_mul(DECIDED_BY_EACH),
+            1 if is_number => self.ambiguous > DECIDED_BY_ONE_NUMBER,
+            count => self.ambiguous > count.saturating_mul(DECIDED_BY_EACH),
         }
     }
 
