@@ -336,7 +336,7 @@ COWSQL_API int cowsql_node_set_target_standbys(struct cowsql_node *n, int standb
  *
  * Quarantined data stays in the data directory under a name that begins with "corrupt-". The node fetches it again
  * from the other voters. A sole voter has no such source, so it refuses to start on a corrupt log until it is
- * recovered. The exception is a corrupt end that the C library has written.
+ * recovered. The exception is a last write that a crash has torn.
  */
 COWSQL_API
 int cowsql_node_set_auto_recovery(struct cowsql_node *n,

@@ -377,7 +377,7 @@ int dqlite_node_set_pool_thread_count(struct dqlite_node *n,
  *
  * Quarantined data stays in the data directory under a name that begins with "corrupt-". The node fetches it again
  * from the other voters. A sole voter has no such source, so it refuses to start on a corrupt log until it is
- * recovered. The exception is a corrupt end that the C library has written.
+ * recovered. The exception is a last write that a crash has torn.
  */
 DQLITE_API
 int dqlite_node_set_auto_recovery(struct dqlite_node *n,

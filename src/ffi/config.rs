@@ -152,7 +152,7 @@ pub unsafe extern "C" fn dqlite_node_set_pool_thread_count(
 ///
 /// Quarantined data stays in the data directory under a name that begins with "corrupt-". The node fetches it again
 /// from the other voters. A sole voter has no such source, so it refuses to start on a corrupt log until it is
-/// recovered. The exception is a corrupt end that the C library has written.
+/// recovered. The exception is a last write that a crash has torn.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn dqlite_node_set_auto_recovery(n: *mut dqlite_node, enabled: bool) -> c_int {
     // SAFETY: the caller passes null or a live handle.
