@@ -54,9 +54,10 @@ def test_a_host_drops_and_counts_unread_lines(cluster, c_host) -> None:
 
 def test_a_server_starts_and_stops_with_an_unread_log(cluster) -> None:
     address = free_address()
-    options, misspelt = ["--address", address, "--new-cluster"], {"DQLITE_NODE_MEMROY": "1"}
+    # The node warns of this variable before it starts the library.
+    options, overridden = ["--address", address, "--new-cluster", "--memory", "16"], {"LIBDQLITE_MEMORY_MIB": "32"}
     with FullPipe(cluster.folder) as pipe:
-        with cluster.program.serve(cluster.folder / "data", address, *options, environment=misspelt, wrapper=pipe.wrapper, wait=False) as node:
+        with cluster.program.serve(cluster.folder / "data", address, *options, environment=overridden, wrapper=pipe.wrapper, wait=False) as node:
             cluster.program.sql(address, "CREATE TABLE t(a)")
             node.stop()
         assert pipe.read().strip() == "", "the log"

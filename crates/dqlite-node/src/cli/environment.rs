@@ -3,6 +3,7 @@
 //!
 //! A node's variables have a prefix of their own: `DQLITE_CERT` is a client's certificate, also for `dqlite-run`.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::ffi::{OsStr, OsString};
 
@@ -12,7 +13,7 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches};
 use crate::cli::Cli;
 use crate::commands::manual::help;
 use crate::settings::variables::{NODE_PREFIX, value_of, variable};
-use crate::terminal::{log, print_error, queue_messages};
+use crate::terminal::{log, queue_messages};
 
 const CLIENT_PREFIX: &str = "DQLITE_";
 
@@ -40,12 +41,22 @@ pub fn documented(program: Command) -> Command {
 pub fn parse() -> Cli {
     let program = help::for_terminal(documented(Cli::command()));
     let given = env::args_os().collect::<Vec<_>>();
-    if is_node(&given) {
+    let runs_node = is_node(&given);
+    if runs_node {
         queue_messages();
-        warn_of_unknown(&program);
     }
-    let parsed = extended(&program, given, value_of)
-        .and_then(|arguments| Cli::from_arg_matches(&program.try_get_matches_from(arguments)?));
+    let parsed = extended(&program, given, value_of).and_then(|arguments| {
+        // This comes first, so that `--help` works whatever the environment has.
+        let matches = program.clone().try_get_matches_from(arguments)?;
+        if runs_node {
+            let lossy = |text: OsString| text.to_string_lossy().into_owned();
+            check_names(
+                &program,
+                &env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect(),
+            )?;
+        }
+        Cli::from_arg_matches(&matches)
+    });
     parsed.unwrap_or_else(|error| {
         log::finish(false);
         error.exit()
@@ -148,16 +159,37 @@ fn argument(option: &Arg, name: &str, value: &OsStr) -> Result<Option<OsString>,
     }
 }
 
-/// Warns of variables with the node's prefix that match no option, since a misspelt one would otherwise go unnoticed.
-fn warn_of_unknown(program: &Command) {
+/// Refuses variables with the node's prefix that match no option, as a misspelt option is refused.
+fn check_names(program: &Command, environment: &BTreeMap<String, String>) -> Result<(), clap::Error> {
     let known = variables(program, true);
-    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
-        // Kubernetes sets these for a Service whose name begins with dqlite-node.
-        let is_service = name.contains("_PORT") || name.contains("_SERVICE_");
-        if name.starts_with(NODE_PREFIX) && !is_service && !known.iter().any(|(_, known)| *known == name) {
-            print_error(format_args!("dqlite-node: {} is ignored: no such option", name.escape_debug()));
-        }
+    let is_unknown = |name: &str| {
+        name.starts_with(NODE_PREFIX)
+            && known.iter().all(|(_, known)| known != name)
+            && !describes_service(name, environment)
+    };
+    let unknown = environment.iter().filter(|(name, value)| !value.is_empty() && is_unknown(name));
+    let names: Vec<_> = unknown.map(|(name, _)| name.escape_debug().to_string()).collect();
+    if names.is_empty() {
+        return Ok(());
     }
+    let text = format!(
+        "the variable of an option expected, found {}: correct the name or unset it; --help lists the variables\n",
+        names.join(", ")
+    );
+    Err(clap::Error::raw(ErrorKind::UnknownArgument, text))
+}
+
+/// Whether Kubernetes or Docker has set this variable, for a Service or a linked container whose name begins with
+/// dqlite-node. Both also set `NAME_PORT` to a URL, and Kubernetes sets `NAME_SERVICE_HOST`.
+fn describes_service(name: &str, environment: &BTreeMap<String, String>) -> bool {
+    let mut services = environment.iter().filter_map(|(other, value)| {
+        other.strip_suffix("_SERVICE_HOST").or(other.strip_suffix("_PORT").filter(|_| value.contains("://")))
+    });
+    services.any(|service| {
+        let rest = name.strip_prefix(service).unwrap_or_default();
+        ["_PORT", "_NAME"].contains(&rest)
+            || ["_PORT_", "_SERVICE_", "_ENV_"].iter().any(|it| rest.starts_with(it))
+    })
 }
 
 #[cfg(test)]
@@ -219,6 +251,27 @@ mod tests {
         for name in ["DQLITE_NODE_MEMORY", "DQLITE_NODE_PAGES", "DQLITE_NODE_INSECURE"] {
             let error = extend("", &[(name, "much")]).unwrap_err();
             assert!(error.contains(name) && error.contains("much"), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_the_variables_of_options_and_of_services_may_have_the_prefix() {
+        let check = |variables: &str| {
+            let pairs = variables.split(' ').filter_map(|pair| pair.split_once('='));
+            let environment = pairs.map(|(name, value)| (format!("{NODE_PREFIX}{name}"), value.to_owned()));
+            check_names(&Cli::command(), &environment.collect()).map_err(|error| error.to_string())
+        };
+        let kubernetes = "SERVICE_HOST=a SERVICE_PORT=1 SERVICE_PORT_SQL=1 PORT=tcp://a:1 PORT_1_TCP_ADDR=a";
+        let docker = "1_PORT=tcp://a:1 1_PORT_1_TCP=tcp://a:1 1_NAME=/a/b 1_ENV_DQLITE_NODE_DATA=/d";
+        for variables in ["PAGES=off", "PAGE=", kubernetes, docker] {
+            assert_eq!(check(variables), Ok(()), "{variables}");
+        }
+        for (variables, named) in [
+            ("PAGE=off", "found DQLITE_NODE_PAGE:"),
+            ("pages=off PORT=9002", "found DQLITE_NODE_PORT, DQLITE_NODE_pages:"),
+            (&format!("{kubernetes} METRICS_PORT=9100"), "found DQLITE_NODE_METRICS_PORT:"),
+        ] {
+            assert!(check(variables).unwrap_err().contains(named), "{variables}");
         }
     }
 

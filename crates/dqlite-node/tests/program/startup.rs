@@ -196,6 +196,24 @@ fn a_list_that_could_found_a_second_cluster_or_none_is_refused() {
 }
 
 #[test]
+fn a_misspelt_variable_stops_the_start_until_it_is_corrected() {
+    let place = TempDir::new().unwrap();
+    let data = place.path().join("data");
+    let options = ["--address", &address(), "--new-cluster"];
+    let with = |name: &str| {
+        let mut node = program();
+        node.env(name, "write");
+        node
+    };
+    let mut refused = Node::spawn(with("DQLITE_NODE_PAGE"), &data, &options);
+    refused.wait_for_line("found DQLITE_NODE_PAGE: correct the name");
+    assert_eq!(refused.wait(), Some(2));
+    assert!(!data.exists());
+    assert!(with("DQLITE_NODE_PAGE").arg("--help").output().unwrap().status.success());
+    Node::start_as(with("DQLITE_NODE_PAGES"), &data, &options).stop();
+}
+
+#[test]
 fn options_come_from_the_environment_and_end_when_their_source_drops_them() {
     let place = TempDir::new().unwrap();
     let own = address();
@@ -206,11 +224,10 @@ fn options_come_from_the_environment_and_end_when_their_source_drops_them() {
         fs::write(&config, format!("\u{feff}peers = '{own}'\r\n{text}")).unwrap();
         let mut node = program();
         node.env("DQLITE_NODE_ADDRESS", &own).env("DQLITE_NODE_CONFIG", &config);
-        node.env("DQLITE_NODE_METRICS", metrics).env("DQLITE_NODE_PAGE", "off");
+        node.env("DQLITE_NODE_METRICS", metrics);
         Node::spawn(node, &data, &[])
     };
     let node = spawn("pages = 'write'", &metrics);
-    node.wait_for_line("DQLITE_NODE_PAGE is ignored");
     node.wait_for_line("serves at");
     std::net::TcpStream::connect(&metrics).unwrap();
     node.stop();
