@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::ensure;
+use dqlite_formats::settings::{ARCHIVE, ARCHIVE_RECIPIENT};
 use toml::Table;
 
 use super::Settings;
@@ -106,6 +108,7 @@ impl Sources<'_> {
         let mut settings = self.given();
         super::compatibility::make_portable(&mut settings.options);
         let mut settings = settings.or(inherited.try_into()?);
+        check_encryption(&settings, kept)?;
         if self.given().options.is_on(&dqlite_formats::settings::INSECURE) && self.given().tls.is_empty() {
             settings.tls = crate::settings::tls::Options::default();
         }
@@ -133,6 +136,20 @@ impl Sources<'_> {
         }
         Ok((settings, notes))
     }
+}
+
+/// Refuses to go on archiving without encryption only because the key is missing, as when a template leaves its variable
+/// empty.
+fn check_encryption(settings: &Settings, kept: &Settings) -> anyhow::Result<()> {
+    let is_set = |value: Option<&str>| value.is_some_and(|it| !matches!(it, "" | "off"));
+    let loses_key =
+        is_set(kept.options.text(&ARCHIVE_RECIPIENT)) && settings.options.text(&ARCHIVE_RECIPIENT).is_none();
+    ensure!(
+        !loses_key || !is_set(settings.options.text(&ARCHIVE)),
+        "--archive-recipient: a key expected, as at the last start, found none: set it again, or to off for an archive \
+         without encryption"
+    );
+    Ok(())
 }
 
 #[cfg(test)]
@@ -186,6 +203,26 @@ mod tests {
         start(&place, "", None, "insecure = true\nmemory = 16");
         let ended = "insecure is no longer in the environment, so insecure = true ends";
         assert_eq!(start(&place, "", None, "memory = 16"), expect("memory = 16", ended));
+    }
+
+    #[test]
+    fn an_archive_loses_its_encryption_only_on_request() {
+        let place = tempfile::tempdir().unwrap();
+        let archive = "archive = '/a'";
+        let encrypted = format!("{archive}\narchive-recipient = 'key'");
+        start(&place, "", None, &encrypted);
+        let sources = Sources {
+            command_line: &Settings::parse(archive).unwrap(),
+            file: None,
+            in_environment: &|key| key == "archive",
+            defaults: &Settings::default(),
+        };
+        let refused = sources.merge(&Settings::read(&place.path().join(KEPT), false).unwrap()).unwrap_err();
+        assert!(refused.to_string().starts_with("--archive-recipient: a key expected"), "{refused}");
+        for remedy in [&*format!("{archive}\narchive-recipient = 'off'"), "archive = 'off'"] {
+            start(&place, "", None, &encrypted);
+            assert_eq!(start(&place, "", None, remedy).0, Settings::parse(remedy).unwrap());
+        }
     }
 
     #[test]
