@@ -2,8 +2,10 @@
 //!
 //! object_store signs requests and parses answers. `settings` reads the environment, `client` makes one HTTP request
 //! with `proxy`, `fallback`, `tls` and `early_refusal`, `failure` says what went wrong, and `retry` whether to ask again.
+//! `credentials` keeps those of a role.
 
 mod client;
+mod credentials;
 mod early_refusal;
 mod failure;
 mod fallback;
@@ -30,6 +32,7 @@ use object_store::{ClientOptions, GetOptions, ListResult, ObjectStore, PutMode, 
 use tokio::runtime::Runtime;
 
 use self::client::{Client, Truncated};
+use self::credentials::{Credentials, Expiry};
 use self::failure::{Failure, Kind};
 use self::retry::{Downloads, Retries};
 use self::settings::Environment;
@@ -69,14 +72,16 @@ impl S3 {
         let environment = Environment::read(variables).with_context(|| format!("s3://{place}"))?;
         let downloads = Downloads::default();
         let http = Client::new(&environment, patience, downloads.clone())?;
-        let retry = |max_retries| RetryConfig { max_retries, ..RetryConfig::default() };
-        let builder = environment.builder().with_bucket_name(bucket);
-        // Credential services respond differently from S3, so object_store handles their errors and retries itself.
-        let issuer = builder.clone().with_retry(retry(3)).with_http_connector(http.clone()).build()?;
-        let builder = builder
-            .with_credentials(Arc::clone(issuer.credentials()))
-            .with_retry(retry(0))
-            .with_http_connector(http.for_bucket(patience.warn));
+        // `retries` repeats a request as a whole, with the request for credentials that it may need.
+        let no_retries = RetryConfig { max_retries: 0, ..RetryConfig::default() };
+        let builder = environment.builder().with_bucket_name(bucket).with_retry(no_retries);
+        let expiry = Expiry::default();
+        let issuer = builder
+            .clone()
+            .with_http_connector(http.for_credentials(expiry.clone(), patience.warn))
+            .build()?;
+        let credentials = Credentials::new(Arc::clone(issuer.credentials()), expiry);
+        let builder = builder.with_credentials(Arc::new(credentials)).with_http_connector(http);
         Ok(Self {
             client: builder.clone().build()?,
             builder,

@@ -16,6 +16,7 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, AsSendBody, Body};
 
+use super::credentials::Expiry;
 use super::early_refusal::EarlyRefusals;
 use super::failure::{Failure, Kind, element};
 use super::fallback::{Answer, Fallback};
@@ -57,7 +58,8 @@ pub struct Client {
     fallback: Arc<Fallback>,
     downloads: Downloads,
     silence: Duration,
-    is_for_bucket: bool,
+    /// For a client of a credential service, where it records what the answers say; `None` for a client of the bucket.
+    expiry: Option<Expiry>,
 }
 
 impl Client {
@@ -91,31 +93,32 @@ impl Client {
             fallback: Arc::new(Fallback::new(patience.warn)),
             downloads,
             silence: patience.silence,
-            is_for_bucket: false,
+            expiry: None,
         })
     }
 
-    /// A client that turns the refusals of S3 into a [`Failure`].
-    pub fn for_bucket(self, warn: fn(&str)) -> Self {
-        Self { is_for_bucket: true, fallback: Arc::new(Fallback::new(warn)), ..self }
+    /// A client for the credential service, which may need another route than the bucket.
+    pub fn for_credentials(&self, expiry: Expiry, warn: fn(&str)) -> Self {
+        Self { expiry: Some(expiry), fallback: Arc::new(Fallback::new(warn)), ..self.clone() }
     }
 
     fn exchange(&self, head: &request::Parts, body: &[u8]) -> Result<HttpResponse, Failure> {
         let host = proxy::host_and_port(&head.uri);
-        let (usual, mut others) = self.proxies.routes(&head.uri);
-        // A credential service without TLS is local. Through a proxy, it would return the credentials of the
-        // proxy's machine.
-        if !self.is_for_bucket && head.uri.scheme_str() != Some("https") {
-            others.clear();
-        }
+        let routes = self.proxies.routes(&head.uri)?;
         let is_listing = head.uri.query().is_some_and(|query| query.split('&').any(|it| it == "list-type=2"));
-        let (route, (mut head, body)) = self.fallback.send(host, (usual, &others), |route| {
+        let (route, (mut head, body)) = self.fallback.send(host, routes, |route| {
             let failure = |error| Failure::of_transport(&format!("{host}{route}"), &error);
             self.receive(self.send(route, head.clone(), body).map_err(failure)?, failure)
         })?;
         let server = format!("{host}{route}");
-        if self.is_for_bucket && !head.status.is_success() {
-            return Err(Failure::of_answer(&server, &head, &String::from_utf8_lossy(&body)));
+        if !head.status.is_success() {
+            let failure = Failure::of_answer(&server, &head, &String::from_utf8_lossy(&body));
+            // object_store needs the other refusals of a credential service, to fall back to an older protocol.
+            if self.expiry.is_none() || failure.kind() == Kind::Busy {
+                return Err(failure);
+            }
+        } else if let Some(expiry) = &self.expiry {
+            expiry.note(&String::from_utf8_lossy(&body));
         }
         if is_listing {
             let text = String::from_utf8_lossy(&body);

@@ -10,6 +10,18 @@ use http::response::Parts;
 /// Limit for the store's own text when it is quoted in a message.
 const QUOTE_CHARS_MAX: usize = 200;
 
+/// The error codes of S3 and of credential services that call for another attempt, whatever their status.
+const TRANSIENT_CODES: [&str; 8] = [
+    "BadDigest",
+    "IDPCommunicationError",
+    "IncompleteBody",
+    "RequestLimitExceeded",
+    "RequestTimeout",
+    "SlowDown",
+    "Throttling",
+    "ThrottlingException",
+];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The store did not respond.
@@ -78,9 +90,8 @@ impl Failure {
         let kind = match (status, code) {
             (_, "NoSuchBucket") => Kind::Refused,
             (501, _) | (_, "NotImplemented") => Kind::Unsupported,
-            (408 | 429 | 500.., _) | (_, "RequestTimeout" | "SlowDown" | "IncompleteBody" | "BadDigest") => {
-                Kind::Busy
-            }
+            (408 | 429 | 500.., _) => Kind::Busy,
+            _ if TRANSIENT_CODES.contains(&code) => Kind::Busy,
             (404, "NoSuchKey") => Kind::Missing,
             (404, _) => Kind::NotFound,
             (304 | 412, _) => Kind::Exists,

@@ -10,7 +10,11 @@ use http::{Uri, request};
 use ureq::unversioned::transport::{Buffers, ConnectionDetails, Connector, NextTimeout, Transport};
 use ureq::{Error, Proxy, ProxyProtocol};
 
+use super::failure::{Failure, Kind};
 use super::settings::Environment;
+
+/// Entries of `no_proxy` for this machine.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.0/8", "::1"];
 
 /// How a request reaches its server.
 #[derive(Clone, Copy)]
@@ -38,6 +42,8 @@ impl fmt::Display for Route<'_> {
 pub struct Proxies {
     http: Option<Proxy>,
     https: Option<Proxy>,
+    /// The variable that would give `http`, if it is set to a proxy that cannot be used.
+    unusable: Option<&'static str>,
     /// The value of `no_proxy`, in lower case.
     exceptions: String,
 }
@@ -54,8 +60,12 @@ impl Proxies {
             proxy
         };
         let all = proxy("all_proxy");
+        let http = proxy("http_proxy").or(all.clone());
         Self {
-            http: proxy("http_proxy").or(all.clone()),
+            unusable: ["http_proxy", "all_proxy"]
+                .into_iter()
+                .find(|name| http.is_none() && value(name).is_some()),
+            http,
             https: proxy("https_proxy").or(all),
             exceptions: value("no_proxy").unwrap_or_default().to_ascii_lowercase(),
         }
@@ -66,19 +76,29 @@ impl Proxies {
         self.https.clone().or(self.http.clone())
     }
 
-    /// The usual route, and those through the proxy of the other scheme, if only that one is set.
-    pub fn routes(&self, uri: &Uri) -> (Route<'_>, Vec<Route<'_>>) {
-        let is_direct = self.exceptions.split([',', ' ']).any(|entry| is_excepted(entry, uri));
-        if is_direct {
-            return (Route::Direct, Vec::new());
+    /// The usual route, and another for a server that cannot be reached that way. A request without TLS has no other
+    /// route, since whoever is on its way can read it.
+    pub fn routes(&self, uri: &Uri) -> Result<(Route<'_>, Option<Route<'_>>), Failure> {
+        if self.exceptions.split([',', ' ']).any(|entry| is_excepted(entry, uri)) {
+            return Ok((Route::Direct, None));
         }
-        match (uri.scheme_str() == Some("https"), &self.http, &self.https) {
-            (_, None, None) => (Route::Direct, Vec::new()),
-            (true, _, Some(own)) => (Route::Tunnel(own), Vec::new()),
-            (false, Some(own), _) => (Route::Forward(own), Vec::new()),
-            (true, Some(other), None) => (Route::Direct, vec![Route::Tunnel(other)]),
-            (false, None, Some(other)) => (Route::Direct, vec![Route::Tunnel(other), Route::Forward(other)]),
+        if uri.scheme_str() == Some("https") {
+            return Ok(match &self.https {
+                Some(own) => (Route::Tunnel(own), None),
+                None => (Route::Direct, self.http.as_ref().map(Route::Tunnel)),
+            });
         }
+        if let Some(name) = self.unusable
+            && !LOOPBACK.iter().any(|entry| is_excepted(entry, uri))
+        {
+            let text = format!(
+                "{name}: http://HOST:PORT or https://HOST:PORT expected, found another proxy: to reach {} directly \
+                 and without TLS, list it in no_proxy",
+                host_and_port(uri)
+            );
+            return Err(Failure::new(Kind::Refused, text));
+        }
+        Ok((self.http.as_ref().map_or(Route::Direct, Route::Forward), None))
     }
 }
 
@@ -172,7 +192,30 @@ impl<T: Transport> Transport for ToProxy<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::is_excepted;
+    use super::{Environment, Proxies, Route, is_excepted};
+
+    /// This only chooses routes; nothing is requested.
+    #[test]
+    fn plain_http_does_not_bypass_a_proxy_that_cannot_be_used() {
+        let is_direct = |url: &str, no_proxy| {
+            let variables = [
+                ("AWS_ACCESS_KEY_ID", "a"),
+                ("AWS_SECRET_ACCESS_KEY", "b"),
+                ("ALL_PROXY", "socks5://127.0.0.1:1"),
+                ("no_proxy", no_proxy),
+            ];
+            let environment = Environment::read(&variables.map(|(name, value)| (name.into(), value.into())));
+            let proxies = Proxies::new(&environment.unwrap(), |_| {});
+            let routes = proxies.routes(&url.parse().unwrap());
+            routes.map(|it| matches!(it, (Route::Direct, None))).map_err(|failure| failure.to_string())
+        };
+        assert!(is_direct("http://s3.test", "").unwrap_err().starts_with("all_proxy: "));
+        for (url, no_proxy) in
+            [("http://s3.test", "s3.test"), ("https://s3.test", ""), ("http://[::1]:9", "")]
+        {
+            assert_eq!(is_direct(url, no_proxy), Ok(true), "{url}");
+        }
+    }
 
     #[test]
     fn exceptions_are_domains_addresses_and_networks() {

@@ -44,7 +44,8 @@ impl Environment {
             "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY expected, or a profile in ~/.aws/credentials, or \
              {METADATA}=false to use the machine's role"
         );
-        all.check().map(|()| all)
+        all.check()?;
+        all.check_token_service().map(|()| all)
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -136,6 +137,24 @@ impl Environment {
         Ok(())
     }
 
+    /// Refuses a web identity for another store than Amazon's, unless the service that takes its token is named.
+    /// object_store would send the token to Amazon.
+    fn check_token_service(&self) -> anyhow::Result<()> {
+        let sends_token =
+            self.has(&Key::WebIdentityTokenFile) && self.has(&Key::RoleArn) && !self.has(&Key::AccessKeyId);
+        let builder = self.builder();
+        let store = builder.get_config_value(&Key::S3Endpoint).or(builder.get_config_value(&Key::Endpoint));
+        let host = store.and_then(|it| Some(it.parse::<http::Uri>().ok()?.host()?.to_ascii_lowercase()));
+        if let Some(host) = host.filter(|host| sends_token && !is_amazon_s3(host)) {
+            ensure!(
+                self.has(&Key::StsEndpoint),
+                "AWS_ENDPOINT_URL_STS expected for a web identity and the store {host}, found none: set it to the \
+                 service that is to get the token, which is often the store itself"
+            );
+        }
+        Ok(())
+    }
+
     fn add_profile(&mut self) -> anyhow::Result<()> {
         let chosen = self.get("AWS_PROFILE").or(self.get("AWS_DEFAULT_PROFILE"));
         let name = chosen.unwrap_or("default");
@@ -177,6 +196,14 @@ impl Environment {
             Err(error) => Err(error).with_context(|| format!("{variable}: cannot read {}", path.display())),
         }
     }
+}
+
+/// Whether this is an endpoint of Amazon S3, and not a machine that somebody rents from Amazon.
+fn is_amazon_s3(host: &str) -> bool {
+    let service = [".amazonaws.com", ".amazonaws.com.cn"]
+        .iter()
+        .find_map(|it| host.trim_end_matches('.').strip_suffix(it));
+    service.is_some_and(|it| it.split('.').any(|label| label.starts_with("s3")) && !it.contains(".elb"))
 }
 
 fn trim(text: &str) -> &str {
@@ -244,6 +271,32 @@ mod tests {
             let error =
                 read(&format!("AWS_ACCESS_KEY_ID=a,AWS_SECRET_ACCESS_KEY=b,{name}={value}")).err().unwrap();
             assert!(error.starts_with(name) && !error.contains("hidden"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_token_of_a_web_identity_goes_to_amazon_only_for_a_store_of_amazon() {
+        let service = |variables: &str| {
+            let found = read(&format!("AWS_WEB_IDENTITY_TOKEN_FILE=t,AWS_ROLE_ARN=r,{variables}"));
+            found.map(|it| it.builder().get_config_value(&super::Key::StsEndpoint))
+        };
+        for store in [
+            "AWS_ENDPOINT_URL=https://s3.example.com:9000",
+            "AWS_ENDPOINT_URL_S3=http://127.0.0.1:1,AWS_ENDPOINT_URL=https://s3.amazonaws.com",
+            "AWS_ENDPOINT_URL=https://s3.amazonaws.com.example.com",
+            "AWS_ENDPOINT_URL=https://s3-1.eu-west-1.elb.amazonaws.com",
+        ] {
+            assert!(service(store).unwrap_err().starts_with("AWS_ENDPOINT_URL_STS expected"), "{store}");
+            let named = service(&format!("{store},AWS_ENDPOINT_URL_STS=http://127.0.0.1:2"));
+            assert_eq!(named.unwrap().as_deref(), Some("http://127.0.0.1:2"));
+        }
+        for harmless in [
+            "",
+            "AWS_ENDPOINT_URL=https://S3.eu-west-1.amazonaws.com",
+            "AWS_ENDPOINT_URL_S3=https://bucket.vpce-1.s3.us-east-1.vpce.amazonaws.com",
+            "AWS_ENDPOINT_URL=http://127.0.0.1:1,AWS_ACCESS_KEY_ID=a,AWS_SECRET_ACCESS_KEY=b",
+        ] {
+            assert_eq!(service(harmless), Ok(None), "{harmless}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! The store against a server on loopback that gives prepared answers.
 
 mod early_refusals;
+mod roles;
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -314,28 +315,54 @@ fn a_download_goes_on_where_it_broke_however_often() {
 }
 
 #[test]
-fn the_other_proxy_is_used_with_a_warning_if_the_store_cannot_be_reached() {
+fn plain_http_never_goes_to_the_proxy_for_https() {
+    let proxy = serve(&[answer(200, "")]);
+    let server = serve(&[CLOSE.to_owned()]);
+    let hasty = Patience { retry_for: Duration::ZERO, ..PATIENT };
+    let create = |name| server.open("bucket", &[(name, &proxy.address)], hasty).unwrap().create("x", b"");
+    assert_fails(create("https_proxy"), &server.address);
+    assert_eq!(proxy.requests(), [""; 0]);
+    assert!(create("http_proxy").unwrap());
+}
+
+/// A store with TLS that gives these answers, and the file with its certificate.
+fn secure_store(answers: &[String]) -> (Server, tempfile::NamedTempFile) {
+    let key = KeyPair::generate().unwrap();
+    let own = authority("127.0.0.1").self_signed(&key).unwrap();
+    let bundle = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&bundle, own.pem()).unwrap();
+    (serve_with_tls(answers, &own, &key), bundle)
+}
+
+#[test]
+fn https_takes_a_tunnel_through_the_other_proxy_with_a_warning_if_the_store_cannot_be_reached() {
     static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let patience = Patience { warn: |text| WARNINGS.lock().unwrap().push(text.to_owned()), ..PATIENT };
-    for (tunnel, line) in [(200, "PUT /bucket/x"), (403, "PUT http://")] {
-        let server = serve(&[CLOSE.to_owned()]);
-        let proxy = serve(&[answer(tunnel, ""), answer(200, "")]);
-        let store = server.open("bucket", &[("HTTPS_PROXY", &proxy.address)], patience).unwrap();
-        assert_eq!([(); 2].map(|()| store.create("x", b"").unwrap()), [true; 2]);
-        assert_eq!(server.requests().len(), 1);
-        assert_eq!(proxy.requests().iter().filter(|it| it.starts_with(line)).count(), 2);
-        let warnings = std::mem::take(&mut *WARNINGS.lock().unwrap());
-        assert!(warnings.len() == 1 && warnings[0].contains(&proxy.address), "{warnings:?}");
-    }
+    let (proxy, bundle) = secure_store(&[answer(200, "")]);
+    let variables = [
+        ("AWS_ENDPOINT_URL", &*format!("https://{}", closing_address())),
+        ("AWS_CA_BUNDLE", bundle.path().to_str().unwrap()),
+        ("HTTP_PROXY", &proxy.address),
+    ];
+    let store = proxy.open("bucket", &variables, patience).unwrap();
+    assert_eq!([(); 2].map(|()| store.create("x", b"").unwrap()), [true; 2]);
+    assert_eq!(proxy.requests().iter().filter(|it| it.starts_with("PUT /bucket/x")).count(), 2);
+    let warnings = WARNINGS.lock().unwrap();
+    assert!(warnings.len() == 1 && warnings[0].contains(&proxy.address), "{warnings:?}");
 }
 
 #[test]
 fn an_outage_does_not_move_a_direct_store_to_the_other_proxy() {
     let proxy = serve(&[answer(403, "")]);
     let done = || answer(200, "");
-    for (no_proxy, asked) in [("", 2), ("127.0.0.1", 0)] {
-        let server = serve(&[CLOSE.to_owned(), done(), CLOSE.to_owned(), done()]);
-        let store = server.store(&[("https_proxy", &proxy.address), ("no_proxy", no_proxy)]);
+    for (no_proxy, asked) in [("", 1), ("127.0.0.1", 0)] {
+        let (server, bundle) = secure_store(&[CLOSE.to_owned(), done(), CLOSE.to_owned(), done()]);
+        let store = server.store(&[
+            ("AWS_ENDPOINT_URL", &format!("https://{}", server.address)),
+            ("AWS_CA_BUNDLE", bundle.path().to_str().unwrap()),
+            ("http_proxy", &proxy.address),
+            ("no_proxy", no_proxy),
+        ]);
         for asked in [asked, 0] {
             assert!(store.create("x", b"").unwrap());
             assert_eq!(proxy.requests().len(), asked);
