@@ -32,6 +32,7 @@ pub use explain::{explained, refusal_of_client};
 pub use identity::{Files, Identity, now};
 pub use limits::Limits;
 pub use revoked::Revoked;
+pub use trust::Peer;
 
 /// Connects with TLS.
 pub struct Secured(pub Arc<Identity>);

@@ -138,13 +138,24 @@ def test_a_full_chain_admits_no_strangers(tls):
     if found != [True, False, True, True]:
         raise Failure(f"admitted: {found}")
     implied.wait_for("unless --ca names the CA")
-    # A root in the file stays trusted.
-    tls.openssl("direct", by="root")
-    tls.join("direct.crt", "direct.crt", "root.crt")
-    rooted = tls.node("rooted", *files("direct"))
-    expect(rooted.output(), "every certificate of the CA", "--ca")
-    if not tls.admits(rooted, "shop", "root") or "every certificate" in named.output():
-        raise Failure("a root is trusted, with a warning only where --ca is missing")
+
+
+def test_an_appended_root_admits_no_strangers(tls):
+    tls.openssl("root", extensions=CA)
+    tls.tool("certificate", "a")
+    tls.openssl("self-signed", extensions=[NAME, BOTH, CA[0]])
+    for name, issuer, host in (("db", "root", "db"), ("db2", "root", "db"), ("shop", "root", "shop"), ("own", "ca", "x"), ("below", "self-signed", "x")):
+        tls.openssl(name, by=issuer, extensions=[f"subjectAltName=DNS:{host}.example", BOTH])
+    tls.join("all.crt", "root.crt", "ca.crt", "self-signed.crt")
+    for name in ("db", "1", "self-signed"):
+        tls.join(f"{name}.crt", f"{name}.crt", "root.crt")
+    # The CA of `certificate` and a node's own certificate sign for one cluster, whatever else the file has.
+    for number, (options, expected) in enumerate((
+        (files("db"), ["db2"]), (files("1"), ["own"]), (files("self-signed"), ["db2", "below"]), (files("db", "root"), ["db2", "shop"]),
+    )):
+        node = tls.node(f"node{number}", *options)
+        assert [name for name in ("db2", "shop", "own", "below") if tls.admits(node, name, "all")] == expected, options
+        node.kill()
 
 
 def test_status_and_metrics_show_the_expiry_and_sighup_reloads(tls):

@@ -43,5 +43,3 @@ def test_the_commands_of_the_manual_keep_a_cluster_serving(tls, program_path):
     tls.sql(nodes[0], files("10.0.0.9/shop"), "CREATE TABLE after(a)", "shop")
     if any(tls.admits(node, old, "certs/ca") for node in nodes for old in ("retired/1", "retired/shop")):
         raise Failure("a certificate of the old CA still works")
-    if "every certificate of the CA" in nodes[0].output():
-        raise Failure("the cluster's own CAs need no warning")

@@ -2,6 +2,7 @@
 
 import base64
 import re
+import ssl
 import textwrap
 
 from harness import Failure, until
@@ -24,6 +25,22 @@ def revoke(tls) -> tuple[bytes, bytes, bytes]:
 def install(tls, content: bytes) -> None:
     (tls.folder / "new").write_bytes(content)
     (tls.folder / "new").replace(tls.folder / "1.crt")
+
+
+def revoke_with_openssl(tls, name: str) -> None:
+    """Writes list.crt, in which the CA `root` revokes this certificate."""
+    (tls.folder / "index").touch()
+    (tls.folder / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\n")
+    for action in (["-revoke", f"{name}.crt"], ["-gencrl", "-out", "list.crt"]):
+        tls.run("openssl", "ca", "-config", "ca.cnf", "-cert", "root.crt", "-keyfile", "root.key", *action)
+
+
+def is_closed(connection) -> bool:
+    try:
+        connection.call("leader")
+    except (ConnectionError, EOFError, ssl.SSLError):
+        return True
+    return False
 
 
 def block(der: bytes) -> bytes:
@@ -88,10 +105,57 @@ def test_a_list_that_cannot_be_read_is_an_error(tls) -> None:
             expect(tls.refused_start(*options), "bad.crt: ", cause)
     node = tls.node("node", *files("1"))
     node.wait_for(COUNT)
+    connection = tls.connect(node, "honest", "ca")
+    expect(connection.call("leader")["response"], "server")
     install(tls, own + der)
-    if tls.admits(node, "thief", "ca") or not tls.admits(node, "honest", "ca"):
-        raise Failure("the last good files must stay in use")
-    expect(node.output(), "the last certificate stays in use", "binary data")
+    if tls.admits(node, "thief", "ca") or tls.admits(node, "honest", "ca"):
+        raise Failure("the list may name any certificate")
+    node.wait_for("all connections are refused until the revocation list can be read: 1.crt: PEM expected, found binary data")
+    expect(tls.tool("status", "--servers", node.address, *files("honest"), ok=False), "revocation list that it cannot read")
+    until("the end of the open connection", lambda: is_closed(connection))
+    install(tls, own + pem)
+    assert [name for name in ("thief", "honest") if tls.admits(node, name, "ca")] == ["honest"]
+
+
+def test_a_list_takes_effect_although_its_certificate_is_unusable(tls) -> None:
+    own, pem, _ = revoke(tls)
+    install(tls, own)
+    node = tls.node("node", *files("1"))
+    connection = tls.connect(node, "thief", "ca")
+    expect(connection.call("leader")["response"], "server")
+    # The key does not fit the first file, and the second is empty.
+    for content in ((tls.folder / "honest.crt").read_bytes() + pem, b""):
+        install(tls, content)
+        assert [name for name in ("thief", "honest") if tls.admits(node, name, "ca")] == ["honest"]
+    node.wait_for("the last certificate stays in use")
+    until("the end of the open connection", lambda: is_closed(connection))
+
+
+def test_a_revoked_machine_gets_no_more_data(tls) -> None:
+    tls.openssl("root", extensions=CA)
+    for name in "12":
+        tls.openssl(name, by="root")
+    tls.join("trusted.crt", "root.crt")
+    # With one voter, the leader stays the same.
+    leader = tls.node("leader", *files("1", "trusted"), "--voters", "1", "--log-level", "info")
+    stolen = tls.node("stolen", *files("2", "root"), join=leader)
+
+    def stores(text: str) -> bool:
+        return any(text.encode() in path.read_bytes() for path in stolen.directory.glob("open-*"))
+
+    tls.sql(leader, files("1", "root"), "CREATE TABLE t(a)")
+
+    def replicates() -> bool:
+        tls.sql(leader, files("1", "root"), "INSERT INTO t VALUES('before the revocation')")
+        return stores("before the revocation")
+
+    until("a row in the log of the stand-by", replicates)
+    revoke_with_openssl(tls, "2")
+    tls.join("trusted.crt", "root.crt", "list.crt")
+    leader.wait_for("a connection to 127.0.0.1 is closed: its certificate is revoked")
+    leader.wait_for(f"{stolen.address} cannot be reached: its certificate is revoked")
+    tls.sql(leader, files("1", "root"), "INSERT INTO t VALUES('after the revocation')")
+    assert not stores("after the revocation")
 
 
 def test_other_appended_data_gets_a_warning(tls) -> None:
@@ -129,10 +193,7 @@ def test_a_revoked_intermediate_ca_locks_out_all_below_it(tls) -> None:
         tls.openssl(name, chain[0])
         tls.join(f"{name}.crt", *[f"{it}.crt" for it in (name, *chain)])
     tls.openssl("bare", "below")
-    (tls.folder / "index").touch()
-    (tls.folder / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\n")
-    for action in (["-revoke", "stolen.crt"], ["-gencrl", "-out", "list.crt"]):
-        tls.run("openssl", "ca", "-config", "ca.cnf", "-cert", "root.crt", "-keyfile", "root.key", *action)
+    revoke_with_openssl(tls, "stolen")
 
     def trust(*names: str) -> None:
         install(tls, b"".join((tls.folder / f"{name}.crt").read_bytes() for name in names))

@@ -15,7 +15,7 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use dqlite_wire::tls::{Identity, explained, refusal_of_client};
+use dqlite_wire::tls::{Identity, Peer, explained, refusal_of_client};
 use dqlite_wire::{limit_silence, prepare, with_port};
 use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
@@ -32,7 +32,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::connect::sockets;
 use crate::messages::log;
 use crate::platform;
-use certificates::Revocations;
+use certificates::Certificate;
 pub use front_end::Refusals;
 
 /// How long a connection to another node may take, TLS included.
@@ -89,7 +89,7 @@ pub enum LibrarySocket {
 #[derive(Debug)]
 pub struct Network {
     runtime: Handle,
-    identity: Option<Arc<Identity>>,
+    certificate: Option<Certificate>,
     /// The address that the cluster has for this node. It need not be reachable from this machine.
     own: String,
     library_socket: LibrarySocket,
@@ -107,7 +107,13 @@ impl Network {
     ) -> Self {
         let closing = watch::Sender::new(false);
         let failures = Mutex::default();
-        Self { runtime, identity, own, library_socket, closing, failures }
+        let certificate = identity.map(|identity| Certificate::watch(identity, &runtime));
+        Self { runtime, certificate, own, library_socket, closing, failures }
+    }
+
+    /// `None` for a node without TLS.
+    pub fn certificate(&self) -> Option<&Certificate> {
+        self.certificate.as_ref()
     }
 
     /// Where the library listens.
@@ -174,7 +180,7 @@ impl Network {
         sockets::record(&tcp);
         prepare(&tcp)?;
         limit_silence(&SockRef::from(&tcp), SILENCE_MAX)?;
-        let Some(identity) = &self.identity else { return Ok(tcp.into_std()?.into()) };
+        let Some(certificate) = &self.certificate else { return Ok(tcp.into_std()?.into()) };
         let socket = SockRef::from(&tcp).try_clone()?;
         sockets::record(&socket);
         let handle_backlog = move |has_backlog| {
@@ -184,7 +190,7 @@ impl Network {
                 if has_backlog { BACKLOG_SILENCE_MAX } else { SILENCE_MAX },
             );
         };
-        let configs = identity.current();
+        let configs = certificate.current();
         let connector = TlsConnector::from(Arc::clone(&configs.client));
         let handshake = connector.connect(configs.name.clone(), tcp);
         let tls = timeout(CONNECT_TIMEOUT, handshake).await.map_err(late)?.map_err(explained)?;
@@ -193,7 +199,9 @@ impl Network {
         [&near, &far].into_iter().for_each(sockets::record);
         far.set_nonblocking(true)?;
         let far = UnixStream::from_std(far)?;
-        tokio::spawn(relay(tls, far, CLOSE_TIMEOUT, handle_backlog));
+        let (tcp, connection) = tls.get_ref();
+        let revoked = certificate.revocation(Peer::Server, tcp, connection.peer_certificates());
+        tokio::spawn(until(revoked, relay(tls, far, CLOSE_TIMEOUT, handle_backlog)));
         Ok(near.into())
     }
 }
@@ -227,14 +235,13 @@ async fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<
 /// Accepts clients and other nodes with TLS, and connects them to the library's private socket. Never ends.
 pub async fn accept(
     listener: TcpListener,
-    identity: Arc<Identity>,
+    certificate: Certificate,
     library_socket: String,
 ) -> io::Result<()> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
     let refusals = Arc::new(Refusals::default());
-    let revocations = Revocations::watch(Arc::clone(&identity));
     loop {
         let accepted = listener.accept().await;
         handshakes.retain(|handshake| !handshake.is_finished());
@@ -249,10 +256,10 @@ pub async fn accept(
             sleep(RETRY).await;
             continue;
         };
-        let acceptor = TlsAcceptor::from(Arc::clone(&identity.current().server));
+        let acceptor = TlsAcceptor::from(Arc::clone(&certificate.current().server));
         let library_socket = library_socket.clone();
         let refusals = Arc::clone(&refusals);
-        let revocations = revocations.clone();
+        let certificate = certificate.clone();
         let handshake = tokio::spawn(async move {
             if prepare(&tcp).is_err() {
                 return;
@@ -260,20 +267,24 @@ pub async fn accept(
             let shaken = timeout(HANDSHAKE_TIMEOUT, shake_hands(acceptor, tcp, &refusals)).await;
             let Ok(Some(mut tls)) = shaken else { return };
             // Serve in a separate task, so that evicting a handshake cannot abort an established connection.
-            let revoked = revocations.of(&tls);
+            let (tcp, connection) = tls.get_ref();
+            let revoked = certificate.revocation(Peer::Client, tcp, connection.peer_certificates());
             let served = async move {
                 if let Some(library) = front_end::admit(&mut tls, &library_socket, &refusals).await {
                     relay(tls, library, CLOSE_TIMEOUT, |_| {}).await;
                 }
             };
-            tokio::spawn(async move {
-                tokio::select! {
-                    () = revoked => {}
-                    () = served => {}
-                }
-            });
+            tokio::spawn(until(revoked, served));
         });
         handshakes.push_back(handshake.abort_handle());
+    }
+}
+
+/// Serves a connection, and drops it once the peer's certificate is revoked.
+async fn until(revoked: impl Future<Output = ()>, served: impl Future<Output = ()>) {
+    tokio::select! {
+        () = revoked => {}
+        () = served => {}
     }
 }
 

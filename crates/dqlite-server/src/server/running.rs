@@ -85,9 +85,9 @@ pub fn run(
     let network =
         Arc::new(Network::new(runtime.handle().clone(), plan.identity.clone(), own, library_socket.clone()));
     let mut accepting = JoinSet::new();
-    match (&plan.identity, library_socket, listener) {
-        (Some(identity), LibrarySocket::Private(name), Some(listener)) => {
-            let accept = accept(listener, Arc::clone(identity), name);
+    match (network.certificate(), library_socket, listener) {
+        (Some(certificate), LibrarySocket::Private(name), Some(listener)) => {
+            let accept = accept(listener, certificate.clone(), name);
             let accept = async move {
                 if let Err(error) = accept.await {
                     log::error(format_args!("no connections are accepted: {error}"));

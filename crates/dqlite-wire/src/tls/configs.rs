@@ -14,7 +14,7 @@ use super::authorities::{Authorities, authorities, date, is_self_issued, unix_ti
 use super::explain::flaw;
 use super::leaf::Leaf;
 use super::provider::provider;
-use super::trust::{Clients, Trust};
+use super::trust::{Peer, Terms, Trust};
 use super::{Files, Limits, Revoked, pem};
 
 /// The name prefix of CAs that `dqlite-node certificate` creates. Each of them signs for only one cluster.
@@ -26,7 +26,7 @@ const URGENT_MAX: i64 = 30 * 24 * 3600;
 const KEY_TYPES: &str = "a key of RSA with 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519 expected";
 
 /// The settings for connections in both directions.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Configs {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
@@ -45,6 +45,7 @@ pub struct Configs {
     /// Warnings to log if this is a node's certificate.
     pub(super) warnings: Vec<String>,
     trust: Arc<Trust>,
+    key: Arc<CertifiedKey>,
 }
 
 /// When a certificate ceases to work, in seconds since 1970.
@@ -75,22 +76,19 @@ impl Configs {
             .map_err(|error| anyhow!("the certificate {}", flaw(&error)))
             .with_context(place)?;
         let name = check_own(&own, holder, now).with_context(place)?;
-        let key = certified_key(&chain, &own, files, &provider)?;
+        let key = Arc::new(certified_key(&chain, &own, files, &provider)?);
         let mut warnings = Vec::new();
-        let revoked = Arc::new(Revoked::read(&[&*files.cert, &*files.ca].into(), &mut warnings)?);
-        let authorities =
-            Authorities::new(&list, Arc::clone(&revoked), provider.signature_verification_algorithms.all)
+        let revoked = Arc::new(Revoked::read(&files.with_lists(), &mut warnings)?);
+        let exclusive = if files.ca == files.cert { exclusive_authorities(&list) } else { list.clone() };
+        let trust =
+            Trust::new(Terms { list, exclusive, name: name.clone() }, Arc::clone(&revoked), &provider)
                 .map_err(|error| anyhow!("{}: a CA {}", files.ca.display(), flaw(&error)))?;
-        let expiry =
-            expiry(&own, intermediates, &authorities, now).with_context(|| files.ca.display().to_string())?;
-        let (clients, shared) =
-            if files.ca == files.cert { implied_trust(&own, intermediates) } else { (Clients::Any, None) };
+        let expiry = expiry(&own, intermediates, trust.authorities(), now)
+            .with_context(|| files.ca.display().to_string())?;
         let (hint, misuse) = usage_flaws(&own);
-        let flaws = shared.into_iter().chain(misuse.map(str::to_owned));
-        warnings.extend(flaws.map(|flaw| format!("{}: {flaw}", place())));
-        let trust = Trust::new(list, authorities, Arc::clone(&revoked), name.clone(), clients, &provider);
+        warnings.extend(misuse.map(|flaw| format!("{}: {flaw}", place())));
         let trust = Arc::new(trust);
-        let (server, client) = rustls_configs(provider, Arc::clone(&trust), key)?;
+        let (server, client) = rustls_configs(provider, Arc::clone(&trust), Arc::clone(&key))?;
         // Only SNI needs a valid host name. `trust` checks the server's certificate against the original name.
         let name =
             ServerName::try_from(name.trim_start_matches("*.")).or_else(|_| "dqlite".try_into())?.to_owned();
@@ -110,13 +108,24 @@ impl Configs {
             hint,
             warnings,
             trust,
+            key,
         })
     }
 
-    /// Whether a connected client's certificate or CA is now revoked. The client presented `chain` at the time
+    /// The same certificates, with other revocations.
+    pub(super) fn with_revoked(&self, revoked: Revoked) -> anyhow::Result<Self> {
+        let provider = Arc::new(provider());
+        let revoked = Arc::new(revoked);
+        let trust = Trust::new(self.trust.terms().clone(), Arc::clone(&revoked), &provider);
+        let trust = Arc::new(trust.map_err(|error| anyhow!("a CA {}", flaw(&error)))?);
+        let (server, client) = rustls_configs(provider, Arc::clone(&trust), Arc::clone(&self.key))?;
+        Ok(Self { server: Arc::new(server), client: Arc::new(client), revoked, trust, ..self.clone() })
+    }
+
+    /// Whether a connected peer's certificate or CA is now revoked, or may be. The peer presented `chain` at the time
     /// `admitted`.
-    pub fn revokes(&self, chain: &[CertificateDer<'_>], admitted: UnixTime) -> bool {
-        self.trust.revokes(chain, admitted)
+    pub fn revokes(&self, peer: Peer, chain: &[CertificateDer<'_>], admitted: UnixTime) -> bool {
+        self.trust.revokes(peer, chain, admitted)
     }
 }
 
@@ -187,30 +196,14 @@ fn expiry(
     Ok(Expiry { certificate, ca, renew_by })
 }
 
-/// Decides which clients to admit when the trusted CAs come from the certificate's own file. Also returns a warning if
-/// that could admit clients from outside the cluster.
-///
-/// An intermediate CA is in the file only to complete the chain: public and company-wide CAs deliver such files. A root
-/// CA is assumed to have been added in order to be trusted.
-fn implied_trust(own: &Leaf<'_>, rest: &[CertificateDer<'_>]) -> (Clients, Option<String>) {
-    if authorities(rest).any(|(_, ca)| !is_self_issued(&ca)) {
-        return (Clients::WithClusterName, None);
-    }
-    if is_self_issued(&own.parsed) {
-        return (Clients::Any, None);
-    }
-    let foreign = authorities(rest).map(|(_, ca)| ca).find(|ca| {
+/// The CAs in a certificate's own file that sign for this cluster alone: the certificate itself, and those of
+/// `dqlite-node certificate`. Any other may be there only to complete the chain, as public and company-wide CAs deliver it.
+fn exclusive_authorities(file: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
+    let exclusive = authorities(file).filter(|(der, ca)| {
         let mut names = ca.subject().iter_common_name().filter_map(|name| name.as_str().ok());
-        !names.any(|name| name.starts_with(AUTHORITY_NAME))
+        file.first() == Some(der) || names.any(|name| name.starts_with(AUTHORITY_NAME))
     });
-    let warning = foreign.map(|ca| {
-        format!(
-            "every certificate of the CA {:?} has full access: if it signs for this cluster alone, confirm that by \
-             giving its file to --ca",
-            ca.subject().to_string()
-        )
-    });
-    (Clients::Any, warning)
+    exclusive.map(|(der, _)| der.clone()).collect()
 }
 
 /// Why servers may refuse the certificate, and why it may be unfit for a node.
@@ -229,7 +222,7 @@ fn usage_flaws(own: &Leaf<'_>) -> (Option<&'static str>, Option<&'static str>) {
 fn rustls_configs(
     provider: Arc<CryptoProvider>,
     trust: Arc<Trust>,
-    key: CertifiedKey,
+    key: Arc<CertifiedKey>,
 ) -> anyhow::Result<(ServerConfig, ClientConfig)> {
     let versions = rustls::DEFAULT_VERSIONS;
     let resolver = Arc::new(SingleCertAndKey::from(key));

@@ -73,7 +73,7 @@ pub fn refusal_of_client(error: &io::Error) -> Option<String> {
             "it asks for a name that is no host's, as go-dqlite does with a wildcard: set ServerName there"
                 .to_owned(),
         ),
-        error @ Error::InvalidCertificate(_) => Some(explain(error)),
+        error @ (Error::InvalidCertificate(_) | Error::Other(_)) => Some(explain(error)),
         _ => None,
     }
 }
@@ -88,11 +88,15 @@ fn explain(error: &Error) -> String {
         Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRevoked => "it has this certificate on a revocation list".to_owned(),
             AlertDescription::CertificateRequired => "it expects a certificate".to_owned(),
+            AlertDescription::HandshakeFailure => format!(
+                "it refuses the connection: {error}; see whether its log names a revocation list that it cannot read"
+            ),
             _ => format!("it refuses the connection: {error}"),
         },
         Error::InvalidMessage(_) => {
             "it does not speak TLS: it was started without --cert, or is not a dqlite node".to_owned()
         }
+        Error::Other(reason) => reason.to_string(),
         _ => error.to_string(),
     }
 }
@@ -132,6 +136,12 @@ pub(super) fn flaw(reason: &CertificateError) -> String {
 /// The refusal of a certificate for a reason that TLS has no name for.
 pub(super) fn because(text: impl Into<String>) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(text.into()))))
+}
+
+/// The refusal of all peers while a revocation list cannot be read.
+pub(super) fn unknown_revocations() -> Error {
+    let text = "its certificate may be revoked: correct the revocation list that this machine cannot read";
+    Error::Other(OtherError(Arc::new(io::Error::other(text))))
 }
 
 /// Converts a webpki error into the rustls error, which determines the alert that the peer receives.

@@ -1,9 +1,10 @@
 //! The certificate of this machine, its key, and the certificates that it trusts: three files that are read again when
 //! they change. So a renewed certificate is in use from the next connection on.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,6 +17,13 @@ pub struct Files {
     pub key: PathBuf,
     /// Equal to `cert` if the user gives no CA file.
     pub ca: PathBuf,
+}
+
+impl Files {
+    /// The files that may have revocation lists.
+    pub(super) fn with_lists(&self) -> BTreeSet<&Path> {
+        [&*self.cert, &*self.ca].into()
+    }
 }
 
 /// The certificate files, and the configuration that was last loaded from them.
@@ -73,7 +81,8 @@ impl Identity {
     }
 
     /// Returns the configuration, after reloading the files if they have changed. If they are unusable, the previous
-    /// configuration stays in use: during a renewal, the certificate and key may briefly not match.
+    /// certificates stay in use: during a renewal, the certificate and key may briefly not match. Revocations take
+    /// effect even then.
     pub fn current(&self) -> Arc<Configs> {
         self.current_at(now())
     }
@@ -90,7 +99,20 @@ impl Identity {
                 // Keep the old stamps, so that the next call retries. The cause may go away without a change to the
                 // files, for example if the clock is behind or no file descriptor is free.
                 Err(error) => {
-                    let refusal = format!("the last certificate stays in use: {error:#}");
+                    let revoked = loaded.configs.revoked.with_those_in(&self.files.with_lists());
+                    // The same certificates were accepted before, so this succeeds.
+                    if revoked != *loaded.configs.revoked
+                        && let Ok(configs) = loaded.configs.with_revoked(revoked)
+                    {
+                        loaded.configs = Arc::new(configs);
+                    }
+                    let refusal = if loaded.configs.revoked.is_unknown() {
+                        format!(
+                            "all connections are refused until the revocation list can be read: {error:#}"
+                        )
+                    } else {
+                        format!("the last certificate stays in use: {error:#}")
+                    };
                     if refusal != loaded.refusal {
                         (self.log)(&refusal);
                         loaded.refusal = refusal;

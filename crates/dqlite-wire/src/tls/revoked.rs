@@ -4,6 +4,7 @@
 //! list neither admits a revoked certificate nor locks out the others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -13,9 +14,13 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 use super::authorities::is_self_issued;
 use super::pem;
 
-/// Serial numbers, by the name of their CA in DER.
-#[derive(Debug, Default)]
-pub struct Revoked(BTreeMap<Vec<u8>, BTreeSet<BigUint>>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Revoked {
+    /// Serial numbers, by the name of their CA in DER.
+    serials: BTreeMap<Vec<u8>, BTreeSet<BigUint>>,
+    /// The files now have a list that cannot be read, so any certificate may be revoked.
+    is_unknown: bool,
+}
 
 impl Revoked {
     /// Reads all lists in these PEM files, and adds a warning for data that cannot be used.
@@ -38,15 +43,39 @@ impl Revoked {
                     path.display()
                 );
                 let serials = list.iter_revoked_certificates().map(|entry| entry.serial().clone());
-                revoked.0.entry(list.issuer().as_raw().to_vec()).or_default().extend(serials);
+                revoked.serials.entry(list.issuer().as_raw().to_vec()).or_default().extend(serials);
             }
         }
         Ok(revoked)
     }
 
+    /// These revocations, and those in files that are otherwise unusable. Nothing is taken back, since such a file may be
+    /// incomplete.
+    pub(super) fn with_those_in(&self, files: &BTreeSet<&Path>) -> Self {
+        let mut all = Self { is_unknown: false, ..self.clone() };
+        for path in files {
+            match Self::read(&[*path].into(), &mut Vec::new()) {
+                Ok(found) => {
+                    for (issuer, serials) in found.serials {
+                        all.serials.entry(issuer).or_default().extend(serials);
+                    }
+                }
+                // A file that cannot be opened, as while it is replaced, shows nothing new.
+                Err(error) if error.is::<io::Error>() => all.is_unknown |= self.is_unknown,
+                Err(_) => all.is_unknown = true,
+            }
+        }
+        all
+    }
+
+    /// Whether a list cannot be read. No certificate is accepted then.
+    pub fn is_unknown(&self) -> bool {
+        self.is_unknown
+    }
+
     /// How many different certificates the lists name; `None` if there is no list.
     pub(super) fn count(&self) -> Option<usize> {
-        (!self.0.is_empty()).then(|| self.0.values().map(BTreeSet::len).sum())
+        (!self.serials.is_empty()).then(|| self.serials.values().map(BTreeSet::len).sum())
     }
 
     /// Returns the trusted CAs that are revoked, either directly by a list or because all their trusted issuers are. A
@@ -68,9 +97,11 @@ impl Revoked {
 
     /// Whether a list names this certificate in DER.
     pub fn contains(&self, certificate: &[u8]) -> bool {
-        !self.0.is_empty()
+        !self.serials.is_empty()
             && X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| {
-                self.0.get(parsed.issuer().as_raw()).is_some_and(|serials| serials.contains(&parsed.serial))
+                self.serials
+                    .get(parsed.issuer().as_raw())
+                    .is_some_and(|serials| serials.contains(&parsed.serial))
             })
     }
 }

@@ -13,62 +13,80 @@ use webpki::KeyUsage;
 
 use super::Revoked;
 use super::authorities::{Authorities, check_dates};
-use super::explain::{because, of_webpki};
+use super::explain::{because, of_webpki, unknown_revocations};
 use super::leaf::Leaf;
 
 /// The trust list, which verifies both servers and clients.
 #[derive(Debug)]
 pub struct Trust {
-    list: Vec<CertificateDer<'static>>,
+    terms: Terms,
     authorities: Authorities,
+    /// The CAs of [`Terms::exclusive`].
+    exclusive: Authorities,
     revoked: Arc<Revoked>,
-    /// The DNS name of all nodes.
-    name: String,
-    clients: Clients,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// Which of a CA's certificates are accepted from clients.
+/// Whom a machine trusts, apart from revocations.
+#[derive(Clone, Debug)]
+pub struct Terms {
+    pub list: Vec<CertificateDer<'static>>,
+    /// The CAs in `list` that sign for this cluster alone. The others may sign for unrelated parties, so their clients
+    /// need the cluster's DNS name.
+    pub exclusive: Vec<CertificateDer<'static>>,
+    /// The DNS name of all nodes.
+    pub name: String,
+}
+
+/// The role of the other side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Clients {
-    Any,
-    /// Only certificates with the cluster's DNS name, because the CA may also sign for unrelated parties.
-    WithClusterName,
+pub enum Peer {
+    Client,
+    Server,
 }
 
 impl Trust {
-    /// Trusts the certificates of `list`, which has these `authorities`.
     pub fn new(
-        list: Vec<CertificateDer<'static>>,
-        authorities: Authorities,
+        terms: Terms,
         revoked: Arc<Revoked>,
-        name: String,
-        clients: Clients,
         provider: &CryptoProvider,
-    ) -> Self {
-        Self {
-            list,
-            authorities,
-            revoked,
-            name,
-            clients,
-            algorithms: provider.signature_verification_algorithms,
-        }
+    ) -> Result<Self, CertificateError> {
+        let algorithms = provider.signature_verification_algorithms;
+        let authorities = Authorities::new(&terms.list, Arc::clone(&revoked), algorithms.all)?;
+        let exclusive = Authorities::new(&terms.exclusive, Arc::clone(&revoked), algorithms.all)?;
+        Ok(Self { terms, authorities, exclusive, revoked, algorithms })
     }
 
-    /// Whether a handshake at `time` would have refused this client's chain as revoked.
-    pub fn revokes(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
+    pub fn terms(&self) -> &Terms {
+        &self.terms
+    }
+
+    pub fn authorities(&self) -> &Authorities {
+        &self.authorities
+    }
+
+    /// Whether a handshake at `time` would have refused this peer's chain as revoked, or as possibly revoked.
+    pub fn revokes(&self, peer: Peer, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
         let Some((leaf, intermediates)) = chain.split_first() else { return false };
+        let usage = match peer {
+            Peer::Client => KeyUsage::client_auth(),
+            Peer::Server => KeyUsage::server_auth(),
+        };
         // Verify the chain again only if a revocation may affect it, which is rare.
-        (self.authorities.has_revoked() || chain.iter().any(|der| self.revoked.contains(der)))
-            && matches!(
-                self.verify_client_cert(leaf, intermediates, time),
-                Err(Error::InvalidCertificate(CertificateError::Revoked))
-            )
+        let is_affected =
+            self.authorities.has_revoked() || chain.iter().any(|der| self.revoked.contains(der));
+        let verify = || self.verify(&Leaf::parse(leaf)?, intermediates, time, usage);
+        self.revoked.is_unknown() || (is_affected && verify() == Err(CertificateError::Revoked))
+    }
+
+    /// Refuses every peer while a revocation list cannot be read. The peer's certificate is not at fault, so this is no
+    /// `CertificateError`, whose alert would tell the peer so.
+    fn check_lists(&self) -> Result<(), Error> {
+        if self.revoked.is_unknown() { Err(unknown_revocations()) } else { Ok(()) }
     }
 
     fn lists(&self, leaf: &Leaf<'_>) -> bool {
-        self.list.iter().any(|known| known.as_ref() == leaf.parsed.as_raw())
+        self.terms.list.iter().any(|known| known.as_ref() == leaf.parsed.as_raw())
     }
 
     fn verify(
@@ -97,12 +115,13 @@ impl ServerCertVerifier for Trust {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        self.check_lists()?;
         let leaf = Leaf::parse(end_entity)?;
         if leaf.limits.is_some() {
             return Err(because("it is that of a client, not of a node").into());
         }
         self.verify(&leaf, intermediates, now, KeyUsage::server_auth())?;
-        if !leaf.has_name(&self.name) {
+        if !leaf.has_name(&self.terms.name) {
             return Err(CertificateError::NotValidForName.into());
         }
         Ok(ServerCertVerified::assertion())
@@ -124,9 +143,13 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        self.check_lists()?;
         let leaf = Leaf::parse(end_entity)?;
         self.verify(&leaf, intermediates, now, KeyUsage::client_auth())?;
-        if self.clients == Clients::WithClusterName && !self.lists(&leaf) && !leaf.has_name(&self.name) {
+        let belongs = self.lists(&leaf)
+            || leaf.has_name(&self.terms.name)
+            || self.exclusive.verify(&leaf, intermediates, now, KeyUsage::client_auth()).is_ok();
+        if !belongs {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
         Ok(ClientCertVerified::assertion())

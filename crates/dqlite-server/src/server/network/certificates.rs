@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dqlite_wire::tls::front_end::Exchange;
-use dqlite_wire::tls::{Configs, Expiry, Identity};
-use rustls::pki_types::UnixTime;
+use dqlite_wire::tls::{Configs, Expiry, Identity, Peer};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::server::TlsStream;
 
 use super::front_end::is_confirmed;
 use super::{LibrarySocket, Network, connect_library};
@@ -27,8 +27,8 @@ pub fn watch_renewals(network: &Arc<Network>, hangups: Arc<Notify>) {
     let watched = Arc::clone(network);
     network.runtime.spawn(async move {
         loop {
-            match (timeout(CHECK_INTERVAL, hangups.notified()).await, &watched.identity) {
-                (Ok(()), Some(identity)) => identity.reload(),
+            match (timeout(CHECK_INTERVAL, hangups.notified()).await, &watched.certificate) {
+                (Ok(()), Some(certificate)) => certificate.identity.reload(),
                 (Ok(()), None) => remark("SIGHUP: there is no certificate to reload"),
                 (Err(_), _) => {}
             }
@@ -44,10 +44,11 @@ async fn timeout_or_none(sent: impl Future<Output = Option<Expiry>>) -> Option<E
 
 /// Sends the expiry dates to the library, unless they equal `sent`. Returns the dates that it has now been sent.
 async fn send_expiry(network: &Network, sent: Option<Expiry>) -> Option<Expiry> {
-    let (Some(identity), LibrarySocket::Private(name)) = (&network.identity, &network.library_socket) else {
+    let (Some(certificate), LibrarySocket::Private(name)) = (&network.certificate, &network.library_socket)
+    else {
         return None;
     };
-    let expiry = identity.current().expiry;
+    let expiry = certificate.current().expiry;
     if sent != Some(expiry) {
         // Treat a refusal as sent: it comes from an older library, which would refuse again.
         is_confirmed(&mut connect_library(name).await.ok()?, &Exchange::expiry(expiry)).await.ok()?;
@@ -55,38 +56,64 @@ async fn send_expiry(network: &Network, sent: Option<Expiry>) -> Option<Expiry> 
     Some(expiry)
 }
 
-/// The revocation lists of the node's files, as they change.
-#[derive(Clone)]
-pub struct Revocations(Receiver<Arc<Configs>>);
+/// The node's certificate, with the revocation lists of its files as they change.
+#[derive(Clone, Debug)]
+pub struct Certificate {
+    identity: Arc<Identity>,
+    changes: Receiver<Arc<Configs>>,
+}
 
-impl Revocations {
-    /// Begins to check the files, on the current runtime.
-    pub fn watch(identity: Arc<Identity>) -> Self {
-        let (sender, receiver) = watch::channel(identity.current());
-        tokio::spawn(async move {
+impl Certificate {
+    /// Begins to check the files.
+    pub fn watch(identity: Arc<Identity>, runtime: &Handle) -> Self {
+        let mut before = identity.current();
+        let (sender, changes) = watch::channel(Arc::clone(&before));
+        let watched = Arc::clone(&identity);
+        runtime.spawn(async move {
             loop {
                 sleep(CHECK_INTERVAL).await;
-                let configs = identity.current();
-                if !Arc::ptr_eq(&configs, &sender.borrow()) {
-                    sender.send_replace(configs);
+                let configs = watched.current();
+                // A list that is still being written cannot be read either, so that must be found twice.
+                let is_settled = !configs.revoked.is_unknown() || before.revoked.is_unknown();
+                if is_settled && !Arc::ptr_eq(&configs, &sender.borrow()) {
+                    sender.send_replace(Arc::clone(&configs));
                 }
+                before = configs;
             }
         });
-        Self(receiver)
+        Self { identity, changes }
     }
 
-    /// A future that completes when the certificate of this client is revoked, or its CA.
-    pub fn of(mut self, client: &TlsStream<TcpStream>) -> impl Future<Output = ()> + use<> {
-        let (tcp, tls) = client.get_ref();
-        let chain = tls.peer_certificates().unwrap_or_default().to_vec();
+    pub fn current(&self) -> Arc<Configs> {
+        self.identity.current()
+    }
+
+    /// A future that completes when the certificate that the peer has just presented is revoked, or its CA.
+    pub fn revocation(
+        &self,
+        peer: Peer,
+        tcp: &TcpStream,
+        chain: Option<&[CertificateDer<'static>]>,
+    ) -> impl Future<Output = ()> + use<> {
+        let Self { identity, mut changes } = self.clone();
+        let chain = chain.unwrap_or_default().to_vec();
         let admitted = UnixTime::now();
-        let from = tcp.peer_addr().map(|address| address.ip());
+        let address = tcp.peer_addr().map(|address| address.ip());
         async move {
-            // The sender is dropped only at shutdown.
-            if self.0.wait_for(|configs| configs.revokes(&chain, admitted)).await.is_ok()
-                && let Ok(from) = from
+            let revokes = |configs: &Configs| configs.revokes(peer, &chain, admitted);
+            // The last change may be older than the files with which the handshake was made. The sender is dropped only
+            // at shutdown.
+            let found = changes.wait_for(|configs| revokes(configs) && revokes(&identity.current())).await;
+            if found.is_ok_and(|configs| !configs.revoked.is_unknown())
+                && let Ok(address) = address
             {
-                log::info(format_args!("a connection from {from} is closed: its certificate is revoked"));
+                let direction = match peer {
+                    Peer::Client => "from",
+                    Peer::Server => "to",
+                };
+                log::info(format_args!(
+                    "a connection {direction} {address} is closed: its certificate is revoked"
+                ));
             }
         }
     }
