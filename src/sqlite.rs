@@ -4,6 +4,7 @@
 //! created: a Go program configures SQLite at its start, which is impossible once SQLite is initialised.
 
 mod bindings;
+mod cascades;
 pub mod codes;
 mod columns;
 mod conn;

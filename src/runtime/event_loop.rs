@@ -343,7 +343,10 @@ impl EventLoop {
     fn handle_message(&mut self, message: Message, now: Time) {
         match message {
             Message::Sql(SqlDone::Opened { conn, sql }) => {
-                let result = sql.map(|sql| {
+                let result = sql.map(|mut sql| {
+                    if self.settings.safeguards.refuses_cascading_drops {
+                        sql.refuse_cascading_drops();
+                    }
                     self.sockets.sql.insert(conn, SqlOwner::Here(sql));
                 });
                 if let Err(error) = result {

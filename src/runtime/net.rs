@@ -7,6 +7,7 @@ pub mod dial_order;
 mod dial_queue;
 pub mod lingering;
 pub mod listener;
+mod own_user;
 
 use std::io::{self, IoSlice, Read};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -20,6 +21,7 @@ use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
+use own_user::OwnUser;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, Shutdown};
 
@@ -34,6 +36,8 @@ const DEFERRED_BYTES_MAX: usize = 256;
 #[derive(Debug)]
 pub struct Acceptor {
     socket: BoundSocket,
+    /// `None` if every client that reaches a TCP socket is admitted.
+    own_user: Option<Mutex<OwnUser>>,
 }
 
 /// The stream of one client.
@@ -45,11 +49,20 @@ pub enum Stream {
 
 impl From<Listener> for Acceptor {
     fn from(listener: Listener) -> Self {
-        Self { socket: listener.into_socket() }
+        Self { socket: listener.into_socket(), own_user: None }
     }
 }
 
 impl Acceptor {
+    /// For a socket that listens already. If it is a TCP socket, it admits only root and the node's user.
+    ///
+    /// # Errors
+    /// Descriptors or memory are short.
+    pub fn for_own_user(listener: Listener) -> io::Result<Self> {
+        let own_user = listener.ip_address().map(OwnUser::new).transpose()?.flatten().map(Mutex::new);
+        Ok(Self { socket: listener.into_socket(), own_user })
+    }
+
     /// Accepts the next client; `None` when there is none. On a Unix socket, a client of another process is
     /// closed without a byte, as in the C library.
     ///
@@ -57,11 +70,14 @@ impl Acceptor {
     /// The process is out of descriptors, for example.
     pub fn accept(&self) -> io::Result<Option<Stream>> {
         loop {
-            match self.accept_any()? {
-                Some(stream) if !stream.may_enter() => {
-                    log::debug!("a client of another process was rejected");
-                }
-                accepted => return Ok(accepted),
+            let Some(stream) = self.accept_any()? else { return Ok(None) };
+            if !stream.may_enter() {
+                log::debug!("a client of another process was rejected");
+                continue;
+            }
+            let Some(own_user) = &self.own_user else { return Ok(Some(stream)) };
+            if let Some(stream) = lock(own_user).admit(stream) {
+                return Ok(Some(stream));
             }
         }
     }

@@ -133,7 +133,12 @@ impl RunningNode {
             .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
         listener.listen().map_err(StartError::new)?;
         meters.dropped.load(&mut directory.clone(), &options.directory);
-        let acceptor = Acceptor::from(listener);
+        let acceptor = if options.settings.safeguards.admits_only_own_user {
+            Acceptor::for_own_user(listener)
+                .map_err(|error| StartError::new(format!("cannot check who connects: {error}")))?
+        } else {
+            Acceptor::from(listener)
+        };
         let clock = Clock::start();
         let mut core = Core::new(core_config(&options), restored, clock.now())
             .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;

@@ -45,6 +45,15 @@ impl MemorySetting {
     }
 }
 
+/// Checks that the C library does not make. They have no variables: `dqlite-node` and embedded nodes turn them on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Safeguards {
+    /// Whether only root and the node's user may connect to its TCP address, which must be a loopback address.
+    pub admits_only_own_user: bool,
+    /// Whether a DROP TABLE is refused that would change rows of other tables, unless the client has set `foreign_keys`.
+    pub refuses_cascading_drops: bool,
+}
+
 /// The settings of one node.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -82,6 +91,7 @@ pub struct Settings {
     pub exact_nulls: bool,
     /// The failure domain, unless the program sets one.
     pub failure_domain: u64,
+    pub safeguards: Safeguards,
 }
 
 impl Default for Settings {
@@ -144,6 +154,7 @@ impl Settings {
             role_grace: set.given(&table::ROLE_GRACE_MS).map(Duration::from_millis),
             exact_nulls: set.is_on(&table::EXACT_NULLS),
             failure_domain: set.number(&table::FAILURE_DOMAIN),
+            safeguards: set.safeguards,
         }
     }
 
@@ -168,8 +179,8 @@ impl Settings {
     /// Reads the variables of the settings that are not given.
     fn complete(given: &SettingValues, lookup: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let mut set = given.clone();
-        for setting in table::ALL.iter().filter(|setting| !given.0.contains_key(setting.variable)) {
-            set.0.extend(setting.read(&lookup)?.map(|text| (setting.variable, Value::Text(text))));
+        for setting in table::ALL.iter().filter(|setting| !given.values.contains_key(setting.variable)) {
+            set.values.extend(setting.read(&lookup)?.map(|text| (setting.variable, Value::Text(text))));
         }
         let mut settings = Self::new(&set);
         if limits::IS_32_BIT {
@@ -204,7 +215,10 @@ impl Settings {
 /// Values of settings that have an environment variable. The caller has validated each against the settings
 /// table.
 #[derive(Clone, Debug, Default)]
-pub struct SettingValues(BTreeMap<&'static str, Value>);
+pub struct SettingValues {
+    values: BTreeMap<&'static str, Value>,
+    safeguards: Safeguards,
+}
 
 #[derive(Clone, Debug)]
 enum Value {
@@ -213,25 +227,34 @@ enum Value {
 }
 
 impl SettingValues {
+    /// The same values, with the checks of `dqlite-node` and embedded nodes. A node that `is_insecure` admits all users.
+    #[must_use]
+    pub fn with_safeguards(self, is_insecure: bool) -> Self {
+        Self {
+            safeguards: Safeguards { admits_only_own_user: !is_insecure, refuses_cascading_drops: true },
+            ..self
+        }
+    }
+
     /// Sets a number, or a switch to 0 or 1.
     pub fn set_number(&mut self, setting: &Setting, number: u64) {
-        self.0.insert(setting.variable, Value::Number(number));
+        self.values.insert(setting.variable, Value::Number(number));
     }
 
     /// Sets a text or a word.
     pub fn set_text(&mut self, setting: &Setting, text: &str) {
-        self.0.insert(setting.variable, Value::Text(text.to_owned()));
+        self.values.insert(setting.variable, Value::Text(text.to_owned()));
     }
 
     pub fn text(&self, setting: &Setting) -> Option<&str> {
-        match self.0.get(setting.variable)? {
+        match self.values.get(setting.variable)? {
             Value::Text(text) => Some(text),
             Value::Number(_) => None,
         }
     }
 
     fn given(&self, setting: &Setting) -> Option<u64> {
-        match self.0.get(setting.variable)? {
+        match self.values.get(setting.variable)? {
             Value::Number(number) => Some(*number),
             Value::Text(text) => text.parse().ok(),
         }

@@ -30,6 +30,8 @@ pub const MISUSE: i32 = 21;
 pub const AUTH: i32 = 23;
 /// The snapshot that a transaction read is older than the last write.
 pub const BUSY_SNAPSHOT: i32 = 517;
+/// A foreign key stands in the way.
+pub const CONSTRAINT_FOREIGNKEY: i32 = 787;
 /// A page cannot be read.
 pub const IOERR_READ: i32 = 266;
 /// This node does not lead: `SQLITE_IOERR` with a number of dqlite's own.

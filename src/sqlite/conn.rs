@@ -64,6 +64,8 @@ pub struct Conn {
     /// The statement of [`Self::check_schema`].
     pub(super) schema_probe: Option<StmtId>,
     pub(super) invalidation: Invalidation,
+    /// See [`Self::refuse_cascading_drops`].
+    pub(super) refuses_cascading_drops: bool,
 }
 
 // SAFETY: a connection is used by one thread at a time, which `&mut` proves; SQLite allows the thread to change between
@@ -150,6 +152,7 @@ impl Conn {
             failed_rollback: None,
             schema_probe: None,
             invalidation: Invalidation::default(),
+            refuses_cascading_drops: false,
         };
         if code != ffi::SQLITE_OK {
             return Err(conn.last_error());

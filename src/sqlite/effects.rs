@@ -5,6 +5,7 @@ use std::ffi::c_int;
 
 use libsqlite3_sys as ffi;
 
+use super::cascades::Dropped;
 use super::depth::Depth;
 use crate::base::sql_tokens::Token;
 
@@ -59,6 +60,10 @@ pub(super) struct StatementEffects {
     pub(super) sets_secure_delete: bool,
     /// It sets `PRAGMA defer_foreign_keys`.
     pub(super) sets_deferral: bool,
+    /// It sets `PRAGMA foreign_keys`.
+    pub(super) sets_foreign_keys: bool,
+    /// It is a DROP TABLE of this table.
+    pub(super) drops: Option<Box<Dropped>>,
     /// It sets this PRAGMA without effect, and returns the value that remains in force.
     pub(super) ignored_setting: Option<&'static str>,
 }
@@ -124,6 +129,19 @@ pub(super) fn record(action: c_int, first: Option<&[u8]>, second: Option<&[u8]>,
             if second.and(first).is_some_and(|name| name.eq_ignore_ascii_case(b"defer_foreign_keys")) =>
         {
             return EFFECTS.with_borrow_mut(|effects| effects.sets_deferral = true);
+        }
+        ffi::SQLITE_PRAGMA
+            if second.and(first).is_some_and(|name| name.eq_ignore_ascii_case(b"foreign_keys")) =>
+        {
+            return EFFECTS.with_borrow_mut(|effects| effects.sets_foreign_keys = true);
+        }
+        ffi::SQLITE_DROP_TABLE | ffi::SQLITE_DROP_TEMP_TABLE => {
+            let dropped = |(database, table): (&[u8], &[u8])| Dropped {
+                database: database.into(),
+                table: table.into(),
+            };
+            return EFFECTS
+                .with_borrow_mut(|effects| effects.drops = database.zip(first).map(dropped).map(Box::new));
         }
         _ => return,
     };

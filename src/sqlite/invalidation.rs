@@ -53,6 +53,10 @@ impl Conn {
     /// Records that SQLite has compiled a text with these effects, or failed to.
     pub(super) fn note_compiled(&mut self, effects: &StatementEffects) {
         self.invalidation.may_defer |= effects.sets_deferral;
+        // Within a transaction, SQLite ignores this PRAGMA.
+        if effects.sets_foreign_keys && !self.in_transaction() {
+            self.refuses_cascading_drops = false;
+        }
         if effects.changes_setting {
             self.invalidation.is_query_only = None;
             self.note_change();

@@ -57,7 +57,8 @@ table! {
     FAILURE_DOMAIN = number(0, u64::MAX).variable("LIBDQLITE_FAILURE_DOMAIN");
 
     INSECURE = switch().option("insecure", "BOOL", Always,
-        "Accept connections from other machines without a certificate: anyone who can connect has full access");
+        "Accept connections from other machines and other users without a certificate: anyone who can connect has \
+         full access");
     METRICS = text().variable("LIBDQLITE_METRICS").option("metrics", "HOST:PORT", Always,
         "The HTTP address for /metrics (Prometheus), /readyz and /livez, or off. Choose a local address");
     PAGES = words(&["off", "read", "write"]).variable("LIBDQLITE_PAGES").option("pages", "ACCESS", Always,
@@ -108,9 +109,10 @@ table! {
         "Whether this node should be the leader; any by default. The order is prefer, any, avoid. The leader \
          hands over to a voter that ranks higher, once that voter has been healthy for a minute. \
          Elections are not affected");
-    EXACT_NULLS = switch().variable("LIBDQLITE_EXACT_NULLS").option("exact-nulls", "BOOL", Release4,
-        "Send NULL in BOOLEAN and date columns as NULL to all clients, not as false or an empty text as the C \
-         library does. Set it on all nodes");
+    EXACT_NULLS = switch().server_default(1)
+        .variable("LIBDQLITE_EXACT_NULLS").option("exact-nulls", "BOOL", Release4,
+        "Send NULL in BOOLEAN and date columns as NULL; true by default. With false, drivers get false or an empty \
+         text, as from the C library. Set it on all nodes");
     KEEP_LOG_MIB = number(0, 1 << 20).unit(Unit::Mib).default(256).variable("LIBDQLITE_KEEP_LOG_MIB");
     KEEP_LOG_FOR = number(0, 365 * DAY_MS / 1000).unit(Unit::Seconds)
         .variable("LIBDQLITE_KEEP_LOG_FOR").option("keep-log-for", "DURATION", Release5,

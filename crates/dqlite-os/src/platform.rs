@@ -13,6 +13,7 @@
 //! | Holder of the directory lock | `/proc` | PID in `dqlite-lock` | the same | the same |
 //! | `@NAME` | abstract socket | socket file | socket file | both |
 //! | Peer's PID | `SO_PEERCRED` | `LOCAL_PEERPID` | `LOCAL_PEERCRED` | `SO_PEERCRED` |
+//! | User of a loopback peer | `sock_diag` | unknown | unknown | `sock_diag` |
 //! | Unacknowledged bytes | `TCP_USER_TIMEOUT` | `TCP_RXT_CONNDROPTIME` | `TCP_MAXUNACKTIME` | `TCP_USER_TIMEOUT` |
 //! | Clock that counts suspension | `CLOCK_BOOTTIME` | `CLOCK_MONOTONIC_RAW` | monotonic, plus forward steps of the wall clock | as FreeBSD |
 
@@ -35,6 +36,7 @@ mod posix;
 mod signals;
 mod socket_file;
 mod space;
+mod tcp_owners;
 #[cfg(test)]
 mod tests;
 mod thread_probe;
@@ -81,6 +83,7 @@ pub use posix::{
 pub use signals::with_signals_blocked;
 pub use socket_file::SocketFile;
 pub use space::{Capacity, capacity, free_space};
+pub use tcp_owners::TcpOwners;
 pub use thread_probe::ThreadProbe;
 
 /// Whether the program's threads have too little stack to start a node on: musl gives them 128 KiB.

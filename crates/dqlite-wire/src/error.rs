@@ -27,10 +27,10 @@ impl Error {
         matches!(self, Self::Refused { code: code::NOT_LEADER, .. })
     }
 
-    /// Whether the refusal is permanent: retrying helps only with a different certificate.
+    /// Whether the refusal is permanent: retrying helps only with a different certificate, or as a different user.
     pub fn is_refusal_for_good(&self) -> bool {
         match self {
-            Self::WithoutTls { .. } => true,
+            Self::WithoutTls { .. } | Self::Refused { code: code::NOT_AUTHORIZED, .. } => true,
             Self::Io { error, .. } => error.kind() == io::ErrorKind::InvalidData,
             _ => false,
         }

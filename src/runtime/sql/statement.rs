@@ -78,6 +78,11 @@ fn no_rows(step: Step) -> Result<(), Halt> {
 }
 
 impl SqlConn {
+    /// Refuses each DROP TABLE that would change rows of other tables, until the client sets `foreign_keys` itself.
+    pub fn refuse_cascading_drops(&mut self) {
+        self.conn.refuse_cascading_drops();
+    }
+
     /// The failure for the client after an error of a step.
     pub(super) fn failure(&self, error: SqlError) -> Failure {
         explained(self.control.take_refusal(), error)
@@ -194,6 +199,13 @@ impl SqlConn {
         let mut recompiled = false;
         for _ in 0..=RESTARTS_MAX {
             let is_locked_ahead = self.lock_ahead(id)?;
+            if let Err(error) = self.check_cascades(id, defers) {
+                if is_locked_ahead {
+                    self.control.release_unused_lock();
+                }
+                self.end_run(id);
+                return Err(error.into());
+            }
             // Clear what an earlier run has left.
             self.control.take_refusal();
             self.conn.take_executed(id);
@@ -236,6 +248,16 @@ impl SqlConn {
             threads::yield_now();
         }
         Err(Halt::NeedsLock)
+    }
+
+    /// Refuses a DROP TABLE that would change rows of other tables unasked, if the node has that safeguard. It follows
+    /// [`Self::lock_ahead`], so it sees the rows that the statement will. `defers` is the pending `defer_foreign_keys`.
+    fn check_cascades(&mut self, id: StmtId, defers: bool) -> Result<(), SqlError> {
+        if !self.conn.may_cascade_unasked(id) || self.conn.is_query_only()? {
+            return Ok(());
+        }
+        let checked = self.conn.check_cascades(id);
+        self.conn.restore_deferral(defers).and(checked)
     }
 
     /// Takes the write lock for a statement that changes rows, since a refused step would reset `changes()`. Returns whether

@@ -14,6 +14,7 @@ use crate::session::{Reply, Sql};
 use crate::sqlite::Value;
 
 mod caches;
+mod cascades;
 mod deltas;
 mod integrity;
 mod invalidation;

@@ -8,6 +8,8 @@ pub struct Setting {
     pub values: Values,
     /// A number, 0 or 1 for a switch, or the position of a word.
     pub default: u64,
+    /// The default of `dqlite-node` and embedded nodes, if it is not that of other hosts.
+    pub server_default: Option<u64>,
     /// The library's environment variable; empty if the library does not read the setting.
     pub variable: &'static str,
     /// An earlier name of the variable, which is read if the variable is not set.
@@ -51,7 +53,8 @@ pub struct Flag {
 /// How an option is stored in the data directory. Releases up to 4 refuse unknown keys, also in the comments that they
 /// read, so newer options are hidden behind a longer prefix.
 ///
-/// Only [`Self::Always`] stores a default, which then overrides the library's variable.
+/// A default is stored only with [`Self::Always`] or a [`Setting::server_default`]. It then overrides the library's
+/// variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stored {
     Always,
@@ -78,7 +81,16 @@ impl Stored {
 }
 
 const fn with_values(values: Values) -> Setting {
-    Setting { values, default: 0, variable: "", alias: None, synonym: None, unit: None, flag: None }
+    Setting {
+        values,
+        default: 0,
+        server_default: None,
+        variable: "",
+        alias: None,
+        synonym: None,
+        unit: None,
+        flag: None,
+    }
 }
 
 pub(crate) const fn switch() -> Setting {
@@ -116,6 +128,10 @@ pub(crate) const fn text() -> Setting {
 impl Setting {
     pub(crate) const fn default(self, default: u64) -> Self {
         Self { default, ..self }
+    }
+
+    pub(crate) const fn server_default(self, default: u64) -> Self {
+        Self { server_default: Some(default), ..self }
     }
 
     pub(crate) const fn variable(self, variable: &'static str) -> Self {

@@ -8,7 +8,7 @@ use anyhow::Context;
 use dqlite::admin::SettingValues;
 use dqlite_formats::protocol::report::{Item, item};
 use dqlite_formats::settings::{
-    FAILURE_DOMAIN, FAILURE_DOMAIN_NAME, LOG_LEVEL, MEMORY_MIB, MEMORY_MIB_MIN, METRICS, ROLE_GRACE,
+    ALL, FAILURE_DOMAIN, FAILURE_DOMAIN_NAME, LOG_LEVEL, MEMORY_MIB, MEMORY_MIB_MIN, METRICS, ROLE_GRACE,
     ROLE_GRACE_MS, ROLES_MAX, SERVER_REFRESH_MS, STANDBYS, VOTERS,
 };
 use dqlite_wire::{Cluster, Error, Role, with_port};
@@ -53,6 +53,11 @@ impl Options {
         }
         if !sets_for_library(&SERVER_REFRESH_MS) {
             values.set_number(&SERVER_REFRESH_MS, 5000);
+        }
+        for setting in ALL.iter().filter(|it| self.given(it).is_none() && !sets_for_library(it)) {
+            if let Some(default) = setting.server_default {
+                values.set_number(setting, default);
+            }
         }
         Ok(values)
     }

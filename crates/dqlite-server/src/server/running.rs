@@ -181,7 +181,9 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
         plan.settings.keep(&plan.directory)?;
     }
     let mut server = ManagedServer::new(plan.directory.as_os_str().as_bytes());
-    server.set_settings(values.clone());
+    // With TLS, the library has no TCP socket to guard.
+    let is_insecure = plan.settings.options.is_on(&dqlite_formats::settings::INSECURE);
+    server.set_settings(values.clone().with_safeguards(is_insecure));
     server.set_address(plan.address.as_bytes());
     match network.library_socket() {
         LibrarySocket::Private(name) => server.set_bind_address(format!("@{name}").as_bytes()),

@@ -48,7 +48,7 @@ impl Options {
 
     /// As [`Self::given`], or the default.
     pub fn number(&self, setting: &Setting) -> u64 {
-        self.given(setting).unwrap_or(setting.default)
+        self.given(setting).or(setting.server_default).unwrap_or(setting.default)
     }
 
     pub fn is_on(&self, setting: &Setting) -> bool {
@@ -93,7 +93,10 @@ impl Options {
     pub fn stored_lines(&self) -> anyhow::Result<String> {
         let mut lines = String::new();
         for (setting, flag) in rows() {
-            let is_stored = flag.stored == Stored::Always || self.given(setting) != Some(setting.default);
+            // Earlier releases have the library's default in place of a server's, so they need either value.
+            let is_stored = flag.stored == Stored::Always
+                || setting.server_default.is_some()
+                || self.given(setting) != Some(setting.default);
             if !is_stored {
                 continue;
             }
@@ -306,6 +309,13 @@ mod tests {
              reads = 'lease'\ndefensive = false",
         );
         assert_eq!(given.stored_lines().unwrap(), "");
+    }
+
+    #[test]
+    fn either_value_is_stored_where_a_server_has_a_default_of_its_own() {
+        for line in ["exact-nulls = true", "exact-nulls = false"] {
+            assert_eq!(parse(line).stored_lines().unwrap(), format!("#++ {line}\n"));
+        }
     }
 
     #[test]
