@@ -41,21 +41,17 @@ pub fn documented(program: Command) -> Command {
 pub fn parse() -> Cli {
     let program = help::for_terminal(documented(Cli::command()));
     let given = env::args_os().collect::<Vec<_>>();
-    let runs_node = is_node(&given);
-    if runs_node {
+    let mut names = Ok(());
+    if is_node(&given) {
         queue_messages();
+        let lossy = |text: OsString| text.to_string_lossy().into_owned();
+        let environment = env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
+        names = check_names(&program, &environment.collect());
     }
     let parsed = extended(&program, given, value_of).and_then(|arguments| {
         // This comes first, so that `--help` works whatever the environment has.
-        let matches = program.clone().try_get_matches_from(arguments)?;
-        if runs_node {
-            let lossy = |text: OsString| text.to_string_lossy().into_owned();
-            check_names(
-                &program,
-                &env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect(),
-            )?;
-        }
-        Cli::from_arg_matches(&matches)
+        let matches = program.try_get_matches_from(arguments)?;
+        names.and_then(|()| Cli::from_arg_matches(&matches))
     });
     parsed.unwrap_or_else(|error| {
         log::finish(false);
