@@ -5,11 +5,11 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsFd;
 
-use dqlite_formats::protocol::{Response, code};
 use mio::net::TcpStream;
 use rustix::io::Errno;
 
 use super::Stream;
+use crate::codec::client::{Response, code};
 use crate::platform::{self, TcpOwners};
 
 /// Refused connections stay open until this many newer ones have come. If they were closed at once, the client's first
