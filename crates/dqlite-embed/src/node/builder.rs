@@ -56,7 +56,8 @@ impl Builder {
     }
 
     /// The `HOST:PORT` at which other nodes and clients reach this node. Unless it is a loopback address, it needs
-    /// [`tls`](Self::tls). A node that never had an address opens no port, and `off` removes a stored address.
+    /// [`tls`](Self::tls); without that, only root and the node's user may connect.
+    /// A node that never had an address opens no port, and `off` removes a stored address.
     pub fn address(self, address: impl Into<String>) -> Self {
         self.set("address", address.into())
     }

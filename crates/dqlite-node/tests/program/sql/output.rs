@@ -91,14 +91,14 @@ fn types_for_plain_client(address: &str, sql: &str) -> u8 {
 }
 
 #[test]
-fn the_option_sends_null_as_null_to_all_clients_until_it_is_turned_off() {
+fn all_clients_get_null_as_null_until_the_option_is_turned_off() {
     let mut scene = Scene::new();
     scene.csv("CREATE TABLE t(d DATE, b BOOLEAN); INSERT INTO t VALUES(NULL, NULL)");
     let null = 0x55;
     let as_in_c = 0xba;
-    assert_eq!(types_for_plain_client(&scene.node.address, "SELECT * FROM t"), as_in_c);
+    assert_eq!(types_for_plain_client(&scene.node.address, "SELECT * FROM t"), null);
     for (options, expected) in
-        [(&["--exact-nulls"][..], null), (&[], null), (&["--exact-nulls=false"], as_in_c)]
+        [(&["--exact-nulls=false"][..], as_in_c), (&[], as_in_c), (&["--exact-nulls"], null)]
     {
         scene.node.stop();
         scene.node = Node::start(&scene.place.path().join("data"), options);
