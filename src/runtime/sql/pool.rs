@@ -161,7 +161,7 @@ impl SqlPool {
             if work.is_interrupted() { Expected::TRIVIAL } else { expected };
         let job = Job { work, side: estimate.side, is_large: is_large && estimate.side == Side::Reads };
         let mut state = self.shared.lock();
-        state.scheduler.handle_work(conn, estimate, job);
+        state.scheduler.handle_work(conn, estimate, job, now);
         if self.shared.dispatch(state) {
             self.handle_waiting(now);
         }
@@ -213,7 +213,7 @@ impl SqlPool {
         let is_asleep = |thread| {
             if takes_turns { Some(false) } else { threads.get(&thread)?.meter.probe.get()?.is_asleep() }
         };
-        scheduler.handle_check(used, is_asleep);
+        scheduler.handle_check(used, is_asleep, now);
         if now.since(state.limits_read_at) >= LIMITS_INTERVAL && state.scheduler.is_limited() {
             state = self.shared.read_limits(state).0;
         }

@@ -1,9 +1,9 @@
 //! Decides which statements run, and when an SQL thread starts or ends: a multi-level feedback queue. It has no threads or clock.
 //!
-//! What a statement uses in this run decides how long it waits. Every statement first gets a short slice of processor time. One that
+//! What a statement uses in this run decides how long it waits. Every statement soon gets a short slice of processor time. One that
 //! uses its slice up queues in the [lane](super::lane) of a later level, and earlier runs only choose that level. Each level has
-//! a *place* for each processor. While a statement queues it is *paused*, and keeps its thread. If many are, a read that can be
-//! repeated is *stopped* instead, and begins again when its turn comes. A statement that blocks gives its place up.
+//! a *place* for each processor. A read that can be repeated is *stopped* when it must queue, and begins again at its turn. Other
+//! statements are *paused*, and keep their threads, as do a few reads that would lose much work. One that blocks gives its place up.
 //!
 //! Invariants: no thread starts beyond the limit. Reads never have all threads, unless there is only one.
 
@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use self::long_costs::LongCosts;
 use self::queues::Queues;
-use super::lane::{Estimate, Lane, Level, Side};
+use super::lane::{Estimate, FIRST_SLICE, Lane, Level, Side};
+use crate::base::Time;
 use crate::engine::ConnectionId;
 
 mod long_costs;
@@ -21,6 +22,10 @@ mod queues;
 
 /// The interval of [`Scheduler::handle_check`] while work waits.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A read that is likely to be long does without its first slice if its turn comes within this time. The rest of half a second is
+/// left for the first slices of those whose turn has not come.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Less processor time between two checks counts as none. A function of the host may wake briefly for each row.
 const WORK_MIN: Duration = Duration::from_micros(250);
@@ -113,6 +118,8 @@ pub struct Scheduler<W> {
     queues: Queues<Waiting<W>>,
     running: BTreeMap<ThreadId, Running>,
     long_costs: LongCosts,
+    /// The clients that wait at a later level without having had a first slice, and when they get one.
+    untried: BTreeMap<ConnectionId, Time>,
     /// The last one is used first, so that the others can end.
     idle: Vec<ThreadId>,
     limit: usize,
@@ -127,6 +134,7 @@ impl<W> Scheduler<W> {
             queues: Queues::new(),
             running: BTreeMap::new(),
             long_costs: LongCosts::default(),
+            untried: BTreeMap::new(),
             idle: Vec::new(),
             limit,
             is_starting: false,
@@ -153,8 +161,24 @@ impl<W> Scheduler<W> {
         (running.activity != Activity::Paused).then(|| running.lane.level.slice())
     }
 
-    pub fn handle_work(&mut self, conn: ConnectionId, estimate: Estimate, work: W) {
-        self.queues.push(Lane::first(estimate), conn, Waiting::Work { work, estimate });
+    pub fn handle_work(&mut self, conn: ConnectionId, estimate: Estimate, work: W, now: Time) {
+        let shortcut = self.lane_without_first_slice(estimate);
+        if shortcut.is_some() {
+            self.untried.insert(conn, now.after(PATIENCE));
+        }
+        self.queues.push(shortcut.unwrap_or(Lane::first(estimate)), conn, Waiting::Work { work, estimate });
+    }
+
+    /// The lane of a read that would probably be stopped after its first slice, if its turn there is likely to come soon.
+    fn lane_without_first_slice(&self, estimate: Estimate) -> Option<Lane> {
+        let likely = self.long_costs.of(estimate).min(estimate.cost.unwrap_or(Duration::MAX));
+        if estimate.side == Side::Writes || likely <= FIRST_SLICE || estimate.used > FIRST_SLICE {
+            return None;
+        }
+        let lane = Lane::after(Side::Reads, likely);
+        let starts =
+            usize::try_from(PATIENCE.as_micros() / likely.as_micros()).ok()? * self.config.long_places;
+        self.queues.items(lane).nth(starts.checked_sub(1)?).is_none().then_some(lane)
     }
 
     /// A statement runs on a thread of the event loop, and is about to overrun its first slice.
@@ -195,8 +219,8 @@ impl<W> Scheduler<W> {
         let likely = if side == Side::Reads { self.long_costs.of(running.estimate) } else { used };
         let lane = Lane::after(side, used.max(likely));
         let is_next = self.has_place(lane) && self.queues.items(lane).next().is_none();
-        // A stop loses more work at later levels, so they may keep more threads.
-        let paused_max = self.config.long_places * (lane.level.0 as usize + 1);
+        // The more work a stop would lose, the more statements may keep their threads.
+        let paused_max = self.config.long_places * running.lane.level.0 as usize;
         let may_pause = self.busy(|it| it.activity == Activity::Paused) < paused_max;
         let may_keep_thread = self.has_room(lane) && !is_thread_wanted;
         let stops = may_stop && !(may_keep_thread && (is_next || may_pause));
@@ -241,14 +265,22 @@ impl<W> Scheduler<W> {
         ends
     }
 
-    /// Finds the statements that cannot report for themselves. `used` returns the processor time of a thread's statement, or `None`
+    /// Ends the [`PATIENCE`] of waiting reads, and finds the statements that cannot report for themselves.
+    ///
+    /// `used` returns the processor time of a thread's statement, or `None`
     /// if the thread has yet to begin it. `is_asleep` returns whether a thread waits for something other than a processor, if the
     /// system tells. It is costly.
     pub fn handle_check(
         &mut self,
         used: impl Fn(ThreadId) -> Option<Duration>,
         is_asleep: impl Fn(ThreadId) -> Option<bool>,
+        now: Time,
     ) {
+        for (conn, _) in self.untried.iter().filter(|(_, due)| **due <= now) {
+            self.queues.move_to(Lane::first(Estimate { side: Side::Reads, ..Estimate::TRIVIAL }), *conn);
+        }
+        self.untried.retain(|_, due| *due > now);
+
         let mut silent = Vec::new();
         for (thread, running) in &mut self.running {
             if matches!(running.activity, Activity::Paused | Activity::Overdue) {
@@ -310,6 +342,7 @@ impl<W> Scheduler<W> {
             return (!std::mem::replace(&mut self.is_starting, true)).then_some(Effect::StartThread);
         }
         let conn = *conn;
+        self.untried.remove(&conn);
         match self.queues.remove(conn)? {
             Waiting::Work { work, estimate } => {
                 let thread = self.idle.pop()?;

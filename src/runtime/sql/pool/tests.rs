@@ -152,5 +152,5 @@ fn a_dropped_pool_wakes_its_paused_statements_and_frees_its_waiting_work_once_th
     it.settle();
     drop(it.pool);
     long.iter().for_each(Interrupter::interrupt);
-    assert!((2..100).contains(&it.reported.iter().count()));
+    assert!(it.reported.iter().count() < 100);
 }

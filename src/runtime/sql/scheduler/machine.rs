@@ -1,8 +1,6 @@
 //! A simulated machine for the scheduler, whose processors take the statements that want one in turns.
 
 use super::*;
-use crate::base::Time;
-use crate::runtime::sql::lane::FIRST_SLICE;
 
 const STEP: Duration = Duration::from_micros(250);
 /// The time slice of the operating system.
@@ -149,7 +147,7 @@ impl Machine {
             self.scheduler.handle_guest(ThreadId(self.started), ConnectionId(client as u64), estimate);
             self.begin(ThreadId(self.started), client, FIRST_SLICE);
         } else {
-            self.scheduler.handle_work(ConnectionId(client as u64), estimate, client);
+            self.scheduler.handle_work(ConnectionId(client as u64), estimate, client, self.now);
         }
         self.dispatch();
     }
@@ -263,7 +261,11 @@ impl Machine {
         if self.scheduler.has_waiting() {
             let seen =
                 BTreeMap::from_iter(self.runs.iter().map(|(it, run)| (*it, (run.used, self.is_asleep(run)))));
-            self.scheduler.handle_check(|it| Some(seen[&it].0), |it| self.tells_sleep.then_some(seen[&it].1));
+            self.scheduler.handle_check(
+                |it| Some(seen[&it].0),
+                |it| self.tells_sleep.then_some(seen[&it].1),
+                self.now,
+            );
             self.dispatch();
         }
         self.idle_since

@@ -3,7 +3,6 @@ use dqlite_seeds::Seeds;
 use super::machine::{ENDLESS, Machine, Statement, ms, read};
 use super::*;
 use crate::base::Prng;
-use crate::runtime::sql::lane::FIRST_SLICE;
 
 /// A statement that needs a millisecond is answered within this time.
 const PROMISE: Duration = ms(500);
@@ -59,6 +58,14 @@ fn that_also_holds_beside_a_crowd_and_right_after_a_burst() {
             assert!(machine.awake() <= 16, "{} statements compete for the processors", machine.awake());
         }
     }
+}
+
+#[test]
+fn a_read_that_was_long_before_gets_its_first_slice_if_its_turn_does_not_come() {
+    let mut machine = Machine::new(2, 512);
+    machine.teach(read(ms(200)));
+    machine.add_many(2, Statement { cpu: ENDLESS, ..read(ms(200)) });
+    assert!(machine.answers_within(Statement { cpu: ms(1), ..read(ms(200)) }, PROMISE));
 }
 
 #[test]
@@ -134,14 +141,16 @@ fn threads_follow_the_processors_and_not_the_readers() {
 }
 
 #[test]
-fn a_crowd_whose_cost_is_known_loses_only_its_first_slices_and_a_few_clients_lose_nothing() {
-    for (clients, lost_max) in [(8, Duration::ZERO), (512, FIRST_SLICE)] {
+fn a_crowd_whose_cost_is_known_loses_only_its_first_slices_and_nothing_while_its_queue_is_short() {
+    for (clients, cost, lost_max) in
+        [(16, 20, Duration::ZERO), (128, 3, Duration::ZERO), (512, 20, FIRST_SLICE)]
+    {
         let mut machine = Machine::new(2, 512);
-        machine.teach(read(ms(20)));
-        machine.add_many(clients, read(ms(20)).repeated());
+        machine.teach(read(ms(cost)));
+        machine.add_many(clients, read(ms(cost)).repeated());
         machine.run_for(ms(10_000));
         let answers = machine.all_answers();
-        assert!(answers >= 850, "{answers}");
+        assert!(u64::from(answers) * cost >= 17_000 && machine.most_threads <= 8, "{answers}");
         assert!(machine.lost <= lost_max * (answers + 512), "{:?} lost by {clients} clients", machine.lost);
     }
 }
@@ -328,12 +337,12 @@ fn blocked_statements_leave_their_processors_to_others_and_few_queue_at_the_disk
 fn a_statement_counts_as_blocked_while_it_wakes_only_briefly_for_each_row() {
     let mut scheduler = Machine::new(1, 512).scheduler;
     (0..3).for_each(|client| {
-        scheduler.handle_work(ConnectionId(client as u64), read(ms(1)).writing().estimate, client);
+        scheduler.handle_work(ConnectionId(client as u64), read(ms(1)).writing().estimate, client, Time(0));
     });
     while scheduler.poll_effect().is_some() {}
     let lane = Lane::first(Estimate::TRIVIAL);
     for (micros, has_place) in [(40, true), (80, true), (1_000, false)] {
-        scheduler.handle_check(|_| Some(Duration::from_micros(micros)), |_| Some(true));
+        scheduler.handle_check(|_| Some(Duration::from_micros(micros)), |_| Some(true), Time(0));
         assert_eq!(scheduler.has_place(lane), has_place, "{micros}");
     }
 }
@@ -364,7 +373,7 @@ fn interrupted_statements_leave_a_queue_in_which_nothing_ends() {
 fn a_refused_thread_leaves_the_work_to_the_others_until_the_limit_rises() {
     let mut scheduler = Machine::new(2, 512).scheduler;
     (0..2).for_each(|client| {
-        scheduler.handle_work(ConnectionId(client as u64), read(ms(9)).estimate, client);
+        scheduler.handle_work(ConnectionId(client as u64), read(ms(9)).estimate, client, Time(0));
     });
     assert_eq!(scheduler.poll_effect(), Some(Effect::Run(ThreadId(2), 0, FIRST_SLICE)));
     assert_eq!([scheduler.poll_effect(), scheduler.poll_effect()], [Some(Effect::StartThread), None]);
