@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use crossbeam_channel::{Receiver, unbounded};
 
 use super::*;
