@@ -52,7 +52,7 @@ def test_all_databases_are_exported_from_an_archive_or_a_directory_as_a_backup_h
     node.stop()
 
     def contents(folder):
-        files = [it for it in (cluster.folder / folder).rglob("*") if it.is_file() and it.name != "name"]
+        files = [it for it in (cluster.folder / folder).rglob("*") if it.is_file() and it.name not in ("name", ".manifest")]
         return sorted((it.name, sqlite3.connect(it).execute("SELECT a FROM t").fetchall()) for it in files)
 
     for target, source in {"archived": archive.store.location, "stored": node.directory}.items():

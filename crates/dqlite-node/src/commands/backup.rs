@@ -1,7 +1,7 @@
 //! Backups of a running cluster: one database as a file, or all of them as of one moment.
 //!
-//! A backup is renamed to its final name only once it is complete and durable. Only its owner can read it. `partial`
-//! writes the individual files.
+//! A backup is renamed to its final name only once it is complete, durable and checked. A damaged one is kept, but
+//! replaces no other. Only its owner can read it. `partial` writes the individual files.
 
 mod partial;
 
@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, value_parser};
 use dqlite_formats::btree::header;
 use dqlite_formats::protocol::report::item;
@@ -17,11 +17,11 @@ use dqlite_wire::{Connection, Error, Parts, code};
 
 use self::partial::Partial;
 use crate::files::{parent, sync_names};
-use crate::sources::backup::{Unfinished, check_replaceable, collection, damage, database_name};
+use crate::sources::backup::{Unfinished, check_replaceable, collection, damage, database_name, manifest};
 use crate::sources::import::{AS_IT_IS, Flaw};
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
-use crate::terminal::{print, warn};
+use crate::terminal::{print, visible};
 use crate::{connect, sqlite};
 
 const INTERRUPTED: &str = "the backup was interrupted; nothing was kept";
@@ -43,17 +43,22 @@ pub struct Options {
     /// The database to write
     #[arg(required_unless_present = "all", requires = "file")]
     database: Option<String>,
-    /// The SQLite file to write it to; an existing one is replaced once the backup is complete
+    /// The SQLite file to write it to; an existing one is replaced once the backup is complete and intact
     file: Option<PathBuf>,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let leader = options.cluster.leader()?;
     match (&options.all, &options.database, &options.file) {
-        (Some(directory), ..) => match options.keep {
-            Some(keep) => collection::add(directory, keep, |new| write_all(leader, new))?,
-            None => write_all(leader, directory)?,
-        },
+        (Some(directory), ..) => {
+            let (path, damage) = match options.keep {
+                Some(keep) => collection::add(directory, keep, |new| write_all(leader, new))?,
+                None => (directory.clone(), write_all(leader, directory)?),
+            };
+            if !damage.is_empty() {
+                return Err(kept_apart(&damage, &path));
+            }
+        }
         (None, Some(database), Some(file)) => write_one(leader, database, file)?,
         (None, ..) => bail!("a database and a file expected, or --all DIR"),
     }
@@ -66,6 +71,7 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
     dqlite_wire::check_name(database.as_bytes())?;
     check_replaceable(target)?;
     let partial = Unfinished::beside(target)?;
+    let name = visible(database.as_bytes());
     let database = database.to_owned();
     let file = partial.path().join("database");
     let whole = file.clone();
@@ -77,14 +83,25 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
         progress.stage("checking", Some(fs::metadata(&whole)?.len()));
         damage(&whole, progress)
     })?;
+    let target = match damage {
+        Some(_) => sqlite::beside(target, &collection::damaged_ending()),
+        None => target.to_owned(),
+    };
     // Check again, since a program may have opened the existing target in the meantime.
-    check_replaceable(target)?;
-    fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
-    sync_names(parent(target))?;
-    if let Some(text) = damage {
-        warn(format_args!("{}: {}; {AS_IT_IS}", target.display(), Flaw::Damage(text)));
-    }
-    Ok(())
+    check_replaceable(&target)?;
+    fs::rename(&file, &target).with_context(|| format!("{}: cannot write there", target.display()))?;
+    sync_names(parent(&target))?;
+    damage.map_or(Ok(()), |text| Err(kept_apart(&[format!("{name}: {}", Flaw::Damage(text))], &target)))
+}
+
+/// The error for a backup with damaged databases.
+fn kept_apart(damage: &[String], path: &Path) -> anyhow::Error {
+    anyhow!(
+        "{}. The backup is kept as {}, and has replaced no other. Repair the database in the cluster, for example with \
+         dqlite-node load --replace; {AS_IT_IS}",
+        damage.join("; "),
+        path.display()
+    )
 }
 
 fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Progress) -> anyhow::Result<()> {
@@ -113,7 +130,8 @@ fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Prog
     partial.finish()
 }
 
-fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<()> {
+/// Returns the damage of the databases.
+fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<Vec<String>> {
     if !leader.has_extensions()? {
         bail!(
             "{}: this server cannot back up all databases at one point in time: back up each by name",
@@ -122,9 +140,27 @@ fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<()> {
     }
     let partial = Unfinished::for_directory(target)?;
     let directory = partial.path().to_owned();
-    let count = with_progress(move |progress| fill_all(leader, &directory, progress))?;
+    let (count, damage) = with_progress(move |progress| {
+        let count = fill_all(leader, &directory, progress)?;
+        let damage = check_all(&directory, progress)?;
+        manifest::write(&directory, progress)?;
+        Ok((count, damage))
+    })?;
     partial.finish(target)?;
-    Ok(print(format_args!("{count} databases"))?)
+    print(format_args!("{count} databases"))?;
+    Ok(damage)
+}
+
+/// Describes each damaged database of a new backup.
+fn check_all(directory: &Path, progress: &Progress) -> anyhow::Result<Vec<String>> {
+    let mut found = Vec::new();
+    progress.stage("checking", None);
+    for (name, file) in database_name::list(directory)? {
+        found.extend(
+            damage(&file, progress)?.map(|text| format!("{}: {}", visible(&name), Flaw::Damage(text))),
+        );
+    }
+    Ok(found)
 }
 
 /// Runs `work` until a signal cancels it.

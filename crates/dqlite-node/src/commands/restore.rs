@@ -12,7 +12,7 @@ use dqlite::admin::restore::DatabaseFile;
 use dqlite::admin::{NodeId, SettingValues, node_id};
 use dqlite_archive::{Archive, Target};
 
-use self::sources::{Source, databases};
+use self::sources::{Source, Sources, databases};
 use crate::directory::offline;
 use crate::directory::restoration::Restoration;
 use crate::settings::addresses::check_address;
@@ -21,8 +21,8 @@ use crate::sources::archive::{Access, Choice};
 use crate::sources::import::{AS_IT_IS, Flaw, Import};
 use crate::sources::restore::{Prepared, replay, write_node};
 use crate::terminal::cancel::until_signal;
+use crate::terminal::print;
 use crate::terminal::progress::Progress;
-use crate::terminal::{print, warn};
 
 /// The address that LXD and Incus give their node while they are not in a cluster.
 const UNCLUSTERED_ADDRESS: &str = "1";
@@ -46,6 +46,9 @@ pub struct Options {
     #[arg(value_name = "DIR|NAME=FILE", required_unless_present = "from")]
     #[arg(conflicts_with_all = ["from", "at", "position", "before", "identity", "timeline"])]
     files: Vec<String>,
+    /// Restore a backup even if some of its databases are damaged, changed or missing
+    #[arg(long, conflicts_with = "from")]
+    as_is: bool,
     /// An archive, in place of those: a directory, or s3://BUCKET/PREFIX
     #[arg(long, value_name = "LOCATION")]
     from: Option<PathBuf>,
@@ -57,12 +60,16 @@ pub struct Options {
 
 /// Where the databases come from.
 enum Origin {
-    Files(Vec<Source>),
+    Files(Sources),
     Archive(Box<Archive>, PathBuf, Target),
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
+    ensure!(
+        options.id.is_some() || options.address != UNCLUSTERED_ADDRESS,
+        "--id expected with the address 1, found none: LXD and Incus find their node only with --id 1"
+    );
     variables::check_data_directory(&options.new)?;
     let mut values = SettingValues::default();
     if let Some(mib) = options.memory {
@@ -94,11 +101,12 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
     let directory = made.unfinished().to_owned();
     let address = options.address.clone();
+    let as_is = options.as_is;
     let restored = Progress::during("copying", |progress| {
         let progress = progress.clone();
         until_signal(move || {
             write_node(&directory, (id, &address), &values, &progress, |copies| match &origin {
-                Origin::Files(databases) => import(databases, copies, &progress),
+                Origin::Files(sources) => import(sources, as_is, copies, &progress),
                 Origin::Archive(archive, location, target) => {
                     replay((archive.as_ref(), location), *target, copies, &progress)
                 }
@@ -116,11 +124,6 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         None => format!("start the node with --data {place}, and --cert and --key if it uses TLS"),
     };
     print(format_args!("{restored}; {next}"))?;
-    if options.id.is_none() && options.address == UNCLUSTERED_ADDRESS {
-        warn(
-            "LXD and Incus will find no leader in this directory: for them, empty it and restore with --id 1",
-        );
-    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -136,8 +139,17 @@ fn check_apart(options: &Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::Result<Prepared> {
+fn import(sources: &Sources, as_is: bool, copies: &Path, progress: &Progress) -> anyhow::Result<Prepared> {
+    let databases = &sources.databases;
     let bytes = databases.iter().map(|source| source.bytes).sum();
+    progress.stage("comparing", Some(bytes));
+    let differences = sources.differences(progress)?;
+    ensure!(
+        as_is || differences.is_empty(),
+        "{}. Take another copy of the backup; {AS_IT_IS}",
+        differences.join("; ")
+    );
+    differences.iter().for_each(|text| progress.note(text));
     progress.stage("copying", Some(bytes));
     let copy = |(number, source): (usize, &Source)| {
         Import::copy(&source.path, copies.join(number.to_string()), progress)
@@ -148,7 +160,7 @@ fn import(databases: &[Source], copies: &Path, progress: &Progress) -> anyhow::R
     for (source, import) in databases.iter().zip(imports) {
         if let Some(flaw) = import.prepare(progress)? {
             let place = source.path.display();
-            ensure!(source.is_of_backup || !matches!(flaw, Flaw::Damage(_)), "{place}: {flaw}; {AS_IT_IS}");
+            ensure!(as_is || !matches!(flaw, Flaw::Damage(_)), "{place}: {flaw}; {AS_IT_IS}");
             progress.note(format_args!("{place}: {flaw}; it is restored as it is"));
         }
         closed.push(DatabaseFile { name: source.name.clone(), path: import.path().to_owned() });

@@ -2,6 +2,7 @@
 
 pub mod collection;
 pub mod database_name;
+pub mod manifest;
 mod unfinished;
 
 use std::cell::Cell;
@@ -21,8 +22,8 @@ use crate::terminal::progress::Progress;
 /// The subdirectory for backups that are being written or deleted. Each run removes what a killed run has left there.
 pub const UNFINISHED: &str = ".unfinished";
 
-/// Returns any damage for which `restore` and `load` would reject the file. Callers keep the file anyway, since the
-/// cluster may have no better state. Fails if the file cannot be read, since it must then not replace an older one.
+/// Returns any damage for which `restore` and `load` would reject the file. Callers keep such a file apart, since
+/// the cluster may have no better state. Fails if the file cannot be read.
 pub fn damage(path: &Path, progress: &Progress) -> anyhow::Result<Option<String>> {
     let first = sqlite::read_header(path)?;
     let file = fs::File::open(path)?;

@@ -20,8 +20,8 @@ use crate::terminal::progress::Progress;
 /// The size of pages in every database of a cluster.
 const PAGE_BYTES: u32 = 4096;
 
-/// How to restore a damaged file.
-pub const AS_IT_IS: &str = "to restore it as it is, put it into a directory under the database's name, and give restore that directory";
+/// How to restore a damaged backup.
+pub const AS_IT_IS: &str = "to restore what is there, give restore the option --as-is";
 
 /// A defect that does not prevent a database from being used.
 pub enum Flaw {

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 
-use crate::sources::backup::{UNFINISHED, database_name, newest_backup};
+use crate::sources::backup::{UNFINISHED, database_name, manifest, newest_backup};
 use crate::sources::import;
 use crate::sqlite;
 use crate::terminal::print_error;
+use crate::terminal::progress::Progress;
 
 /// A database to restore.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -16,21 +17,42 @@ pub struct Source {
     pub name: Vec<u8>,
     pub path: PathBuf,
     pub bytes: u64,
-    /// It is part of a backup of all databases. A client may have damaged it in the old cluster, which must not keep the
-    /// others from being restored.
-    pub is_of_backup: bool,
+}
+
+/// What the arguments name.
+pub struct Sources {
+    /// In the order of their names.
+    pub databases: Vec<Source>,
+    /// The directories of the backups that some of them belong to.
+    backups: Vec<PathBuf>,
+}
+
+impl Sources {
+    /// Describes what the backups have lost since they were made.
+    pub fn differences(&self, progress: &Progress) -> anyhow::Result<Vec<String>> {
+        let mut found = Vec::new();
+        for backup in &self.backups {
+            let find = |name: &[u8]| {
+                let at = self.databases.binary_search_by(|it| it.name.as_slice().cmp(name)).ok()?;
+                Some(self.databases.get(at)?.path.clone())
+            };
+            found.extend(manifest::differences(backup, find, progress)?);
+        }
+        Ok(found)
+    }
 }
 
 impl Source {
-    fn new(name: Vec<u8>, path: PathBuf, is_of_backup: bool) -> anyhow::Result<Self> {
+    fn new(name: Vec<u8>, path: PathBuf) -> anyhow::Result<Self> {
         dqlite_wire::check_name(&name).with_context(|| path.display().to_string())?;
-        Ok(Self { name, bytes: import::source_bytes(&path)?, path, is_of_backup })
+        Ok(Self { name, bytes: import::source_bytes(&path)?, path })
     }
 }
 
 /// The names of the databases, and their files.
-pub fn databases(from: &[String]) -> anyhow::Result<Vec<Source>> {
+pub fn databases(from: &[String]) -> anyhow::Result<Sources> {
     let mut databases = Vec::new();
+    let mut backups = Vec::new();
     for source in from {
         let path = Path::new(source);
         if path.is_dir() {
@@ -38,9 +60,11 @@ pub fn databases(from: &[String]) -> anyhow::Result<Vec<Source>> {
             if let Some(newest) = &newest {
                 print_error(format_args!("dqlite-node: restoring the newest backup, {}", newest.display()));
             }
-            databases.extend(of_backup(newest.as_deref().unwrap_or(path))?);
+            let backup = newest.unwrap_or_else(|| path.to_owned());
+            databases.extend(of_backup(&backup)?);
+            backups.push(backup);
         } else if let Some((name, path)) = source.split_once('=') {
-            databases.push(Source::new(name.into(), path.into(), false)?);
+            databases.push(Source::new(name.into(), path.into())?);
         } else {
             bail!(
                 "{source}: a directory with a backup expected, or the name of a database and its file: app={source}"
@@ -54,7 +78,7 @@ pub fn databases(from: &[String]) -> anyhow::Result<Vec<Source>> {
         let second = b.path.display();
         ensure!(a.name != b.name, "each database once expected, found '{name}' twice: {first} and {second}");
     }
-    Ok(databases)
+    Ok(Sources { databases, backups })
 }
 
 fn of_backup(directory: &Path) -> anyhow::Result<Vec<Source>> {
@@ -68,7 +92,7 @@ fn of_backup(directory: &Path) -> anyhow::Result<Vec<Source>> {
         let path = file.with_context(|| place.to_string())?.path();
         if !is_foreign(&path) {
             let (name, path) = database_name::from_path(path).with_context(|| place.to_string())?;
-            databases.push(Source::new(name, path, true)?);
+            databases.push(Source::new(name, path)?);
         }
     }
     ensure!(!databases.is_empty(), "{place}: a backup expected, found an empty directory");

@@ -12,12 +12,16 @@ use super::UNFINISHED;
 use crate::files::{self, parent, sync_names};
 use crate::sqlite;
 
-/// Adds a backup, which `write` makes, and deletes the oldest ones beyond `keep`.
+/// The ending of a backup that has a damaged database. It is neither counted nor deleted.
+const DAMAGED: &str = ".damaged";
+
+/// Adds a backup, which `write` makes, and returns its path with the damage that `write` has found. Only a backup without
+/// damage causes the oldest ones beyond `keep` to be deleted.
 pub fn add(
     directory: &Path,
     keep: u16,
-    write: impl FnOnce(&Path) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+    write: impl FnOnce(&Path) -> anyhow::Result<Vec<String>>,
+) -> anyhow::Result<(PathBuf, Vec<String>)> {
     let place = directory.display();
     let failed = || format!("{place}: cannot write there");
     match DirBuilder::new().mode(0o700).create(directory) {
@@ -32,23 +36,40 @@ pub fn add(
     remove(&unfinished)?;
     DirBuilder::new().mode(0o700).create(&unfinished).with_context(failed)?;
     let name = name(OffsetDateTime::now_utc());
-    let added = write(&unfinished.join(&name))
-        .and_then(|()| fs::rename(unfinished.join(&name), directory.join(&name)).with_context(failed))
-        .and_then(|()| Ok(sync_names(directory)?))
-        .and_then(|()| prune(directory, &unfinished, &name, keep.into()));
-    added.and(remove(&unfinished))
+    let added = write(&unfinished.join(&name)).and_then(|damage| {
+        let path = directory.join(if damage.is_empty() { name.clone() } else { format!("{name}{DAMAGED}") });
+        fs::rename(unfinished.join(&name), &path).with_context(failed)?;
+        sync_names(directory)?;
+        if damage.is_empty() {
+            prune(directory, &unfinished, &name, keep.into())?;
+        }
+        Ok((path, damage))
+    });
+    let removed = remove(&unfinished);
+    added.and_then(|added| removed.map(|()| added))
+}
+
+/// The ending for the damaged backup of one database. It has the time, so that no file of the user is replaced.
+pub fn damaged_ending() -> String {
+    format!(".{}{DAMAGED}", name(OffsetDateTime::now_utc()))
 }
 
 /// The newest backup in a directory that [`add`] fills; `None` for any other directory.
 ///
-/// Fails if the choice is ambiguous: the directory also contains databases, or one of several backups is dated in the
-/// future.
+/// Fails if the choice is ambiguous: the directory also contains databases, the newest backup is damaged, or one of
+/// several backups is dated in the future.
 pub fn newest_backup(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     let paths =
         fs::read_dir(directory)?.map(|found| Ok(found?.path())).collect::<std::io::Result<Vec<_>>>()?;
     let backups = paths.iter().filter(|path| path.is_dir()).filter_map(|path| path.file_name()?.to_str());
-    let backups: Vec<_> = backups.filter(|name| is_name(name)).collect();
+    let backups: Vec<_> =
+        backups.filter(|name| is_name(name.strip_suffix(DAMAGED).unwrap_or(name))).collect();
     let Some(newest) = backups.iter().copied().max() else { return Ok(None) };
+    if newest.ends_with(DAMAGED) {
+        let intact = backups.iter().filter(|name| is_name(name)).max();
+        let hint = intact.map(|name| format!(", such as the last intact one, {name}")).unwrap_or_default();
+        bail!("an intact newest backup expected, found {newest}: name one backup{hint}");
+    }
     if let Some(other) = paths.iter().find(|path| sqlite::is_database(path)) {
         bail!("backups or databases expected, found both {newest} and {}: name one backup", other.display());
     }
@@ -123,7 +144,7 @@ mod tests {
             fs::create_dir_all(directory.join(old)).unwrap();
             fs::write(directory.join(old).join("app"), "").unwrap();
         }
-        let make = |new: &Path| Ok(fs::create_dir(new)?);
+        let make = |new: &Path| Ok(fs::create_dir(new).map(|()| Vec::new())?);
         add(&directory, 2, make).unwrap();
         let found = names(&directory);
         assert_eq!(found[..2], ["2024-01-02T030405Z", "2024-01-02T030405Z.keep"]);

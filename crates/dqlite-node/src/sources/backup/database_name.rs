@@ -41,8 +41,21 @@ pub fn from_path(path: PathBuf) -> anyhow::Result<(Vec<u8>, PathBuf)> {
     Ok((from_file(&name)?, path))
 }
 
+/// The names and files of the databases in a backup that is being written, in the order of their names.
+pub fn list(directory: &Path) -> anyhow::Result<Vec<(Vec<u8>, PathBuf)>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if !files::is_of_system(&entry.file_name()) {
+            found.push(from_path(entry.path())?);
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
 /// Percent-encodes a database name, except for letters, digits and a few punctuation characters.
-fn to_file(database: &[u8]) -> String {
+pub(super) fn to_file(database: &[u8]) -> String {
     let mut name = String::new();
     for (at, byte) in database.iter().copied().enumerate() {
         match byte {
@@ -59,7 +72,7 @@ fn to_file(database: &[u8]) -> String {
 }
 
 /// The database's name.
-fn from_file(name: &str) -> anyhow::Result<Vec<u8>> {
+pub(super) fn from_file(name: &str) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let mut rest = name.bytes();
     while let Some(byte) = rest.next() {

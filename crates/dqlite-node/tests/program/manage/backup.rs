@@ -3,6 +3,7 @@
 mod files;
 mod hosts;
 mod load;
+mod manifest;
 mod random;
 mod sources;
 
@@ -19,7 +20,7 @@ use tempfile::TempDir;
 use super::{first, on, refused, sql, stderr, stdout};
 use crate::support::{Node, address, program, run, skip, wait_for};
 
-fn names(directory: &Path) -> Vec<String> {
+pub(super) fn names(directory: &Path) -> Vec<String> {
     let mut names: Vec<_> = fs::read_dir(directory)
         .unwrap()
         .map(|file| file.unwrap().file_name().into_string().unwrap())
@@ -49,7 +50,7 @@ fn a_backup_becomes_a_new_cluster_with_the_same_rows() {
     assert_eq!(stdout(&on(&node, "backup", &["--all", folder.to_str().unwrap()])), "2 databases\n");
     assert_eq!(
         (names(&backups), names(&folder)),
-        (vec!["all".into(), "app.db".into()], vec!["a%2fb".into(), "app".into()])
+        (vec!["all".into(), "app.db".into()], vec![".manifest".into(), "a%2fb".into(), "app".into()])
     );
     for path in [&file, &folder.join("app"), &folder.join("a%2fb")] {
         assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600, "{}", path.display());
@@ -159,7 +160,7 @@ fn a_database_that_is_named_like_a_file_of_sqlite_is_in_the_backup_too() {
     let database = rusqlite::Connection::open(backup.join("app")).unwrap();
     database.execute_batch("PRAGMA journal_mode = WAL; INSERT INTO t VALUES(1)").unwrap();
     drop(database);
-    assert_eq!(names(&backup), ["app", "app%2dshm"]);
+    assert_eq!(names(&backup), [".manifest", "app", "app%2dshm"]);
 }
 
 #[test]
@@ -180,7 +181,7 @@ fn the_nightly_service_writes_a_backup_with_the_nodes_own_configuration() {
     });
     assert_eq!(stdout(&run(&arguments.collect::<Vec<_>>())), "1 databases\n");
     let [backup] = &names(Path::new(&backups))[..] else { panic!("one backup expected") };
-    assert_eq!(names(&Path::new(&backups).join(backup)), ["app"]);
+    assert_eq!(names(&Path::new(&backups).join(backup)), [".manifest", "app"]);
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Schemas that clients write themselves: dumps of SQLite's shell, and databases that they damage.
 
+use std::fs;
+
 use tempfile::TempDir;
 
+use super::backup::names;
 use super::{first, on, refused, sql, stderr, stdout};
 use crate::support::{Node, address, run};
 
@@ -30,13 +33,17 @@ fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
     }
     let [one, all, data] = ["one", "all", "data"].map(|name| place.path().join(name));
     stdout(&on(&node, "backup", &["syntax", one.to_str().unwrap()]));
-    assert_eq!(stdout(&on(&node, "backup", &["--all", all.to_str().unwrap()])), "7 databases\n");
-    let output =
-        run(&["restore", "--new", data.to_str().unwrap(), "--address", &address(), all.to_str().unwrap()]);
+    let failure = refused(&on(&node, "backup", &["--all", all.to_str().unwrap()]));
+    let own = address();
+    let restore = ["restore", "--new", data.to_str().unwrap(), "--address", &own, all.to_str().unwrap()];
+    assert!(refused(&run(&restore)).contains("--as-is") && !data.exists());
+    let output = run(&[&restore[..], &["--as-is"]].concat());
     assert!(stdout(&output).starts_with("7 databases"));
     let warnings = stderr(&output);
     for (name, is_named) in [("syntax", false), ("beyond", true), ("shared", true), ("app", false)] {
-        assert_eq!(warnings.contains(&format!("{name}: the database is damaged")), is_named, "{warnings}");
+        for text in [&failure, &warnings] {
+            assert_eq!(text.contains(&format!("{name}: the database is damaged")), is_named, "{text}");
+        }
     }
     assert!(warnings.contains("cannot read the schema: malformed database schema (t)"), "{warnings}");
     let single = place.path().join("single");
@@ -54,24 +61,58 @@ fn damaged_databases_are_backed_up_and_restored_beside_the_others() {
     assert_eq!(stdout(&on(&restored, "sql", &["--format", "csv", "syntax", "SELECT a FROM t"])), "a\n1\n");
 }
 
+const TABLES: &str = "CREATE TABLE t(a); CREATE TABLE u(a); INSERT INTO u VALUES(7)";
+const DAMAGE: &str = "PRAGMA writable_schema = ON; UPDATE sqlite_master SET rootpage = 3 WHERE name = 't'";
+
 #[test]
-fn the_backup_of_one_damaged_database_says_how_to_restore_it() {
+fn the_backup_of_one_damaged_database_replaces_no_other_and_says_how_to_go_on() {
     let place = TempDir::new().unwrap();
     let node = first(&place);
     let [folder, data] = ["folder", "data"].map(|name| place.path().join(name));
-    std::fs::create_dir(&folder).unwrap();
-    let back_up = || on(&node, "backup", &["app", folder.join("app").to_str().unwrap()]);
-    sql(&node, "CREATE TABLE t(a); CREATE TABLE u(a); INSERT INTO u VALUES(7)");
+    fs::create_dir(&folder).unwrap();
+    let file = folder.join("app");
+    let back_up = || on(&node, "backup", &["app", file.to_str().unwrap()]);
+    sql(&node, TABLES);
     assert_eq!(stderr(&back_up()), "");
-    sql(&node, "PRAGMA writable_schema = ON; UPDATE sqlite_master SET rootpage = 3 WHERE name = 't'");
-    let output = back_up();
-    let warning = stderr(&output);
-    assert!(output.status.success() && warning.contains("app: the database is damaged"), "{warning}");
-    assert!(warning.contains("put it into a directory under the database's name"), "{warning}");
-    let to = data.to_str().unwrap();
-    let from = folder.to_str().unwrap();
-    stdout(&run(&["restore", "--new", to, "--address", &address(), from]));
+    let intact = fs::read(&file).unwrap();
+    sql(&node, DAMAGE);
+    let failure = refused(&back_up());
+    assert!(fs::read(&file).unwrap() == intact);
+    let [_, kept] = &names(&folder)[..] else { panic!("two files expected: {failure}") };
+    for part in ["app: the database is damaged", kept, "--as-is", "load --replace"] {
+        assert!(failure.contains(part), "{failure}");
+    }
+
+    let source = format!("app={}", folder.join(kept).display());
+    stdout(&run(&["restore", "--new", data.to_str().unwrap(), "--address", &address(), "--as-is", &source]));
     assert_eq!(sql(&Node::start(&data, &[]), "SELECT a FROM u"), "a\n7\n");
+    stdout(&on(&node, "load", &["--replace", "app", file.to_str().unwrap()]));
+    stdout(&back_up());
+}
+
+#[test]
+fn a_damaged_backup_makes_no_other_expire_and_is_not_passed_over_silently() {
+    let place = TempDir::new().unwrap();
+    let node = first(&place);
+    let [nightly, data] = ["nightly", "data"].map(|name| place.path().join(name));
+    let back_up = || on(&node, "backup", &["--all", nightly.to_str().unwrap(), "--keep", "1"]);
+    sql(&node, TABLES);
+    stdout(&back_up());
+    let intact = nightly.join("2020-01-02T030405Z");
+    fs::rename(nightly.join(&names(&nightly)[0]), &intact).unwrap();
+    sql(&node, DAMAGE);
+    let failure = refused(&back_up());
+    let [_, damaged] = &names(&nightly)[..] else { panic!("two backups expected: {failure}") };
+    assert!(intact.exists() && damaged.ends_with(".damaged") && failure.contains(damaged), "{failure}");
+
+    let restore = ["restore", "--new", data.to_str().unwrap(), "--address", "a:1"];
+    let refusal = refused(&run(&[&restore[..], &[nightly.to_str().unwrap()]].concat()));
+    assert!(refusal.contains("the last intact one, 2020-01-02T030405Z"), "{refusal}");
+    stdout(&run(&[&restore[..], &[intact.to_str().unwrap()]].concat()));
+
+    stdout(&on(&node, "load", &["--replace", "app", intact.join("app").to_str().unwrap()]));
+    stdout(&back_up());
+    assert!(!intact.exists() && nightly.join(damaged).exists());
 }
 
 #[test]

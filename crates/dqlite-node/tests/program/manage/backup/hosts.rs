@@ -36,7 +36,7 @@ fn a_restored_node_has_the_given_id() {
     let data = place.path().join("data");
     assert_eq!(restore(&place, &data, &["--address", "1", "--id", "0"]).status.code(), Some(2));
     let forgotten = restore(&place, &data, &["--address", "1"]);
-    assert!(forgotten.status.success() && stderr(&forgotten).contains("--id 1"));
+    assert!(refused(&forgotten).contains("--id 1") && !data.exists());
 }
 
 #[test]

@@ -113,7 +113,7 @@ fn a_directory_that_exists_is_kept_and_half_a_backup_in_it_is_refused() {
     }
     let inode = fs::metadata(&volume).unwrap().ino();
     stdout(&on(&node, "backup", &["--all", text(&volume)]));
-    assert_eq!(names(&volume), ["app", "lost+found"]);
+    assert_eq!(names(&volume), [".manifest", "app", "lost+found"]);
     assert_eq!(fs::metadata(&volume).unwrap().ino(), inode);
     assert!(refused(&on(&node, "backup", &["--all", text(&volume)])).contains("found one with files"));
     assert!(stdout(&restore(&place.path().join("data"), text(&volume))).starts_with("1 databases"));
