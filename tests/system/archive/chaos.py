@@ -1,7 +1,7 @@
 """Random commits and kills, and a model with the rows after each commit."""
 
 
-from harness import until
+from harness import Failure, until
 from harness.basics import now
 
 COMMITS_PER_FAULT = 5
@@ -77,7 +77,10 @@ class Run:
             number = rows[0][1]
             assert rows == self.rows(number), f"position {position} has other rows than state {number}"
         for number in self.random.sample(range(1, last + 1), 3):
-            rows = archive.export("--at", self.states[number][1])[1]
+            try:
+                rows = archive.export("--at", self.states[number][1])[1]
+            except Failure:
+                rows = archive.export_uncertain(self.states[number][1], "has lost their times")[1]
             assert rows[0][1] < number and rows == self.rows(rows[0][1]), f"the time before state {number} gives state {rows[0][1]}"
         history = archive.run("history", "--verify", archive.store.location)
         assert "gap" not in history and history.count("timeline") == 1, history

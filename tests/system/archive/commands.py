@@ -1,6 +1,7 @@
 """The commands that write and read an archive."""
 
 import re
+import signal
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -15,6 +16,13 @@ def check(is_right, what):
 
 def shim(cluster, name):
     return compile_shim(Path(__file__).with_name(f"{name}.c"), cluster.folder)
+
+
+def stop_either_way(node):
+    """Stops a node whose archive may or may not be finished. Its exit status must agree with its log."""
+    node.send_signal(signal.SIGTERM)
+    status = node.wait()
+    check(status == int("may not be in the archive" in node.output()), f"the node exited with {status}: {node.output()}")
 
 
 class Archive:
@@ -38,6 +46,11 @@ class Archive:
     def export(self, *options):
         """The position and the rows of `t` in an export."""
         return self.exported(self.run("export", "--from", self.store.location, *options, "app", "out.db"))
+
+    def export_uncertain(self, moment, doubt):
+        """The same for a time that is refused with this doubt, by way of the position that the refusal names."""
+        refusal = self.refused(doubt, "export", "--from", self.store.location, "--at", moment, "app", "out.db")
+        return self.export("--position", re.search(r"--position (\S+)", refusal)[1])
 
     def exported(self, output):
         """The same for the export that has printed this."""

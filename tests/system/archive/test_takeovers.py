@@ -51,8 +51,8 @@ def test_a_backdated_commit_is_not_included_silently(cluster, archive) -> None:
     store_row(archive, node, "mistake")
     (cluster.folder / "offset").unlink()
     store_row(archive, node, "after")
-    output = archive.run("export", "--from", archive.store.location, "--at", moment, "app", "out.db")
-    assert archive.exported(output)[1] == [[1, "before"]] or "a clock was set back" in output, f"a later state without a warning: {output}"
+    status, output = cluster.program.outcome("export", "--from", archive.store.location, "--at", moment, "app", "out.db")
+    assert ("a clock was set back" in output) if status else (archive.exported(output)[1] == [[1, "before"]]), output
 
 
 def test_a_backdated_commit_does_not_bring_a_replaced_cluster_back(cluster, archive) -> None:

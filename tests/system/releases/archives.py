@@ -102,7 +102,10 @@ class MarksSample(Sample):
         archive, address, moment = Archive(self._installation, directory, None), self._info["address"], self._info["moment"]
         program = archive.program
         program.require("history", "--verify", "store")
-        archive.compare("app", moment["databases"]["app"], "--at", moment["time"])
+        _, refusal = program.outcome("export", "--from", "store", "--at", moment["time"], "app", "uncertain.db")
+        if not (position := re.search(r"a clock was wrong.*--position (\S+)", refusal)):
+            raise Failure(f"the mark of the clock was not read: {refusal}")
+        archive.compare("app", moment["databases"]["app"], "--position", position[1])
         shutil.copytree(directory / "store", directory / "copy")
         with program.serve(directory / "new", address, "--new-cluster", "--address", address, "--archive", "copy", "--restore-if-empty") as node:
             retry("the restored cluster", lambda: program.attempt("sql", "--servers", address, "app", "SELECT 1"))

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use dqlite_archive::replica::DatabaseFiles;
-use dqlite_archive::{Archive, Moment, Place, Replay, Target};
+use dqlite_archive::{Archive, Moment, Place, Replay, Target, Timeline};
 
 use crate::archive::{Location, optional};
 use crate::messages::progress::Progress;
@@ -132,24 +132,27 @@ pub(super) fn run_replay(
     Ok((files, replay))
 }
 
-/// Returns the moment that a replay has reached, and warns of any doubt about it.
+/// Returns the moment that a replay has reached. Fails if that may not be the state that was asked for.
 pub(super) fn finish_replay(
     archive: &Archive,
     target: Target,
     replay: &Replay,
     progress: &dyn Progress,
 ) -> anyhow::Result<Moment> {
-    if archive.timelines().len() > 1 && archive.ownership().is_unconfirmed(replay.timeline()) {
-        progress.note(format_args!(
-            "warning: this cluster began empty beside older data, which --timeline takes"
-        ));
-    }
+    let moment = replay.moment().context("the archive has no copy")?;
+    check_timeline(archive, target, replay.timeline())?;
+    let doubts = replay.doubts();
+    ensure!(
+        doubts.is_empty(),
+        "{target} is uncertain, since {}. Give a position instead: --position {} has the commits that are dated up to that \
+         time, and dqlite-node changes --from lists those after it",
+        doubts.join("; and "),
+        moment.position
+    );
     replay
         .bypassed()
         .iter()
         .for_each(|damage| progress.note(format_args!("warning: {damage}; an older copy was used")));
-    replay.doubts().iter().for_each(|doubt| progress.note(format_args!("warning: {doubt}")));
-    let moment = replay.moment().context("the archive has no copy")?;
     let count = archive.timelines().len();
     let id = replay.timeline();
     let others: Vec<String> =
@@ -166,4 +169,33 @@ pub(super) fn finish_replay(
         ));
     }
     Ok(moment)
+}
+
+/// Fails if the target lies in the timeline `id` only by chance, and the user has probably meant another.
+fn check_timeline(archive: &Archive, target: Target, id: u64) -> anyhow::Result<()> {
+    let ownership = archive.ownership();
+    let is_named = matches!(target, Target::At(Place::Position(_)) | Target::Before(Place::Position(_)));
+    if is_named || archive.timelines().len() == 1 || ownership.owner() == Ok(Some(id)) {
+        return Ok(());
+    }
+    ensure!(
+        !ownership.is_unconfirmed(id),
+        "only the cluster {id:016x} has {target}, but it began empty beside older data: choose with --timeline among those \
+         that dqlite-node history lists"
+    );
+    let Target::Time(time_us) = target else { return Ok(()) };
+    let start = |timeline: &Timeline| timeline.spans().first().map(|span| span.start().time_us);
+    let own_start = archive.timelines().iter().find(|it| it.id() == id).and_then(start);
+    // An idle cluster has no commits around the time, although it had the real data then.
+    let successor = archive
+        .timelines()
+        .iter()
+        .find(|it| start(it) > own_start && start(it) <= Some(time_us) && !ownership.is_unconfirmed(it.id()));
+    successor.map_or(Ok(()), |other| {
+        bail!(
+            "{target} is uncertain, since the cluster {id:016x} has commits around that time, but {:016x} had begun to \
+             use the archive: choose with --timeline",
+            other.id()
+        )
+    })
 }
