@@ -51,6 +51,11 @@ impl Service {
     fn signals(&self) -> &Receiver<()> {
         self.signals.get_or_init(signals::forward)
     }
+
+    /// Makes the exit status 1, unless an earlier failure has set it.
+    fn fail(&self) {
+        self.status.set(self.status.get().max(1));
+    }
 }
 
 impl Process for Service {
@@ -59,6 +64,10 @@ impl Process for Service {
         // can connect at a time.
         let _ = platform::raise_descriptor_limit();
         signals::install()
+    }
+
+    fn expect_archive(&self) {
+        signals::expect_archive();
     }
 
     fn pause(&self, time: Duration, _reason: &str) -> anyhow::Result<()> {
@@ -89,19 +98,23 @@ impl Process for Service {
         self.status.set(report(&error));
     }
 
-    /// Waits for the node to stop. A second signal or the timeout ends the process immediately.
+    /// Waits for the node to stop. A second signal or the timeout ends the process immediately. Only a complete stop
+    /// has the exit status 0.
     fn wait_for_end(&self, ended: &Receiver<anyhow::Result<()>>, report_timeout: &dyn Fn()) {
         let wait = Duration::from_millis(20);
         for _ in 0..server::STOP_TIMEOUT.as_millis() / wait.as_millis() {
-            if !matches!(ended.recv_timeout(wait), Err(RecvTimeoutError::Timeout)) {
-                return;
+            match ended.recv_timeout(wait) {
+                Ok(Ok(())) => return,
+                Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => return self.fail(),
+                Err(RecvTimeoutError::Timeout) => {}
             }
             if self.signals().try_recv().is_ok() {
                 exit_now(EXIT_TERMINATED);
             }
         }
         report_timeout();
-        log::finish(self.status.get() != 0);
+        self.fail();
+        log::finish(true);
         exit_now(self.status.get().into());
     }
 }

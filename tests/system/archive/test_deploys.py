@@ -6,7 +6,7 @@ import shutil
 from contextlib import closing
 
 import pytest
-from archive.commands import shim
+from archive.commands import shim, stop_either_way
 from archive.fleet import ENCRYPTED, KEY_FILE, UNARCHIVED
 from harness import free_address, until
 
@@ -69,7 +69,7 @@ def write_as_twins(fleet, *options):
     fleet.write(new, 2)
     until("the new container's copy", lambda: len(fleet.objects("*/log/*/000")) == 2)
     fleet.write(old, 3)
-    old.stop()
+    stop_either_way(old)
     return new
 
 
@@ -86,7 +86,7 @@ def test_health_and_confirm_export_a_container_that_has_claimed_late(fleet, arch
 
 @pytest.mark.parametrize(("choice", "options"), [(0, ENCRYPTED), (1, ())], ids=["first", "second"])
 def test_a_waiting_start_offers_each_container_with_an_export_of_the_other(fleet, cluster, archive, choice, options):
-    write_as_twins(fleet, *options).stop()
+    stop_either_way(write_as_twins(fleet, *options))
     waiting = fleet.start(*options, wait=False)
     remedy = until("the remedy", lambda: re.search(r"\(1\) (.*) \(2\) (.*)\n", waiting.output()))[choice + 1]
     assert exported_by(archive, remedy) == [[[1], [3 - choice]]]
@@ -104,7 +104,7 @@ def test_confirm_prints_the_exports_that_do_not_fit_into_a_problem(fleet, archiv
         fleet.write(node, row)
         until("its copy", lambda row=row: len(fleet.objects("*/log/*/000")) == row + 1)
     for node in others:
-        node.stop()
+        stop_either_way(node)
     printed = confirm_as_printed(archive, fleet.problem(kept, "that the next command prints"))
     assert sorted(exported_by(archive, printed)) == [[[0], [row]] for row in range(1, 8)]
 
@@ -162,6 +162,6 @@ def test_a_large_cluster_that_cannot_finish_its_copy_reports_a_loss_only_after_a
     until("the copy", held.exists)
     if writes:
         fleet.write(new, 2)
-    new.stop()
+    new.stop(status=int(writes))
     assert (UNARCHIVED in new.output()) == writes
     assert archive.export()[1] == [[1]]

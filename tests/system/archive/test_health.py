@@ -9,8 +9,9 @@ import time
 from pathlib import Path
 
 from archive.chaos import Run
-from archive.commands import shim
+from archive.commands import shim, stop_either_way
 from harness import retry, until
+from harness.node import Node
 from harness.waiting import Unavailable
 
 DAY = 86400
@@ -58,7 +59,7 @@ class HealthRun(Run):
 
     def restart_in_turn(self):
         for at in self.random.sample(range(3), 3):
-            self.random.choice([self.nodes[at].stop, self.nodes[at].kill])()
+            self.random.choice([stop_either_way, Node.kill])(self.nodes[at])
             self.commit()
             self.serve(at)
             until("a healthy cluster", lambda: self.status()["state"] == "healthy")

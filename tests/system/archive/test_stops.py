@@ -1,10 +1,13 @@
-"""A clean stop leaves every acknowledged commit in the archive and on the node's disk, or logs an error."""
+"""A clean stop leaves every acknowledged commit in the archive and on the node's disk, or fails."""
 
 import signal
+import socket
 from contextlib import suppress
 
 import pytest
 from harness import ROOT, Failure, compile_shim, until
+from harness.basics import first_node
+from harness.waiting import TIMEOUT
 
 UNARCHIVED = "may not be in the archive"
 OFF_DISK = "disk may lack acknowledged commits"
@@ -39,19 +42,84 @@ def test_writes_during_a_stop_are_archived(cluster, archive, count, stopped):
         assert OFF_DISK not in node.output()
 
 
-def test_a_stop_without_the_store_logs_an_error(cluster, archive):
+def test_a_stop_without_the_store_fails(cluster, archive):
     [node] = start(cluster, archive, 1)
     cluster.restart(node, "--log-level", "error")
     archive.store.kill()
     cluster.execute("REPLACE INTO t VALUES(1)")
-    node.stop()
+    node.stop(status=1)
     assert UNARCHIVED in node.output()
     archive.store.start()
     cluster.start(node).stop()
     assert archive.export()[1] == [[1]]
 
 
-def test_a_stop_with_a_stalled_disk_logs_an_error(cluster):
+def test_a_stop_during_the_start_fails_if_the_node_has_data_and_an_archive(cluster, archive):
+    node, db = first_node(cluster, "--archive", archive.store.location, "--archive-interval", "1h")
+    db.execute("INSERT INTO t VALUES(1, 'a')")
+    node.kill()
+    # A server that accepts and never answers holds the start up.
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(TIMEOUT)
+        for location, status in (("off", 0), (archive.store.location, 1)):
+            cluster.start(node, "--archive", location, "--join", f"127.0.0.1:{silent.getsockname()[1]}", wait=False)
+            with silent.accept()[0]:
+                node.stop(status)
+    assert UNARCHIVED in node.output()
+    cluster.start(node).stop()
+    assert archive.export()[1] == [[1, "a"]]
+
+
+def test_a_run_without_a_leader_fails_only_if_the_previous_one_was_killed(cluster, archive):
+    first, *_ = nodes = start(cluster, archive, 3)
+    cluster.execute("REPLACE INTO t VALUES(1)")
+    cluster.kill(*nodes)
+    cluster.start(first).stop(status=1)
+    assert "without a leader" in first.output()
+    for node in nodes:
+        cluster.start(node, wait=False)
+    assert cluster.query("SELECT a FROM t") == [[1]]
+    archive.wait_for_rows([[1]])
+    first.stop()
+    cluster.kill(*cluster.running())
+    cluster.start(first).stop()
+
+
+def test_a_separate_archiver_fails_if_it_is_stopped_before_it_could_begin(cluster, archive):
+    node, db = first_node(cluster)
+    db.execute("INSERT INTO t VALUES(1, 'a')")
+    node.stop()
+    archiver = archive.archiver(node.address)
+    archiver.wait_for("will try again")
+    archiver.stop(status=1)
+    assert UNARCHIVED in archiver.output()
+    # The manual stops the cluster before its archiver.
+    archiver = archive.archiver(cluster.start(node).address)
+    archiver.wait_for("archiving to")
+    node.stop()
+    archiver.stop()
+    assert archive.export()[1] == [[1, "a"]]
+
+
+def test_a_separate_archiver_fails_if_a_restore_would_miss_its_commits(cluster, archive):
+    node, _ = first_node(cluster)
+    archiver = archive.archiver(node.address)
+    archive.wait_for_rows([])
+    until("the claim in the report", lambda: "has all since" in cluster.run("status").stdout)
+    archiver.stop()
+    (cluster.folder / "objects").rename(cluster.folder / "lost")
+    (cluster.folder / "objects").mkdir()
+    archiver = archive.archiver(node.address)
+    archiver.wait_for("lacks this cluster's claim")
+    archiver.stop(status=1)
+    archiver = archive.archiver(node.address)
+    archive.wait_for_rows([])
+    archive.run("confirm", archive.store.location)
+    cluster.wait_until_healthy(node)
+    archiver.stop()
+
+
+def test_a_stop_with_a_stalled_disk_fails(cluster):
     stall = cluster.folder / "stalled"
     shim = compile_shim(ROOT / "tests/system/archive/stall.c", cluster.folder)
     node = cluster.add(environment={"LD_PRELOAD": str(shim), "STALL_FILE": str(stall)})
@@ -67,5 +135,5 @@ def test_a_stop_with_a_stalled_disk_logs_an_error(cluster):
             raise
 
     cluster.on_node(commit_on_the_others, node)
-    node.stop()
+    node.stop(status=1)
     assert OFF_DISK in node.output()

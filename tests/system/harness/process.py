@@ -93,10 +93,10 @@ class Process:
         """Waits for its exit status."""
         return self._process.wait(seconds)
 
-    def stop(self) -> None:
-        """Sends SIGTERM, and expects a clean exit."""
+    def stop(self, status: int = 0) -> None:
+        """Sends SIGTERM, and expects this exit status."""
         self._process.terminate()
-        if self._process.wait(TIMEOUT):
+        if self._process.wait(TIMEOUT) != status:
             raise self._exited()
 
     def end_input(self) -> None:

@@ -235,6 +235,12 @@ impl Context {
         }
     }
 
+    /// Whether the cluster has had no leader since the archiver's start, as far as the given servers know.
+    pub fn has_had_no_leader(&self) -> bool {
+        let has_followed = self.state().has_followed;
+        !has_followed && self.world.leader().is_none()
+    }
+
     /// The branch that was archived in this location, according to a node's report.
     pub fn remembered_in(&self, report: &Report) -> Option<Branch> {
         let name = ArchiveHealth::clean(&self.options.location);
@@ -346,12 +352,8 @@ impl Context {
     /// The result of a stop after all commits are stored. It is an error if a restore might still miss them.
     pub fn verdict(&self) -> Result<(), ArchiverFault> {
         match self.health(|it| it.loss()) {
-            Some(_) if self.is_finished_at(0) => Ok(()),
-            // Scripts empty a location and archive to it again, and rely on the exit status 0.
-            Some(reason) if self.host == RunsIn::Command => {
-                self.warn(format_args!("the last commits may not be in the archive yet: {reason}"));
-                Ok(())
-            }
+            // This node has acknowledged nothing. For a command, that index only means that no node answers.
+            Some(_) if self.is_finished_at(0) && self.host != RunsIn::Command => Ok(()),
             Some(reason) => Err(ArchiverFault::Unrestorable(reason)),
             None => Ok(()),
         }

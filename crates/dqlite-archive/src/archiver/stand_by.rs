@@ -100,6 +100,9 @@ impl StandBy {
 
             if shares_store {
                 self.failover.handle_writer(health, context.world.now().saturating_sub(age));
+                if health.upload != 0 {
+                    context.health(|it| it.handle_other_writer());
+                }
                 *branch = theirs;
                 *next = if health.upload == 0 { *next } else { health.record.saturating_add(1) };
                 let repeated =

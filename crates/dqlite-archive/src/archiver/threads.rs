@@ -76,6 +76,16 @@ impl Archiver {
         if is_unchanged { Ok(()) } else { outcome }
     }
 
+    /// Whether the archive has been found to continue the cluster's log, or has received a whole copy.
+    pub fn has_begun(&self) -> bool {
+        self.context.health(|it| it.has_begun())
+    }
+
+    /// Whether the cluster has had no leader since the start. Its nodes then do not know which entries are committed.
+    pub fn has_had_no_leader(&self) -> bool {
+        self.context.has_had_no_leader()
+    }
+
     /// Returns the outcome if the archiver ends within `limit`. Unless [`Self::finish`] was called, that is a
     /// permanent error.
     pub fn wait(&self, limit: Duration) -> Option<anyhow::Result<()>> {

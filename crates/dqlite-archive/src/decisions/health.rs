@@ -134,6 +134,8 @@ pub struct ArchiverHealth {
     history: Option<u64>,
     /// When the archiver started, or last stopped standing by.
     active_since: Duration,
+    /// This archiver or another has been seen to keep the archive up with the cluster.
+    has_begun: bool,
     found: Findings,
     /// The branch for which the claims were last read, and the result.
     archived: Option<(Branch, Option<Conflict>)>,
@@ -155,6 +157,7 @@ impl ArchiverHealth {
             phase: Phase::Preparing,
             history: None,
             active_since: Duration::ZERO,
+            has_begun: false,
             found: Findings::default(),
             archived: None,
             damaged: None,
@@ -233,6 +236,10 @@ impl ArchiverHealth {
         self.history
     }
 
+    pub fn has_begun(&self) -> bool {
+        self.has_begun
+    }
+
     pub fn poll_notice(&mut self) -> Option<Notice> {
         self.notices.pop_front()
     }
@@ -308,7 +315,13 @@ impl ArchiverHealth {
             self.active_since = now;
             self.failing.clear();
         }
+        self.has_begun |= matches!(phase, Phase::Reading | Phase::Writing);
         self.phase = phase;
+    }
+
+    /// Records that another archiver stores the cluster's commits in this location.
+    pub fn handle_other_writer(&mut self) {
+        self.has_begun = true;
     }
 
     /// Records the end of the archive, as a new session finds it.
@@ -324,6 +337,7 @@ impl ArchiverHealth {
     pub fn handle_stored(&mut self, record: RecordHeader) {
         self.found.last = Some(record);
         self.phase = Phase::Writing;
+        self.has_begun = true;
         self.settle_samples();
     }
 

@@ -27,6 +27,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the command checks whether the archiver has failed.
 const CHECK: Duration = Duration::from_millis(500);
 
+const UNARCHIVED: &str = "the last commits may not be in the archive yet";
+
 #[derive(Args)]
 #[group(skip)]
 pub struct Options {
@@ -106,8 +108,12 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         }
         anyhow::Ok(())
     })?;
-    let finished = archiver.finish(applied_index(&cluster).unwrap_or(0), STOP_TIMEOUT);
-    finished.context("the last commits may not be in the archive yet")?;
+    let index = applied_index(&cluster);
+    archiver.finish(index.unwrap_or(0), STOP_TIMEOUT).context(UNARCHIVED)?;
+    ensure!(
+        index.is_some() || archiver.has_begun(),
+        "{UNARCHIVED}: archiving had not begun, and no node answers: run the archiver again while the cluster runs"
+    );
     Ok(ExitCode::SUCCESS)
 }
 

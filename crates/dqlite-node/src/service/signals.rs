@@ -4,12 +4,14 @@
 //! The same thread receives them before and after the node starts serving, so none is lost in between. It also receives
 //! SIGHUP.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use tokio::sync::Notify;
 
+use crate::terminal::log;
 use crate::terminal::signal::{Signal, signal};
 
 /// Reports the signals to the node once it serves.
@@ -17,6 +19,9 @@ static REPORT: OnceLock<Sender<()>> = OnceLock::new();
 
 /// Reports SIGHUP once the node can reload its certificate.
 static HANGUPS: OnceLock<Arc<Notify>> = OnceLock::new();
+
+/// Whether the node may have commits that its archive lacks.
+static EXPECTS_ARCHIVE: AtomicBool = AtomicBool::new(false);
 
 /// Keeps SIGHUP from ending the process, also during a long start. It starts no thread.
 pub fn survive_hangups() -> std::io::Result<()> {
@@ -48,12 +53,24 @@ pub fn install() -> anyhow::Result<()> {
             match REPORT.get() {
                 // Without a receiver the node has stopped already.
                 Some(report) => _ = report.send(()),
+                None if EXPECTS_ARCHIVE.load(Ordering::SeqCst) => {
+                    log::error(
+                        "the last commits may not be in the archive yet: the node was stopped during its start",
+                    );
+                    log::finish(true);
+                    exit_now(1)
+                }
                 None => exit_now(0),
             }
         }
     };
     let thread = std::thread::Builder::new().name("dqlite-signals".to_owned());
     thread.spawn(move || runtime.block_on(watch)).map(drop).context("cannot start a thread")
+}
+
+/// From now on it is a failure if a signal ends the process before the node serves.
+pub fn expect_archive() {
+    EXPECTS_ARCHIVE.store(true, Ordering::SeqCst);
 }
 
 /// From now on, signals go to the returned channel instead of ending the process. Call this only once per process.
@@ -74,6 +91,6 @@ pub fn exit_now(status: i32) -> ! {
     unsafe extern "C" {
         safe fn _exit(status: std::ffi::c_int) -> !;
     }
-    crate::terminal::log::finish(false);
+    log::finish(false);
     _exit(status)
 }
