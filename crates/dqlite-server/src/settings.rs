@@ -66,6 +66,10 @@ pub struct Settings {
     #[arg(skip)]
     #[serde(skip)]
     pub original: Option<Original>,
+    // The archive as a program gave it, if that was relative. Its option is made absolute at once.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub relative_archive: Option<PathBuf>,
     /// The address at which other nodes and clients reach this node
     #[arg(long, value_name = "HOST:PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -200,6 +204,7 @@ impl Settings {
             later: self.later,
             home: self.home,
             original: self.original,
+            relative_archive: self.relative_archive,
             address: self.address.or(other.address),
             bind: self.bind.or(other.bind),
             tls: if self.tls.is_empty() { other.tls } else { self.tls },
@@ -218,7 +223,10 @@ impl Settings {
         let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
         let options = self.options.stored_lines()? + self.later.stored_lines();
-        let mut home = self.home.as_ref().map(Home::comments).unwrap_or_default();
+        // A server's home is taken only now, since its first start creates the directory.
+        let has_archive = self.options.text(&ARCHIVE).is_some_and(|it| it != "off");
+        let of_server = || Home::of(directory).filter(|_| has_archive).map(Home::of_server);
+        let mut home = self.home.clone().or_else(of_server).as_ref().map(Home::comments).unwrap_or_default();
         home.extend(self.original.as_ref().map(Original::comment));
         let text = format!("{HEAD}{home}{}{}{options}", kept.origins.comments(), toml::to_string(&kept)?);
         let path = directory.join(KEPT);

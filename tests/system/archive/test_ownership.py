@@ -5,6 +5,7 @@ import shlex
 from pathlib import Path
 
 import pytest
+from archive.commands import stop_either_way
 from harness import ROOT, free_address, until
 
 KEY_FILE = ROOT / "crates/dqlite-archive/recorded/key"
@@ -97,7 +98,7 @@ def test_a_node_that_was_rolled_back_offers_to_restore_the_newer_data(site, clus
     cluster.roll_back(owner, image)
     line = site.problem(cluster.start(owner), "dqlite-node confirm")
     option = re.search(r"move the nodes' directories away .* restore with (--timeline \w+)", line)[1].split()
-    owner.stop()
+    stop_either_way(owner)
     owner.directory.rename(cluster.folder / "older")
     archive.run("restore", "--new", owner.directory, "--address", owner.address, "--from", site.location, *option)
     cluster.start(owner, "--archive", site.location, "--archive-interval", "20ms")
@@ -145,10 +146,10 @@ def test_a_second_archive_does_not_stop_unseen(site, cluster, owner):
     site.expect(owner, "real")
 
 
-def test_a_mistyped_location_is_degraded_until_it_is_corrected(site, cluster, owner):
-    cluster.restart(owner, "--archive", "nas:/backups")
-    site.problem(owner, "nas:/backups")
-    cluster.restart(owner, "--archive", site.location)
+def test_a_mistyped_location_is_refused_and_leaves_the_archive_as_it_was(site, cluster, archive, owner):
+    owner.stop()
+    archive.refused("nas:/backups", "--data", owner.directory, "--archive", "nas:/backups")
+    cluster.start(owner)
     site.expect(owner, "real")
 
 

@@ -7,7 +7,7 @@ import urllib.request
 from pathlib import Path
 
 from archive.stores import in_each_store
-from harness import ROOT, free_address, retry, until
+from harness import ROOT, NodeProgram, free_address, retry, until
 from harness.basics import first_node, now
 
 ALL_ROWS = "SELECT * FROM t"
@@ -105,8 +105,9 @@ def test_a_restart_loses_times_and_a_copied_directory_adds_nothing(cluster, arch
     archiver = archive.archiver(node.address)
     rows = [[1, "unarchived"], [2, "original"]]
     archive.wait_for_rows(rows)
-    output = archive.run("export", "--from", archive.store.location, "--at", moment, "app", "out.db")
-    assert "a restart has lost their times" in output, output
+    assert archive.export_uncertain(moment, "a restart has lost their times")[1] == []
+    archive.refused("--position", "restore", "--new", "new", "--address", "a:1", "--from", archive.store.location, "--at", moment)
+    assert not (cluster.folder / "new").exists()
 
     archiver.stop()
     node.stop()
@@ -207,12 +208,37 @@ def test_refused_bases_show_in_status(cluster, archive):
     archive.wait_for_rows(db.query(ALL_ROWS))
 
 
-def test_an_indirect_path_into_the_data_directory_gets_a_warning(cluster):
+def test_an_indirect_path_into_the_data_directory_is_refused(cluster, archive):
     (cluster.folder / "other").mkdir()
     (cluster.folder / "link").symlink_to(".")
-    for name, path, is_inside in [("a", "link/a-archive", False), ("b", "link/b/archive", True), ("c", "other/../c/archive", True)]:
-        node, _ = first_node(cluster, "--archive", str(cluster.folder / path), name=name)
-        assert ("is inside the data directory" in node.output()) == is_inside, path
+    node, _ = first_node(cluster, "--archive", str(cluster.folder / "link/node-archive"))
+    node.stop()
+    for path in "link/node/archive", "other/../node/archive":
+        archive.refused("outside the data directory", "--data", "node", "--archive", path)
+    cluster.start(node).stop()
+
+
+def test_a_relative_archive_does_not_move_with_the_current_directory(cluster):
+    data, address = cluster.folder / "data", free_address()
+
+    def program_in(name):
+        (cluster.folder / name).mkdir(exist_ok=True)
+        return NodeProgram(cluster.program.command, cluster.program.environment, cwd=cluster.folder / name)
+
+    def archives(name, location, *options):
+        with program_in(name).serve(data, address, "--archive", location, *options) as node:
+            cluster.program.sql(address, "CREATE TABLE IF NOT EXISTS t(a); INSERT INTO t VALUES(1)")
+            node.stop()
+        return (cluster.folder / name / location / "dqlite-archive").exists()
+
+    assert archives("home", "backups", "--address", address, "--new-cluster")
+    program_in("cron").refuse("counts from the current directory", "--data", data, "--archive", "./backups")
+    assert list((cluster.folder / "cron").iterdir()) == []
+    assert archives("cron", str(cluster.folder / "home/backups"))
+    # The archive has moved along, or the option has changed.
+    (cluster.folder / "home").rename(cluster.folder / "renamed")
+    assert archives("renamed", "backups")
+    assert archives("cron", "other")
 
 
 @in_each_store

@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from archive.commands import stop_either_way
 from archive.fleet import ENCRYPTED, IDENTITY, KEY_FILE, UNARCHIVED
 from harness import Missing, NodeProgram, free_address, until
 
@@ -110,7 +111,7 @@ def test_a_recovery_reports_the_archived_commits_that_it_lacks(fleet, cluster, a
         fleet.write(node, row)
     node.stop()
     cluster.roll_back(node, image)
-    archive.run("recover", node.directory)
+    archive.run("recover", "--archive", "keep", node.directory)
     cluster.start(node)
     if missed:
         assert fleet.left_behind(node) == rows
@@ -131,7 +132,7 @@ def test_a_start_reads_an_old_timeline_only_if_its_machine_has_returned(fleet, c
     log.unlink()
     aside.rename(log)
     fleet.write(cluster.start(old), 5)
-    old.stop()
+    old.stop(status=1)
     assert "has claimed the archive without them" in old.output()
     waiting = fleet.start(wait=False)
     remedy = until("the remedy", lambda: re.search(r"at the same time.*dqlite-node (confirm .*)\n", waiting.output()))
@@ -143,7 +144,7 @@ def test_a_start_reads_an_old_timeline_only_if_its_machine_has_returned(fleet, c
 def test_a_start_notices_a_replaced_cluster_that_wrote_without_a_marker(fleet, cluster, archive):
     _, old, *_ = (fleet.life(row) for row in range(1, 8))
     fleet.write(cluster.start(old), 8)
-    old.stop()
+    old.stop(status=1)
     # It would have left none if it had run all along, and died before its next check.
     [marker] = fleet.objects("late-*")
     marker.unlink()
@@ -189,7 +190,7 @@ def test_old_machines_do_not_report_to_a_recovered_member(fleet, cluster, archiv
     cluster.execute("CREATE TABLE IF NOT EXISTS t(a INTEGER PRIMARY KEY)")
     until("equal replicas", lambda: cluster.run("verify", "--from", fleet.location).returncode == 0)
     cluster.kill(*cluster.running())
-    archive.run("recover", survivor.directory)
+    archive.run("recover", "--archive", "keep", survivor.directory)
     fleet.write(cluster.start(survivor), 1)
     archive.wait_for_rows([[1]])
     for node in others:
@@ -203,7 +204,7 @@ def test_plaintext_gets_into_an_encrypted_location_only_on_request(fleet, cluste
     before, node = archive.store.objects(), fleet.start(*IDENTITY)
     fleet.write(node, 2)
     fleet.problem(node, "give --archive-recipient")
-    node.stop()
+    node.stop(status=1)
     assert UNARCHIVED in node.output() and archive.store.objects() == before
     cluster.start(node, "--archive-recipient", "off")
     archive.wait_for_rows([[1], [2]])
@@ -254,7 +255,7 @@ def test_earlier_releases_read_what_successive_containers_write(fleet, cluster, 
     first, _, last = (fleet.life(row) for row in (1, 2, 3))
     cluster.start(first)
     until("the mark of a late writer", lambda: bool(fleet.objects("late-*")))
-    first.stop()
+    stop_either_way(first)
     fleet.start()
     cluster.grow(2, *fleet.hosted)
     until("the lineage", lambda: bool(fleet.objects("lineage/*")))

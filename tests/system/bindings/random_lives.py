@@ -56,7 +56,7 @@ class Directory:
         shutil.copytree(self.name, copy.name, ignore=shutil.ignore_patterns("dqlite-access*"))
         if self is production:
             assert "is a copy" in str(failure(Node, copy.name))
-            assert os.system(f"dqlite-node recover {copy.name}") == 0
+            assert os.system(f"dqlite-node recover --archive off {copy.name}") == 0
         directories.append(copy)
         copy.write()
 

@@ -30,7 +30,7 @@ def test_the_archive_outlives_the_folder_of_an_earlier_release(python):
         assert not os.path.exists("../1")
         assert run(Node("restored", restore_from="backups").database("app"), "SELECT * FROM t") == [1, 2]
     """)
-    assert "other options" not in done.stderr and "archive moves" not in done.stderr
+    assert "other options" not in done.stderr
 
 
 def test_a_ready_node_has_checked_its_archive(python):
@@ -195,7 +195,7 @@ def test_a_copy_that_takes_the_place_of_its_original_says_so_once(python):
 def test_a_trial_leaves_the_archive_to_an_original_on_a_new_disk(python, program_path, is_recovered):
     program = """
         shutil.copytree("site", "trial")
-        subprocess.run([sys.argv[1], "recover", "trial/data"], check=True)
+        subprocess.run([sys.argv[1], "recover", "--archive", "keep", "trial/data"], check=True)
         os.rename("site/data", "old-disk")
         shutil.copytree("old-disk", "site/data")
         start("site").stop()

@@ -315,7 +315,7 @@ def test_a_moved_directory_and_one_with_another_inode_go_on(python, change):
 
 
 @pytest.mark.lasts(30)
-def test_an_idle_original_notices_that_a_copy_on_another_machine_has_continued_its_archive(python):
+def test_an_idle_original_notices_that_an_unrecognised_copy_has_continued_its_archive(python):
     program = """
         import shlex
         from contextlib import suppress
@@ -336,8 +336,8 @@ def test_an_idle_original_notices_that_a_copy_on_another_machine_has_continued_i
     python(SITE + program)
 
 
-def test_a_relative_archive_stays_beside_its_configuration_or_moves_with_a_warning(python):
-    done = python("""
+def test_a_relative_archive_stays_beside_its_configuration_and_moves_only_by_an_absolute_path(python):
+    python("""
         here = os.getcwd()
         with open("node.toml", "w") as file:
             file.write('archive = "backups"')
@@ -348,6 +348,39 @@ def test_a_relative_archive_stays_beside_its_configuration_or_moves_with_a_warni
                 run(node.database("app"), "CREATE TABLE IF NOT EXISTS t (a)", f"INSERT INTO t VALUES ({value})")
         assert os.listdir() == []
         assert run(Node("restored", restore_from="../backups").database("app"), "SELECT * FROM t") == [1, 2]
-        Node(f"{here}/data", archive="backups").stop()
+        assert "counts from the current directory" in str(failure(Node, f"{here}/data", archive="backups"))
+        assert not os.path.exists("backups")
+        Node(f"{here}/data", archive=os.path.abspath("backups")).stop()
+        assert run(Node("moved", restore_from="backups").database("app"), "SELECT * FROM t") == [1, 2]
     """)
-    assert len(re.findall(r"the archive moves from \S+/backups to \S+/home/backups", done.stderr)) == 1
+
+
+def test_a_project_with_a_relative_archive_can_be_copied_and_renamed(python):
+    python("""
+        os.mkdir("site")
+        for change, project in ("true", "site"), ("cp -a site copy", "copy"), ("mv site renamed", "renamed"):
+            subprocess.run(change, shell=True, check=True)
+            os.chdir(project)
+            with Node("data", archive="backups") as node:
+                run(node.database("app"), f"CREATE TABLE {project} (a)")
+            os.chdir("..")
+    """)
+
+
+def test_a_copy_from_another_machine_archives_only_once_its_move_is_confirmed(python):
+    program = """
+        import shlex
+        shutil.copytree("site", "far")
+        edits = "s,/site/,/not-on-this-machine/,; s/^# Its machine:.*/# Its machine: \\"other\\"/"
+        subprocess.run(["sed", "-i", edits, "far/data/dqlite-node.toml"], check=True)
+        for word in "first", "second":
+            copy = start("far")
+            run(copy.database("app"), f"INSERT INTO t VALUES ('{word}')")
+            until(lambda: "on the machine other" in str(copy.health().problems))
+            error = str(failure(copy.stop))
+        assert archived() == ["real"]
+        subprocess.run(shlex.split(re.search("dqlite-node confirm [^,]+", error)[0]), check=True)
+        start("far").stop()
+        assert archived() == ["real", "first", "second"]
+    """
+    python(SITE + program)

@@ -359,7 +359,7 @@ def test_offline_commands_name_an_outvoted_database_and_a_recovery_does_not_clea
     node.stop()
     cluster.kill(*cluster)
     export, recover = ["export", "app", folder / "app.db", "--from"], ["recover", "--id", "1"]
-    for command, status in ((["check"], 1), (export, 1), (recover, 0)):
+    for command, status in ((["check"], 1), (export, 1), (recover, 1), ([*recover, "--allow-loss"], 0)):
         done = cluster.program.run(*command, node.directory)
         assert done.returncode == status and "'app' differs from the majority's" in done.stdout + done.stderr
 

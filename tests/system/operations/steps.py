@@ -175,7 +175,7 @@ class Operator:
             machine.release, machine.generation = site.release, site.generation
             if is_damaged := self._random.random() < 0.3:
                 damage_log(machine.node.directory)
-            self._finish("recover", machine.node.directory)
+            self._finish("recover", "--archive", "keep", "--allow-loss", machine.node.directory)
             site.members = [machine]
             machine.start()
             if is_damaged or not has_all_rows:

@@ -144,8 +144,9 @@ def test_recover_says_what_is_missing(cluster, server, members):
     store = intact / "node-store"
     store.write_text(store.read_text().replace("voter", "spare"))
     for directory, lacks in ((intact, None), (damaged, "are given up"), (damaged, "are given up"), (spare, "it has no databases")):
-        said = server.require("recover", directory)
-        assert ("empty directories" in said) == (lacks is None) and (lacks or "") in said, f"{lacks} expected, found {said}"
+        status, said = server.outcome("recover", directory)
+        assert ("empty directories" in said) == (status == 0) == (lacks is None) and (lacks or "") in said, f"{lacks} expected, found {said}"
+        assert (lacks or "") in server.require("recover", "--allow-loss", directory)
 
 
 @pytest.mark.shipped

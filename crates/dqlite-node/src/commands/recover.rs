@@ -1,21 +1,31 @@
 //! Makes a node the only member of its cluster, and reports any data that the node is missing.
 
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use dqlite::admin::SettingValues;
 use dqlite_formats::cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
 use dqlite_formats::cluster::{Member, NodeId, Role};
+use dqlite_formats::settings::ARCHIVE;
 
 use crate::directory::app_files;
 use crate::directory::journal::Journal;
 use crate::directory::offline::{self, Subject, inspect};
 use crate::directory::{APP, Content, REMOVED, check_owner, keep_only_member, names, restoration};
 use crate::settings::addresses::NO_ADDRESS;
+use crate::settings::{KEPT, Settings};
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
+
+/// The value that clears a stored option.
+const OFF: &str = "off";
+
+/// The file in which a node remembers its cluster's archives.
+const EXPECTED_ARCHIVES: &str = "archive-expected";
 
 #[derive(Args)]
 pub struct Options {
@@ -25,6 +35,21 @@ pub struct Options {
     /// The node's ID, if its program stores that outside the directory, as LXD and Incus do
     #[arg(long)]
     id: Option<u64>,
+    /// What becomes of the node's archive; required if its stored options name one
+    #[arg(long, value_name = "CHOICE")]
+    archive: Option<ArchiveChoice>,
+    /// Exit with 0 even if the node lacks data
+    #[arg(long)]
+    allow_loss: bool,
+}
+
+/// Only the operator knows whether the directory is a survivor, or a copy of a cluster that still runs.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ArchiveChoice {
+    /// The node replaces its cluster, and restores return its data
+    Keep,
+    /// The node is a copy, such as for staging, and leaves the archive alone
+    Off,
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
@@ -38,6 +63,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     };
     let address = address.as_str();
     check_owner(directory)?;
+    let settings = with_archive_choice(directory, options.archive)?;
     Journal::close(directory)?;
     let own = Member { id: NodeId(id), address: address.into(), role: Role::Voter };
     offline::node(own.id, address, directory, &SettingValues::default())?
@@ -52,6 +78,10 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         )
     })?;
     }
+
+    store_archive_choice(directory, settings.as_ref(), options.archive).with_context(|| {
+        format!("the log has {address} as the only member now, but --archive is not stored: run it again")
+    })?;
 
     let mut lacks = lacks(directory, id);
     // Take the role from the log's membership before the recovery. `node-store` lags behind role changes, and the first
@@ -78,7 +108,47 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
         "Keep the other nodes' directories, and compare them with dqlite-node check. If one has more, recover that",
     )?;
     print("node instead and do not start this one. Else start it, and let others join it.")?;
+    ensure!(
+        options.allow_loss,
+        "the recovered node lacks data: to accept that, run this again with --allow-loss"
+    );
     Ok(ExitCode::SUCCESS)
+}
+
+/// The stored options after this choice, if they name an archive.
+fn with_archive_choice(directory: &Path, choice: Option<ArchiveChoice>) -> anyhow::Result<Option<Settings>> {
+    if !Settings::are_kept(directory) {
+        return Ok(None);
+    }
+    let mut kept = Settings::read(&directory.join(KEPT), false)?;
+    let Some(location) = kept.options.text(&ARCHIVE).filter(|it| *it != OFF) else { return Ok(None) };
+    match choice {
+        Some(ArchiveChoice::Keep) => kept.forget_other_machines(),
+        Some(ArchiveChoice::Off) => kept.options.set(&ARCHIVE, OFF),
+        None => bail!(
+            "{} archives to {location}, so --archive expected, found none. If this node replaces its cluster, give \
+             --archive keep: restores then return its data. For a copy, such as for staging, give --archive off. Nothing \
+             was changed",
+            directory.display()
+        ),
+    }
+    Ok(Some(kept))
+}
+
+/// This comes after the recovery, which proves that no node runs in the directory.
+fn store_archive_choice(
+    directory: &Path,
+    settings: Option<&Settings>,
+    choice: Option<ArchiveChoice>,
+) -> anyhow::Result<()> {
+    if choice == Some(ArchiveChoice::Off) {
+        // Otherwise the copy would stay degraded, because no archiver reports.
+        match fs::remove_file(directory.join(EXPECTED_ARCHIVES)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+    }
+    settings.map_or(Ok(()), |settings| settings.keep(directory))
 }
 
 /// The ID and the address that the directory's own files give its node.

@@ -2,7 +2,7 @@
 
 mod withheld;
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,13 +15,14 @@ use dqlite_formats::settings::{
 use dqlite_os::threads::Builder;
 use dqlite_wire::Cluster;
 
-use super::Start;
+use super::{Start, restore_source};
 use crate::archive::{
     self, CACHE_MIB, INTERVAL, KEEP_FOR, Location, parse_interval, parse_keep_for, parse_recipients,
 };
 use crate::files;
 use crate::messages::log;
-use crate::settings::{KEPT, Original, Settings};
+use crate::settings::{Home, KEPT, LogEnd, Original, Settings};
+use crate::sources::archive::is_archive;
 use withheld::WithheldStore;
 
 /// The value that clears a stored option.
@@ -38,6 +39,8 @@ pub struct ArchivePlan {
     options: ArchiverOptions,
     /// The file with the secret keys for a restore.
     identity: Option<String>,
+    /// No earlier stop has checked that the archive has the directory's commits.
+    may_lag: bool,
 }
 
 /// Where the archiver writes, or why it must not.
@@ -45,20 +48,13 @@ pub struct ArchivePlan {
 enum Destination {
     /// The archiver may create this location and write to it.
     Writable(String),
-    /// The location is a missing directory whose name looks like a mistake.
-    Mistyped,
     /// The data directory is a copy, and its original had the same archive at the start.
     Withheld(Arc<WithheldStore>),
 }
 
 impl ArchivePlan {
     /// `None` without `--archive`. A directory is made absolute in `settings`, which are kept for later starts.
-    pub fn new(
-        settings: &mut Settings,
-        data: &Path,
-        start: &Start,
-        notes: &mut Vec<String>,
-    ) -> anyhow::Result<Option<Self>> {
+    pub fn new(settings: &mut Settings, data: &Path, start: &Start) -> anyhow::Result<Option<Self>> {
         let text = |setting| settings.options.text(setting).map(str::to_owned);
         let options = ArchiverOptions {
             location: text(&ARCHIVE).map(Location::name).unwrap_or_default(),
@@ -71,7 +67,7 @@ impl ArchivePlan {
                 .context("--archive-recipient")?,
             allows_plaintext: text(&ARCHIVE_RECIPIENT).as_deref() == Some(OFF),
             secret_keys: None,
-            identity: super::restore_source::identity_path(&settings.options),
+            identity: restore_source::identity_path(&settings.options),
             lineage: None,
             journal: Some(data.join(JOURNAL)),
             cache_directory: data.to_owned(),
@@ -79,48 +75,48 @@ impl ArchivePlan {
         };
         let identity = text(&RESTORE_IDENTITY);
         let Some(mut location) = text(&ARCHIVE).filter(|it| it != OFF) else { return Ok(None) };
-        // Release 4 served with such a location, so it must not stop an upgrade.
+        // Release 4 stored such a location as an absolute path, which `parse` accepts.
         if let (Start::Restart, Some(mistake)) = (start, Location::mistake(&location)) {
-            notes.push(format!(
-                "--archive: this node archives nothing, since '{location}' does not exist and {mistake}: give \
-                 s3://BUCKET/PREFIX or an existing directory"
-            ));
-            let reason = format!(
-                "'{location}' does not exist and {mistake}: restart the node with another --archive, or with --archive off"
+            bail!(
+                "--archive: s3://BUCKET/PREFIX or an existing directory expected, found '{location}', which {mistake}: \
+                 give another --archive, or --archive off"
             );
-            return Ok(Some(Self {
-                destination: Destination::Mistyped,
-                store: Arc::new(Forbidden { location, reason }),
-                options,
-                identity,
-            }));
         }
         if let Location::Directory(path) = Location::parse(location.as_ref()).context("--archive")? {
             let path = std::path::absolute(path)?;
-            let is_inside = path.starts_with(std::path::absolute(data)?);
+            let is_inside = path.starts_with(std::path::absolute(data)?)
+                || files::resolve(&path)?.starts_with(files::resolve(data)?);
             ensure!(
                 !is_inside,
-                "--archive: a directory outside the data directory expected, found {location}"
+                "--archive: a directory outside the data directory expected, found {location}, which would be lost with \
+                 it: give another location, and move any existing archive there"
             );
-            // Release 7 served with such a location, so it must not stop an upgrade.
-            if files::resolve(&path)?.starts_with(files::resolve(data)?) {
-                notes.push(format!(
-                    "--archive: {location} is inside the data directory, and would be lost with it: give a directory \
-                     outside it"
-                ));
-            }
             location = path.to_str().context("--archive: a path in UTF-8 expected")?.to_owned();
             settings.options.set(&ARCHIVE, location.as_str());
         }
         let store = Location::parse(location.as_ref())?
             .store()
             .context("--archive, which `--archive off` takes back")?;
-        Ok(Some(Self { destination: Destination::Writable(location), store, options, identity }))
+        Ok(Some(Self {
+            destination: Destination::Writable(location),
+            store,
+            options,
+            identity,
+            may_lag: false,
+        }))
+    }
+
+    /// Finds out whether the node's last run has ended with a stop that looked after this archive.
+    pub fn recall_last_run(&mut self, kept: &Settings) {
+        let old = restore_source::archive(&kept.options);
+        self.may_lag = old.is_none_or(|old| !Location::is_same(old, &self.options.location))
+            || LogEnd::of(&self.options.cache_directory).is_some_and(LogEnd::is_open);
     }
 
     /// Keeps the node of a copied directory from writing to the archive of its original.
     pub fn leave_to(&mut self, original: Original, path: PathBuf, notes: &mut Vec<String>) {
-        let store = Arc::new(WithheldStore::new(Arc::clone(&self.store), original, path));
+        let data = &self.options.cache_directory;
+        let store = Arc::new(WithheldStore::new(Arc::clone(&self.store), original, path, data));
         notes.push(format!("--archive: this node archives nothing, since {}", store.reason()));
         self.destination = Destination::Withheld(Arc::clone(&store));
         self.store = store;
@@ -148,16 +144,6 @@ impl ArchivePlan {
         }
     }
 
-    /// A relative location changes with the current directory, which the operator may not expect.
-    pub fn note_move(&self, old: &str, notes: &mut Vec<String>) {
-        let new = &self.options.location;
-        if !Location::is_same(old, new) {
-            notes.push(format!(
-                "--archive: the archive moves from {old} to {new}. A relative path counts from the current directory"
-            ));
-        }
-    }
-
     /// Starts the archiver. `own` is the cluster with this node as its only known server.
     pub fn start(&self, own: Cluster, id: u64) -> anyhow::Result<HostedArchiver> {
         // A store that is down must not keep the node from serving.
@@ -175,46 +161,32 @@ impl ArchivePlan {
         };
         let archiver =
             Archiver::start(Arc::clone(&self.store), own, options, RunsIn::Node(id), archive::write_log)?;
-        Ok(HostedArchiver { archiver, destination: self.destination.clone() })
+        Ok(HostedArchiver { archiver, destination: self.destination.clone(), may_lag: self.may_lag })
     }
 }
 
-/// The store of a location that must not be created or written. The archiver reports it like any failing store.
-struct Forbidden {
-    location: String,
-    reason: String,
-}
-
-impl Forbidden {
-    fn refuse<T>(&self) -> anyhow::Result<T> {
-        bail!("{}", self.reason)
-    }
-}
-
-impl Store for Forbidden {
-    fn create(&self, _: &str, _: &[u8]) -> anyhow::Result<bool> {
-        self.refuse()
-    }
-
-    fn read(&self, _: &str, _: usize) -> anyhow::Result<Option<Vec<u8>>> {
-        self.refuse()
-    }
-
-    fn list(&self, _: &str) -> anyhow::Result<Vec<String>> {
-        self.refuse()
-    }
-
-    fn delete(&self, _: &[String]) -> anyhow::Result<()> {
-        self.refuse()
-    }
-
-    fn describe(&self, _: &str) -> String {
-        self.location.clone()
-    }
-
-    fn can_recover(&self) -> bool {
-        false
-    }
+/// Refuses a relative location that leads elsewhere than at the last start, only because the current directory differs.
+/// The old archive would go stale unnoticed.
+pub fn check_stays(settings: &Settings, kept: &Settings, data: &Path) -> anyhow::Result<()> {
+    let locations = restore_source::archive(&settings.options).zip(restore_source::archive(&kept.options));
+    let Some((new, old)) = locations.filter(|(new, old)| !Location::is_same(new, old)) else { return Ok(()) };
+    let given = settings.relative_archive.as_deref().unwrap_or(new.as_ref());
+    let is_relative = given.is_relative() && matches!(Location::parse(given), Ok(Location::Directory(_)));
+    // The stored path is an earlier current directory, followed by the option.
+    let option: PathBuf = given.components().filter(|it| *it != Component::CurDir).collect();
+    let is_same_option = is_relative && Path::new(old).is_absolute() && Path::new(old).ends_with(option);
+    // A project that was moved or copied as a whole takes its archive along.
+    let then = kept.home.as_ref().and_then(Home::path);
+    let has_data_moved = then.is_some_and(|then| data.canonicalize().is_ok_and(|now| now != then));
+    let has_archive_moved = || !Path::new(old).exists() && is_archive(new.as_ref());
+    ensure!(
+        !is_same_option || has_data_moved || has_archive_moved(),
+        "--archive: the last start's archive {old} expected, found {}, since '{}' counts from the current directory: give \
+         the absolute path of the one that you mean",
+        Location::name(new),
+        given.display()
+    );
+    Ok(())
 }
 
 /// Resolves a relative `archive` in the configuration `file` against the folder of `path`, if the node in `data`
@@ -249,6 +221,7 @@ pub fn forget(own: Cluster, location: String) -> std::io::Result<()> {
 pub struct HostedArchiver {
     archiver: Archiver,
     destination: Destination,
+    may_lag: bool,
 }
 
 impl HostedArchiver {
@@ -256,7 +229,14 @@ impl HostedArchiver {
     pub fn finish(self, last: Option<LastWrites>, limit: Duration) -> anyhow::Result<()> {
         let index = last.map_or(0, |last| last.index.0);
         let Destination::Withheld(store) = &self.destination else {
-            return self.archiver.finish(index, limit);
+            // Without a leader the node has not applied the end of its log, so `index` is too low.
+            let is_unknown = self.may_lag && self.archiver.has_had_no_leader();
+            self.archiver.finish(index, limit)?;
+            ensure!(
+                !is_unknown,
+                "archiving could not begin without a leader: start a majority of the voters"
+            );
+            return Ok(());
         };
         // Finishing cannot succeed, so this only stops the archiver.
         let _ = self.archiver.finish(index, Duration::ZERO);

@@ -151,6 +151,7 @@ fn absolute(mut settings: Settings) -> anyhow::Result<Settings> {
         && let Ok(Location::Directory(path)) = Location::parse(text.as_ref())
         && let Some(path) = std::path::absolute(path)?.to_str()
     {
+        settings.relative_archive = Some(PathBuf::from(text)).filter(|it| it.is_relative());
         settings.options.set(&ARCHIVE, path);
     }
     Ok(settings)

@@ -17,8 +17,8 @@ use self::facts::{Answers, Caller, Facts, Stage};
 use super::identity::{self, ask_all, read_view};
 use super::running::{self, NotStarted};
 use super::{
-    LOCAL_TIMEOUT, Options, Plan, Process, Start, cluster, embedded, extensions, founding, names, peers,
-    restore_source,
+    LOCAL_TIMEOUT, Options, Plan, Process, Start, archiver, cluster, embedded, extensions, founding, names,
+    peers, restore_source,
 };
 use crate::connect::local;
 use crate::directory::journal::Journal;
@@ -89,8 +89,12 @@ impl Attempt {
             }
             Facts::gather(caller, sources, directory)
         })?;
-        let plan =
-            Plan::new(choose(&facts)?, &facts.directory.path, &facts.kept, caller.is_embedded(), notes)?;
+        let choice = choose(&facts)?;
+        archiver::check_stays(&choice.settings, &facts.kept, &facts.directory.path)?;
+        let mut plan = Plan::new(choice, &facts.directory.path, &facts.kept, caller.is_embedded(), notes)?;
+        if let Some(archive) = plan.archive.as_mut().filter(|_| !plan.start.is_first()) {
+            archive.recall_last_run(&facts.kept);
+        }
         Ok(Self { facts, plan })
     }
 
@@ -116,6 +120,9 @@ impl Attempt {
             // cluster.
             if decide(&self.facts)? == Step::ExpectData {
                 self.expect_data()?;
+            }
+            if self.plan.archive.is_some() && !self.plan.start.is_first() {
+                host.expect_archive();
             }
             host.prepare(&self.plan.places())?;
             extensions::install(&self.plan.settings.options.paths(&dqlite_formats::settings::EXTENSION))
@@ -198,6 +205,10 @@ impl Attempt {
             (Way::FinishFounding, _) => plan.start = Start::NewCluster,
             (Way::AwaitPeers, Some(listener)) => plan.start = peers::wait(&plan, values, listener, host)?,
             (Way::Join | Way::AwaitPeers, _) => cluster::check_join(&plan, host)?,
+        }
+        // A founder takes writes as soon as the library runs, which is before its archiver does.
+        if plan.archive.is_some() && plan.start != Start::Join {
+            host.expect_archive();
         }
         // After an interrupted join the node may have a vote, so it has to run while it looks for the leader.
         let is_interrupted = plan.start == Start::Restart && facts.directory.stored_members == 0;

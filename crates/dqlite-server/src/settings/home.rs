@@ -1,4 +1,4 @@
-//! Identifies the directory in which an embedded node's options were stored, to distinguish it from its copies.
+//! Identifies the directory in which a node's options were stored, to distinguish it from its copies.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
@@ -7,10 +7,13 @@ use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
-use super::KEPT;
+use super::{KEPT, Settings};
 
 /// The comments in the stored options. Earlier releases skip them, and drop those that they do not know.
 const NUMBERS: &str = "# Stored in the directory with the inode and creation time:";
+/// A server's form of [`NUMBERS`]. Earlier releases would apply the rules of embedded nodes if they found that.
+const SERVER_NUMBERS: &str = "# Stored by a server in the directory with the inode and creation time:";
+const MACHINE: &str = "# Its machine:";
 const PATH: &str = "# Its path:";
 const ORIGINAL: &str = "# A copy of:";
 
@@ -23,6 +26,12 @@ pub struct Home {
     /// The directory's absolute path, without links: they may lie in a folder that a deployment deletes. Release 7
     /// did not store it.
     path: Option<PathBuf>,
+    /// The host name. Release 11 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    machine: Option<String>,
+    /// No embedded node has run in the directory. A server stores its home only to protect its archive.
+    #[serde(skip)]
+    pub is_of_server: bool,
 }
 
 /// The directory that another was copied from, with its options as they were last seen.
@@ -53,6 +62,11 @@ impl LogEnd {
         Some(Self { index: index.0, has_open_segment })
     }
 
+    /// Whether a node runs in the directory, or was killed there.
+    pub fn is_open(self) -> bool {
+        self.has_open_segment
+    }
+
     /// Whether the log provably ended before this entry. The name of an open segment does not tell its entries.
     pub fn is_before(self, index: u64) -> bool {
         !self.has_open_segment && self.index < index
@@ -64,7 +78,23 @@ impl Home {
         let found = directory.metadata().ok()?;
         let created = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let path = directory.canonicalize().ok();
-        Some(Self { inode: found.ino(), created: created.unwrap_or_default().as_nanos(), path })
+        let created = created.unwrap_or_default().as_nanos();
+        let machine = dqlite_os::platform::host_name();
+        Some(Self { inode: found.ino(), created, path, machine, is_of_server: false })
+    }
+
+    pub(super) fn of_server(self) -> Self {
+        Self { is_of_server: true, ..self }
+    }
+
+    /// The machine of this directory, if `copy` is provably another directory on another machine and cannot see this one.
+    ///
+    /// Containers get new names, and some sandboxes give a directory another inode at each start. So a copy must also
+    /// have another creation time or path.
+    pub fn machine_apart_from(&self, copy: &Self) -> Option<&str> {
+        let is_copy = self.differs_from(copy) && (self.created != copy.created || self.path != copy.path);
+        let machine = self.machine.as_deref()?;
+        (is_copy && machine != copy.machine.as_deref()? && self.find().is_none()).then_some(machine)
     }
 
     /// Compares the inode and the creation time. The path and the device are ignored, since both change with mounts.
@@ -93,13 +123,32 @@ impl Home {
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (inode, created) = after(text, NUMBERS)?.trim().split_once(' ')?;
+        let of_server = after(text, SERVER_NUMBERS);
+        let (inode, created) = of_server.or_else(|| after(text, NUMBERS))?.trim().split_once(' ')?;
+        let machine = after(text, MACHINE).and_then(|quoted| serde_json::from_str(quoted).ok());
         let path = after(text, PATH).and_then(|quoted| serde_json::from_str(quoted).ok());
-        Some(Self { inode: inode.parse().ok()?, created: created.parse().ok()?, path })
+        Some(Self {
+            inode: inode.parse().ok()?,
+            created: created.parse().ok()?,
+            path,
+            machine,
+            is_of_server: of_server.is_some(),
+        })
     }
 
     pub(super) fn comments(&self) -> String {
-        format!("{NUMBERS} {} {}\n{}", self.inode, self.created, json_comment(PATH, &self.path))
+        let numbers = if self.is_of_server { SERVER_NUMBERS } else { NUMBERS };
+        let machine = self.machine.as_ref().map(|name| json_comment(MACHINE, name)).unwrap_or_default();
+        format!("{numbers} {} {}\n{}{machine}", self.inode, self.created, json_comment(PATH, &self.path))
+    }
+}
+
+impl Settings {
+    /// Records that no original of this directory is left on another machine. One on this machine still counts.
+    pub fn forget_other_machines(&mut self) {
+        for home in self.home.iter_mut().chain(self.original.as_mut().map(|it| &mut it.home)) {
+            home.machine = None;
+        }
     }
 }
 

@@ -114,7 +114,7 @@ pub fn exit_statuses(command: &str) -> &'static [(u8, &'static str)] {
     match command {
         "dqlite-node" => &[
             (0, "The node has stopped after a signal"),
-            FAILURE,
+            (1, "Failure, or the stop has timed out, or the archive may lack commits"),
             USAGE,
             (3, "The node was removed from its cluster"),
             (143, "A second signal has ended it at once"),
@@ -130,6 +130,8 @@ pub fn exit_statuses(command: &str) -> &'static [(u8, &'static str)] {
             (2, "An incomplete check, or invalid arguments"),
         ],
         "history" => &[SUCCESS, (1, "Failure, or objects are missing or, with --verify, corrupt"), USAGE],
+        "backup" => &[SUCCESS, (1, "Failure, or a database is damaged"), USAGE],
+        "recover" => &[SUCCESS, (1, "Failure, or the node was recovered but lacks data"), USAGE],
         "export" => &[SUCCESS, (1, "Failure, or the file was written from damaged data"), USAGE],
         "changes" => &[SUCCESS, FAILURE, USAGE, (3, "The feed cannot continue from its position")],
         "check" => &[

@@ -3,35 +3,52 @@
 //! A copy for a trial and a move to another disk look the same, even after the original has disappeared: it may be
 //! unmounted, or put aside for a restore. So only a start takes the archive over.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::bail;
 use dqlite::admin::LastWrites;
 use dqlite_archive::Store;
+use dqlite_archive::ownership::shell_word;
 use dqlite_os::access::caller;
 
-use crate::settings::{LogEnd, Original};
+use crate::settings::{Home, LogEnd, Original};
 
 pub struct WithheldStore {
     store: Arc<dyn Store>,
     original: Original,
     path: PathBuf,
+    /// The original's machine, if that is not this one.
+    machine: Option<String>,
+    /// The copy's own directory.
+    data: PathBuf,
     /// The original runs, or has run since it was copied. So this directory has not replaced it.
     is_proven_copy: AtomicBool,
 }
 
 impl WithheldStore {
-    /// `path` is where the `original` was found.
-    pub fn new(store: Arc<dyn Store>, original: Original, path: PathBuf) -> Self {
-        let store = Self { store, original, path, is_proven_copy: AtomicBool::new(false) };
+    /// `path` is where the `original` of the directory `data` was found.
+    pub fn new(store: Arc<dyn Store>, original: Original, path: PathBuf, data: &Path) -> Self {
+        let machine =
+            Home::of(data).and_then(|own| original.home.machine_apart_from(&own).map(str::to_owned));
+        let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
+        let store = Self { store, original, path, machine, data, is_proven_copy: AtomicBool::new(false) };
         store.inspect_original();
         store
     }
 
     /// Why the node archives nothing, with both remedies.
     pub fn reason(&self) -> String {
+        if let Some(machine) = &self.machine {
+            return format!(
+                "its directory is a copy of {} on the machine {machine}, which has the same archive. Give the copy another \
+                 archive, or turn it off. If the copy replaces the original, stop that for good, run dqlite-node confirm \
+                 --moved {}, and restart the node",
+                self.path.display(),
+                shell_word(&self.data.to_string_lossy())
+            );
+        }
         let since = if self.original.is_successor {
             " Another node has run there since the copy was made."
         } else {
@@ -62,6 +79,7 @@ impl WithheldStore {
     /// This does not probe the original's lock, which could make its start fail.
     fn inspect_original(&self) {
         if self.is_proven_copy.load(Ordering::Relaxed)
+            || self.machine.is_some()
             || self.original.is_successor
             || self.original.home.is_gone()
         {

@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - A node is deleted only if it is proven to be alone and without tables, and no peer can have begun to join it.
-//! - A copy does not write to the archive of an original that is still there. Naming that archive in the options does
-//!   not override this, since options get copied too.
+//! - A copy does not write to the archive of an original that is still there, or on another machine. Naming that archive
+//!   in the options does not override this, since options get copied too.
 //! - Only an empty directory founds or joins. How empty peers agree on one founder is in `peers::decision`.
 
 use std::collections::BTreeSet;
@@ -155,13 +155,16 @@ pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
     settings.address = Some(address.clone());
     // An empty directory is never treated as a copy, whatever options are left in it.
     let original = if is_empty { None } else { facts.directory.original.as_ref() };
-    settings.original = original.map(|it| it.record.clone());
     // A copy of a member that keeps the same address can only replace its original in the same cluster, so it may use
     // the archive.
     let is_same_member =
         |it: &FoundOriginal| facts.directory.stored_members > 1 && it.record.address == settings.address;
+    // Nothing would ever show that such a member's original is gone from its machine.
+    let remembered =
+        original.filter(|it| !(it.is_elsewhere && is_same_member(it))).map(|it| it.record.clone());
     let archive_owner =
         original.filter(|it| it.has_same_archive && !is_same_member(it)).map(|it| it.path.clone());
+    settings.original = remembered;
     Ok(Choice { settings, address, start, archive_owner })
 }
 
@@ -170,7 +173,7 @@ pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
 fn inherit(facts: &Facts) -> Result<Settings, Refusal> {
     let Facts { given, kept, directory, .. } = facts;
     let mut settings = facts.merged.clone();
-    if !facts.caller.is_embedded() && kept.home.is_none() {
+    if !facts.caller.is_embedded() && kept.home.as_ref().is_none_or(|home| home.is_of_server) {
         return Ok(settings);
     }
     settings.home.clone_from(&directory.home);
@@ -189,7 +192,7 @@ fn inherit(facts: &Facts) -> Result<Settings, Refusal> {
         }
         if !inherited.is_empty() {
             let is_member = directory.stored_members > 1;
-            let owner = directory.original.as_ref().filter(|it| it.has_same_archive);
+            let owner = directory.original.as_ref().filter(|it| it.has_same_archive && !it.is_elsewhere);
             let archive_owner = owner.map(|it| it.path.display().to_string());
             return Err(Refusal::Copy { directory: directory.name(), inherited, is_member, archive_owner });
         }

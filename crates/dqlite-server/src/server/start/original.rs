@@ -10,12 +10,14 @@ use crate::server::identity::view_of;
 use crate::server::restore_source;
 use crate::settings::{Home, KEPT, LogEnd, Original, Settings};
 
-/// If it has the same archive, the original is proven to be still there.
+/// If it has the same archive, the original is proven to be still there, or is on another machine.
 pub struct FoundOriginal {
     pub record: Original,
     pub path: PathBuf,
     /// Its archive is the one that this start names.
     pub has_same_archive: bool,
+    /// It is on another machine, so only the operator knows whether it still runs.
+    pub is_elsewhere: bool,
 }
 
 /// The directory that starts.
@@ -53,11 +55,16 @@ impl Search<'_> {
     }
 
     fn found(&self, record: Original, path: PathBuf) -> FoundOriginal {
-        FoundOriginal { has_same_archive: self.has_same_archive(&record), record, path }
+        let is_elsewhere = record.home.machine_apart_from(self.own).is_some();
+        FoundOriginal { has_same_archive: self.has_same_archive(&record), is_elsewhere, record, path }
     }
 
     /// The candidate as it is now, or its successor.
     fn inspect(&self, known: Original) -> Option<FoundOriginal> {
+        if known.home.machine_apart_from(self.own).is_some() {
+            let path = known.home.path()?.to_owned();
+            return Some(self.found(known, path));
+        }
         if known.home.is_gone() {
             return self.successor(known);
         }

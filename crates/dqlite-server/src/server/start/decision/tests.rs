@@ -249,7 +249,8 @@ fn a_copy_leaves_the_archive_to_an_original_that_has_the_same() {
             copied_at: None,
             is_successor: false,
         };
-        let original = Some(FoundOriginal { record, path: "site".into(), has_same_archive });
+        let original =
+            Some(FoundOriginal { record, path: "site".into(), has_same_archive, is_elsewhere: false });
         let case = start(Caller::Embedded, "archive = '/backups'", "", Directory { original, ..directory });
         let choice = choose(&case.facts).unwrap();
         (choice.archive_owner, choice.settings.original.is_some())
