@@ -73,6 +73,9 @@ class ArchiveSample(Sample):
             for database, queries in last["databases"].items():
                 samples.compare(f"restored {database}", node.open(database).query, queries)
 
+        # From release 12 on, a directory knows the machine on which it was recorded.
+        if "# Its machine:" in (directory / "node/dqlite-node.toml").read_text():
+            program.require("confirm", "--moved", "node")
         with program.serve(directory / "node", address, *archive.node_options, environment=environment) as node:
             node.wait_for_leader()
             node.open(NEW_DATABASE).execute("CREATE TABLE t AS SELECT 42")
@@ -164,3 +167,5 @@ def make(installation: Installation, scratch: Path) -> Iterator[Made]:
             node.stop()
         info = {"recipient": recipient, "history": archive.program.require("history", "store"), "moments": moments}
         yield name, folder, {"kind": "archive", "about": "A base and later commits.", **info}
+        # A copy archives nothing while its original is there.
+        (folder / "node").rename(folder / "original")
