@@ -165,15 +165,12 @@ impl Plan {
             bail!(Refusal::Unprotected { place: bind });
         }
         let ended_archive = archiver::ended_location(&settings, kept);
-        let mut archive = ArchivePlan::new(&mut settings, directory, &start, &mut notes)?;
+        let mut archive = ArchivePlan::new(&mut settings, directory, &start)?;
         if let Some(archive) = &mut archive {
             if let Some((original, path)) = settings.original.clone().zip(archive_owner) {
                 archive.leave_to(original, path, &mut notes);
             } else if !start.is_first() {
                 archive.note_takeover(&settings, kept, &mut notes);
-            }
-            if let Some(old) = &ended_archive {
-                archive.note_move(old, &mut notes);
             }
         }
         let directory = directory.to_owned();
@@ -239,6 +236,10 @@ pub trait Process {
     /// Called after the options are validated, and before the start first waits. The node will listen on these
     /// `HOST:PORT`s.
     fn prepare(&self, places: &[&str]) -> anyhow::Result<()>;
+
+    /// Called as soon as the node may have commits that belong in its archive. If the program ends between this call and
+    /// [`Self::handle_serving`], the archive may lack them.
+    fn expect_archive(&self) {}
 
     /// Sleeps for `time` while the start waits for `reason`. An error ends the start.
     fn pause(&self, time: Duration, reason: &str) -> anyhow::Result<()>;

@@ -18,7 +18,7 @@ use dqlite_formats::btree::header;
 
 use crate::files::{parent, sync_names};
 use crate::sources::archive::{self, Access, Choice};
-use crate::sources::backup::{Unfinished, check_replaceable, damage, database_name};
+use crate::sources::backup::{Unfinished, check_replaceable, damage, database_name, manifest};
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
 use crate::terminal::{print, visible};
@@ -134,6 +134,7 @@ fn write_all(options: &Options, target: &Path) -> anyhow::Result<(String, Writte
         for file in &files {
             written.is_damaged |= !finish(file, keeps_free_pages, progress)?;
         }
+        manifest::write(&directory, progress)?;
         Ok((files.len(), written))
     })?;
     partial.finish(target)?;
