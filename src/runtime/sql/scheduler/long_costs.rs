@@ -11,16 +11,21 @@ use crate::runtime::sql::lane::{Estimate, FIRST_SLICE, GROWTH};
 pub(super) struct LongCosts(BTreeMap<u64, Duration>);
 
 impl LongCosts {
+    /// Zero if no run was long.
     pub(super) fn of(&self, statement: Estimate) -> Duration {
-        self.0.get(&statement.text).or_else(|| self.0.get(&statement.shape)).copied().unwrap_or(FIRST_SLICE)
+        self.known(statement).unwrap_or_default()
     }
 
-    /// The cost falls at once, but rises by only one level. So one slow run sends no other caller among much longer statements.
+    fn known(&self, statement: Estimate) -> Option<Duration> {
+        self.0.get(&statement.text).or_else(|| self.0.get(&statement.shape)).copied()
+    }
+
+    /// A known cost falls at once, but rises by only one level. So one slow run sends no other caller among much longer statements.
     pub(super) fn handle_run(&mut self, statement: Estimate, used: Duration) {
         if used <= FIRST_SLICE {
             return;
         }
-        let cost = used.min(self.of(statement).saturating_mul(GROWTH));
+        let cost = self.known(statement).map_or(used, |known| used.min(known.saturating_mul(GROWTH)));
         if self.0.len() >= STATEMENT_COSTS_MAX {
             self.0.clear();
         }

@@ -135,9 +135,9 @@ impl Machine {
         (0..count).for_each(|_| _ = self.add(statement));
     }
 
-    /// Lets the scheduler see enough runs of the statement to know its cost.
+    /// Shows the scheduler an earlier run of the statement.
     pub(super) fn teach(&mut self, statement: Statement) {
-        (0..16).for_each(|_| self.scheduler.long_costs.handle_run(statement.estimate, statement.cpu));
+        self.scheduler.long_costs.handle_run(statement.estimate, statement.cpu);
     }
 
     fn send(&mut self, client: usize) {
