@@ -169,6 +169,8 @@ def cost_for_writers(bench: Bench, site: Site) -> Results:
         rate()
         for number in range(bench.options.pairs):
             shutil.rmtree(site.store, ignore_errors=True)
+            # An archiver fails at a location that has lost its claim.
+            site.store = site.folder / f"store-{number}"
             without = rate() if number % 2 else 0
             with site.archiver():
                 archived, ended = rate(), time.monotonic()

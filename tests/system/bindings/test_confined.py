@@ -125,7 +125,7 @@ def test_life_of_a_server(server, confined, folder):
     run("export --from archive app one.db")
     assert [rows_in(folder / name) for name in ("from-node/app", "from-archive/app", "one.db")] == [41] * 3
     run(f"changes --from archive --after {position} app")
-    run("recover a")
+    run("recover --archive keep a")
     run(f"renumber a {first}={moved}")
     run(f"restore --new c --address {moved} --from archive")
     run(f"restore --new d --address {moved} backups")
