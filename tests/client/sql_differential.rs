@@ -25,16 +25,14 @@ enum Did {
 }
 
 fn plain_value(value: ValueRef<'_>) -> Value {
-    // Text that is not UTF-8, or has a NUL, would be cut or replaced on the way: made comparable here.
-    let text = |bytes: &[u8]| {
-        let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
-        String::from_utf8_lossy(&bytes[..end]).into_owned()
-    };
     match value {
         ValueRef::Null => Value::Null,
         ValueRef::Integer(value) => Value::Integer(value),
         ValueRef::Real(value) => Value::Float(value),
-        ValueRef::Text(bytes) => Value::Text(text(bytes)),
+        // The protocol's texts cannot hold a NUL.
+        ValueRef::Text(bytes) if bytes.contains(&0) => Value::Blob(bytes.to_vec()),
+        // The client replaces what is not UTF-8.
+        ValueRef::Text(bytes) => Value::Text(String::from_utf8_lossy(bytes).into_owned()),
         ValueRef::Blob(bytes) => Value::Blob(bytes.to_vec()),
     }
 }

@@ -23,7 +23,7 @@ FUNCTIONS = {
     "bind_int64 bind_double bind_text bind_blob column_count column_type column_bytes",
     c_int64: "last_insert_rowid column_int64",
     c_double: "column_double",
-    c_char_p: "sourceid libversion errmsg column_name column_text",
+    c_char_p: "sourceid libversion errmsg column_name",
     c_void_p: "column_blob commit_hook",
 }
 
@@ -154,11 +154,13 @@ class Plain:
         kind = sqlite.column_type(statement, column)
         if kind == INTEGER:
             return sqlite.column_int64(statement, column)
-        if kind == TEXT:
-            return sqlite.column_text(statement, column).decode(errors="surrogateescape")
         if kind == FLOAT:
             return sqlite.column_double(statement, column)
-        return None if kind == NULL else ctypes.string_at(sqlite.column_blob(statement, column), sqlite.column_bytes(statement, column))
+        if kind == NULL:
+            return None
+        content = ctypes.string_at(sqlite.column_blob(statement, column), sqlite.column_bytes(statement, column))
+        # The protocol's texts cannot hold a NUL, so such a text is sent as a blob.
+        return content.decode(errors="surrogateescape") if kind == TEXT and 0 not in content else content
 
     def _error(self) -> Result:
         return Result(self._sqlite.extended_errcode(self._db), self._sqlite.errmsg(self._db).decode(errors="surrogateescape"))

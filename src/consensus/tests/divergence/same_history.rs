@@ -69,7 +69,8 @@ fn a_deposed_leader_that_gets_delayed_answers_follows_a_successor_that_it_did_no
     cluster.term = Term(4);
     cluster.entries.extend([change(3, 3, &voters(&[1, 2, 3, 4])), entry(4, 4, EntryKind::Barrier, bytes(0))]);
     let append = from_log(&cluster, 2);
-    for _ in 0..3 {
+    // Answers that store nothing keep it leading for only that long.
+    for _ in 0..2 {
         node.hear_for(2 * ELECTION, &[(4, &append)]);
         assert!(node.consensus.is_leader());
         node.receive(2, exact(2, 0, 2));
