@@ -114,8 +114,11 @@ pub fn record(path: &Path, content: &[u8]) -> bool {
     known.len() < PATHS_MAX && known.insert(path.to_owned(), content.to_vec()).is_none()
 }
 
-/// Deletes a stub, and the records of it.
+/// Deletes a stub, and the records of it. Another file that has taken its place stays.
 pub fn remove_stub(path: &Path) -> io::Result<()> {
+    if stub::read(path).is_none() {
+        return Ok(());
+    }
     known().remove(path);
     fs::remove_file(path).and_then(|()| fs::remove_file(marker_of(path)))
 }
@@ -174,4 +177,17 @@ fn is_copy(other: &Path, path: &Path, content: &[u8]) -> bool {
             && found.len() == content.len() as u64
             && fs::metadata(path).is_ok_and(|own| identity(&own) != identity(&found))
     }) && stub::read(other).as_deref() == Some(content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{fs, remove_stub};
+
+    #[test]
+    fn a_database_that_has_taken_the_place_of_a_stub_is_not_deleted() {
+        let path = std::env::temp_dir().join(format!("dqlite-test-replaced-stub-{}", std::process::id()));
+        fs::write(&path, b"SQLite format 3\0").unwrap();
+        remove_stub(&path).unwrap();
+        fs::remove_file(&path).expect("it is still there");
+    }
 }

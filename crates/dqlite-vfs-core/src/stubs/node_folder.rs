@@ -96,6 +96,8 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
     };
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let refuse = |text: String| Err(VfsError::new(code::CANTOPEN, text));
+    // This comes before the read, since another process may write the stub at any moment.
+    let is_filled = has_content(path);
     if let Some(content) = stub::read(path) {
         return original_of(&name, &stub::decode(&content)).map_or(Ok(false), |database| {
             refuse(format!(
@@ -105,13 +107,13 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
         });
     }
     match EmbeddedStub::of_name(&name) {
-        Some(stub) if has_content(path) => refuse(format!(
+        Some(stub) if is_filled => refuse(format!(
             "the stub of {database:?} expected, found another file, whose commits would not reach the cluster: move the file \
              away. To import it, run `dqlite-node load --data {data:?} {database:?} FILE`, with --replace if the database \
              exists",
             database = folder::database_of(&stub.stem).unwrap_or_default()
         )),
-        None if has_content(path) => Ok(false),
+        None if is_filled => Ok(false),
         Some(stub) => {
             stub.write(data).map(|_| true).or_else(|error| refuse(format!("cannot write the stub: {error}")))
         }
