@@ -102,7 +102,7 @@ def test_a_separate_archiver_fails_if_it_is_stopped_before_it_could_begin(cluste
 
 
 def test_a_separate_archiver_fails_if_a_restore_would_miss_its_commits(cluster, archive):
-    node, _ = first_node(cluster)
+    node, db = first_node(cluster)
     archiver = archive.archiver(node.address)
     archive.wait_for_rows([])
     until("the claim in the report", lambda: "has all since" in cluster.run("status").stdout)
@@ -112,9 +112,11 @@ def test_a_separate_archiver_fails_if_a_restore_would_miss_its_commits(cluster, 
     archiver = archive.archiver(node.address)
     archiver.wait_for("lacks this cluster's claim")
     archiver.stop(status=1)
-    archiver = archive.archiver(node.address)
     archive.wait_for_rows([])
     archive.run("confirm", archive.store.location)
+    archiver = archive.archiver(node.address)
+    db.execute("INSERT INTO t VALUES(1, 'a')")
+    archive.wait_for_rows([[1, "a"]])
     cluster.wait_until_healthy(node)
     archiver.stop()
 
