@@ -82,7 +82,7 @@ enum Activity {
     WaitsForDisk,
     /// It sleeps in a function of the host, or its disk hangs.
     Blocked,
-    /// It has used its slice up, and has yet to pause or stop. One call of a function can take long.
+    /// It has used twice its slice, and has yet to pause or stop. One call of a function can take long.
     Overdue,
     Paused,
 }
@@ -215,29 +215,35 @@ impl<W> Scheduler<W> {
     ) -> Overrun {
         let is_thread_wanted = may_stop && self.is_limited();
         let Some(mut running) = self.running.remove(&thread) else { return Overrun::Pause };
-        // Other clients may wait for a write's lock, so no estimate may delay it.
-        let likely = if side == Side::Reads { self.long_costs.of(running.estimate) } else { used };
-        let lane = Lane::after(side, used.max(likely));
+        let lane = self.next_lane(side, running.estimate, used);
         let is_next = self.has_place(lane) && self.queues.items(lane).next().is_none();
         // The more work a stop would lose, the more statements may keep their threads.
         let paused_max = self.config.long_places * running.lane.level.0 as usize;
         let may_pause = self.busy(|it| it.activity == Activity::Paused) < paused_max;
         let may_keep_thread = self.has_room(lane) && !is_thread_wanted;
-        let stops = may_stop && !(may_keep_thread && (is_next || may_pause));
-        running.lane = lane;
-        running.set_activity(if stops { Activity::Overdue } else { Activity::Paused });
-        self.running.insert(thread, running);
-        if stops {
+        if may_stop && !(may_keep_thread && (is_next || may_pause)) {
+            // It keeps its place until it has freed its memory.
+            self.running.insert(thread, running);
             return Overrun::Stop;
         }
+        running.lane = lane;
+        running.set_activity(Activity::Paused);
+        self.running.insert(thread, running);
         self.queues.push(lane, running.conn, Waiting::Paused(thread));
         Overrun::Pause
+    }
+
+    fn next_lane(&self, side: Side, estimate: Estimate, used: Duration) -> Lane {
+        // Other clients may wait for a write's lock, so no estimate may delay it.
+        let likely = if side == Side::Reads { self.long_costs.of(estimate) } else { used };
+        Lane::after(side, used.max(likely))
     }
 
     /// The thread's statement has stopped, and this work repeats it.
     pub fn handle_stopped(&mut self, thread: ThreadId, work: W) {
         if let Some(&Running { conn, lane, estimate, .. }) = self.running.get(&thread) {
-            self.queues.push(lane, conn, Waiting::Work { work, estimate });
+            let next = self.next_lane(lane.side, estimate, lane.level.slice());
+            self.queues.push(next, conn, Waiting::Work { work, estimate });
         }
         self.handle_finished(thread, Duration::ZERO);
     }
@@ -290,7 +296,8 @@ impl<W> Scheduler<W> {
             let has_worked = used.saturating_sub(std::mem::replace(&mut running.used, used)) >= WORK_MIN;
             running.silent_checks = if has_worked { 0 } else { running.silent_checks.saturating_add(1) };
             match running.activity {
-                _ if used > running.lane.level.slice() => running.activity = Activity::Overdue,
+                // The statement itself counts only from its first callback on.
+                _ if used > 2 * running.lane.level.slice() => running.activity = Activity::Overdue,
                 Activity::Blocked if has_worked => running.activity = Activity::Working,
                 Activity::WaitsForDisk if running.silent_checks >= SILENT_CHECKS_MAX => {
                     running.activity = Activity::Blocked;
@@ -306,7 +313,12 @@ impl<W> Scheduler<W> {
             |(thread, checks): &&(_, u32)| !is_asleep(*thread).unwrap_or(*checks >= SILENT_CHECKS_MAX);
         let starved_checks = silent.iter().find(is_awake).map_or(0, |(_, checks)| *checks);
         for (thread, _) in silent.iter().take_while(|(_, checks)| *checks > starved_checks) {
-            self.running.entry(*thread).and_modify(|it| it.activity = Activity::Blocked);
+            // At a later level, a start that was not needed takes a thread for longer.
+            let is_proven =
+                |it: &&mut Running| it.silent_checks >= (1 << it.lane.level.0).min(SILENT_CHECKS_MAX);
+            if let Some(running) = self.running.get_mut(thread).filter(is_proven) {
+                running.activity = Activity::Blocked;
+            }
         }
     }
 

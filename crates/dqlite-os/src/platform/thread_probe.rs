@@ -40,7 +40,8 @@ impl ThreadProbe {
         (code == 0).then_some(time)
     }
 
-    /// Whether the thread waits for something other than a processor. `None` if the system does not tell.
+    /// Whether the thread waits for something other than a processor. `None` if the system does not tell, or if the thread
+    /// waits within the kernel: that may be for a disk, or only for a lock on the process's memory.
     pub fn is_asleep(&self) -> Option<bool> {
         // A snap logs each refusal.
         static IS_FORBIDDEN: AtomicBool = AtomicBool::new(false);
@@ -51,7 +52,7 @@ impl ThreadProbe {
         );
         // The state follows the thread's name, which is in parentheses.
         let state = *stat.ok()?.rsplit(|byte| *byte == b')').next()?.get(1)?;
-        Some(state != b'R')
+        (state != b'D').then_some(state != b'R')
     }
 }
 
@@ -66,7 +67,7 @@ mod tests {
         assert_eq!(probe.is_asleep(), Some(false));
         let before = thread_cpu_time();
         let watch = || {
-            while !probe.is_asleep().unwrap() {
+            while probe.is_asleep() != Some(true) {
                 std::thread::yield_now();
             }
             probe.processor_time().unwrap()
