@@ -30,7 +30,8 @@ fn a_backup_that_has_changed_is_restored_only_on_request() {
     for name in ["app", "a/b"] {
         stdout(&on(&node, "sql", &[name, "CREATE TABLE t AS SELECT 'paid' AS a"]));
     }
-    let changes: [(&str, fn(&Path), &str); 3] = [
+    type Change = fn(&Path);
+    let changes: [(&str, Change, &str); 3] = [
         ("a%2fb", change_row, "a%2fb has changed since the backup"),
         ("a%2fb", |file| fs::remove_file(file).unwrap(), "a%2fb: a database expected, found none"),
         (".manifest", drop_last_line, "a list of databases expected"),
