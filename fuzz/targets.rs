@@ -20,7 +20,7 @@ use dqlite::codec::command::{Command, FramesLayout, frames_filename, split};
 use dqlite::codec::membership::Configuration;
 use dqlite::codec::peer::{self, Incoming, PeerReader};
 use dqlite::disk::SimulatedDisk;
-use dqlite::engine::apply::Applier;
+use dqlite::engine::apply::{Applier, Known};
 use dqlite::engine::wait::WaitPragma;
 use dqlite::engine::{Databases, Timeouts};
 use dqlite::format::page_file::{self, PageFileHeader};
@@ -241,7 +241,11 @@ pub fn command(data: &[u8]) {
         let patience = Timeouts { wait: std::time::Duration::ZERO, is_wait_set: false, idle: None };
         let mut databases = Databases::new(patience, 4096, 3_040_001);
         let mut applier = Applier::default();
-        let mut apply = |(index, part)| applier.apply(&mut databases, Index(index), &payload(part));
+        let mut apply = |(index, part)| {
+            let (index, term) = (Index(index), dqlite::base::Term(2));
+            let entry = dqlite::base::Entry { index, term, kind: EntryKind::Command, payload: payload(part) };
+            applier.apply(&mut databases, &entry, Known::Nothing)
+        };
         let results: Vec<_> = (2..).zip([data, first, second]).map(&mut apply).collect();
         let versions = databases.iter().map(|(_, state)| state.database.pin(dqlite::pages::View::Committed));
         (results, versions.collect::<Vec<_>>())

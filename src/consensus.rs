@@ -81,6 +81,7 @@ pub mod membership;
 mod membership_change;
 mod other_disks;
 mod outbound;
+mod part_takers;
 mod partial_appends;
 mod promise;
 mod read_index;

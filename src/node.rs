@@ -34,7 +34,7 @@ pub mod stats;
 mod status;
 mod verification;
 
-pub use config::{CoreConfig, CoreSettings};
+pub use config::{CoreConfig, CoreSettings, PartSizes};
 pub use core::Core;
 pub use effect::Effect;
 pub use last_writes::LastWrites;

@@ -17,6 +17,7 @@
 
 mod btree;
 mod chain;
+mod changes;
 mod commit_ids;
 mod content;
 mod database;
@@ -29,6 +30,7 @@ pub mod page1;
 mod pins;
 mod recent;
 mod repair;
+mod staged;
 mod store;
 mod tree;
 mod version;
@@ -36,6 +38,7 @@ mod version;
 #[cfg(test)]
 mod tests;
 
+pub use changes::Changes;
 pub use commit_ids::CommitOutcome;
 pub use content::content_digest;
 pub use database::{CommittedVersion, Database, FirstPageUse, ReplacedVersions};
@@ -45,6 +48,7 @@ pub use group::Group;
 pub use page::Page;
 pub use pins::{Pin, PinCost, Pinned};
 pub use repair::DamagedPage;
+pub use staged::StagedPages;
 #[cfg(test)]
 #[cfg(feature = "test-doubles")]
 pub use store::memory_file::{MemoryFile, evicting};
@@ -54,10 +58,9 @@ pub use store::{
 };
 pub use version::{PageRef, Version, prefetched_at};
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::base::PageNo;
+use crate::base::{NodeId, PageNo};
 
 /// The largest page number that a log entry may hold.
 pub const PAGE_NO_MAX: u32 = (1 << 31) - 1;
@@ -110,12 +113,8 @@ pub enum CommitDenied {
     FollowersFull,
     /// The log cannot be written, since the process has no free file descriptors.
     NoDescriptors,
-    /// The transaction is larger than the log accepts.
-    TooLarge {
-        /// The size of its changed pages, in bytes.
-        found: u64,
-        max: u64,
-    },
+    /// The transaction is larger than one log entry, and a member takes none in parts.
+    TooLarge { max: u64, member: NodeId },
     /// The database would grow by more unwritten pages than the written ones can list as free.
     Unwritten { found: u64, max: u64 },
     /// The database came from a snapshot with pages of 65,536 bytes, which no log entry can carry.
@@ -140,14 +139,12 @@ impl fmt::Display for CommitDenied {
                 "the database is read-only: pages of at most 32768 bytes expected, found 65536; load a backup of it \
                  under another name",
             ),
-            Self::TooLarge { found, max } => {
-                write!(
-                    f,
-                    "transaction too large: at most {max} bytes of changed pages expected, found {found}; change rows in several \
-                     transactions; in place of CREATE INDEX, copy them in parts to a table that has the index; in \
-                     place of VACUUM, run it on a backup and restore that"
-                )
-            }
+            Self::TooLarge { max, member } => write!(
+                f,
+                "transaction too large: expected at most {max} bytes of changed pages, found more than that: member \
+                 {member} runs the C library or release 11; upgrade that member, or change the rows in several \
+                 transactions"
+            ),
         }
     }
 }
@@ -196,15 +193,6 @@ impl WriteLockError {
     }
 }
 
-/// The writes of one transaction: images as SQLite wrote them, and the page count after it.
-#[derive(Clone, Debug, Default)]
-pub struct Changes {
-    /// Whole page images. Page 1 is brought into its stored form by [`Database::publish`].
-    pub pages: BTreeMap<PageNo, Page>,
-    /// How many pages the database has afterwards.
-    pub n_pages: u32,
-}
-
 /// The reason why pages from the log or from a snapshot are refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyError {
@@ -227,6 +215,8 @@ pub enum ApplyError {
         /// The number of pages in the transaction.
         pages: usize,
     },
+    /// Page 1 is in a part of a transaction, and not in the entry that commits it.
+    StagedFirstPage,
     /// A required page is missing.
     Missing { page: u32 },
 }
@@ -250,6 +240,7 @@ impl fmt::Display for ApplyError {
             Self::PageCount { found, pages } => {
                 write!(f, "page 1 says that the database has {found} pages, and comes with {pages} pages")
             }
+            Self::StagedFirstPage => write!(f, "expected page 1 in the last entry, found it in a part"),
             Self::Missing { page } => write!(f, "page {page} expected, not found"),
         }
     }

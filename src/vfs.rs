@@ -31,4 +31,4 @@ pub use read_ahead::allow_read_ahead;
 pub use read_set::ReadSet;
 pub use register::{VFS_NAME, register};
 pub use temp::chunks::{free_chunks, keeping_chunks};
-pub use temp::{TempFallback, unlinked_file};
+pub use temp::{TempFallback, limit_undo_memory, unlinked_file};

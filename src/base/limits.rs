@@ -94,8 +94,18 @@ pub const PROPOSALS_IN_FLIGHT_MAX: usize = 16;
 /// Finished transactions of one database that wait for the next short statement, to share its sync.
 pub const BURST_TRANSACTIONS_MAX: usize = 16;
 
-/// Pages of one merged FRAMES entry; a single transaction may hold more, and is never split.
+/// Pages of one merged FRAMES entry; a single transaction may hold more.
 pub const GROUP_PAGES_MAX: usize = 256;
+
+/// Bytes of changed pages that a write set holds before it stages them. With a memory budget they then go to the page
+/// file, and the transaction enters the log in parts.
+pub const STAGED_ABOVE_BYTES: u64 = 32 << 20;
+
+/// Bytes of pages in one part of a transaction. Eight such entries fill a segment.
+pub const PART_BYTES: usize = (1 << 20) - (16 << 10);
+
+/// Parts that are read and not yet committed. An entry of another database waits behind these at most.
+pub const PARTS_IN_FLIGHT_MAX: usize = 4;
 
 /// Bytes of finished transactions that are not yet committed, per database. Beyond this, no write lock is
 /// granted.
@@ -104,11 +114,11 @@ pub const SPECULATIVE_BYTES_MAX: usize = 64 << 20;
 /// Finished transactions that are not yet committed, per database. Beyond this, no write lock is granted.
 pub const SPECULATIVE_TRANSACTIONS_MAX: usize = 4096;
 
-/// Page bytes of one transaction on a node that is the only voter. A larger commit fails with code 13. Members added
-/// later receive a snapshot in place of any transaction that is too large for a message.
+/// Page bytes of one entry on a node that is the only voter. A larger transaction needs parts. Members added later
+/// receive a snapshot in place of any entry that is too large for a message.
 pub const TRANSACTION_BYTES_MAX: u64 = if IS_32_BIT { REPLICATED_TRANSACTION_BYTES_MAX } else { 1 << 30 };
 
-/// Page bytes of one transaction if there are other voters. A larger commit fails with code 13. The entry fits
+/// Page bytes of one entry if there are other voters. A larger transaction needs parts. The entry fits
 /// [`BACKLOG_BYTES_MAX`] even with the smallest page size, where page numbers take the most space.
 pub const REPLICATED_TRANSACTION_BYTES_MAX: u64 = 488 << 20;
 
@@ -216,9 +226,11 @@ pub const LOG_READ_RETRY: Duration = Duration::from_secs(1);
 /// Memory of all temporary files of the process together; larger ones go to an unlinked file on disk.
 pub const TEMPORARY_BYTES_MAX: usize = 64 << 20;
 
-/// The memory limit for the journals of transactions and savepoints. It holds the largest transaction, so that rows can
-/// be deleted on a full disk.
+/// The memory limit for the journals of transactions and savepoints, so that rows can be deleted on a full disk.
 pub const UNDO_BYTES_MAX: usize = 2 << 30;
+
+/// The same once a node of the process has a memory budget. It holds the largest transaction that is not staged.
+pub const BUDGETED_UNDO_BYTES_MAX: usize = 40 << 20;
 
 /// Bytes of finished rows messages that a query gathers before it stops for them to be written.
 pub const ROWS_BATCH_BYTES: usize = 64 << 10;

@@ -38,6 +38,11 @@ impl PageAddress {
         Self::from_bits(u64::from(self.slot()) << 32 | u64::from(checksum)).unwrap_or(self)
     }
 
+    /// Whether `image` has the checksum of the one that was written here.
+    pub fn fits(self, image: &[u8]) -> bool {
+        self == self.expecting(crc::page_checksum(image))
+    }
+
     /// Checks that `image` is the one that was written here.
     ///
     /// # Errors

@@ -3,16 +3,28 @@
 //! The decoder accepts every command that any release of the C library has written. This library writes FRAMES, each
 //! with one whole transaction or several merged ones. It writes UNDO only after a transaction that an old release left
 //! incomplete. The engine applies the commands.
+//!
+//! PART and COMMIT are this library's own, for a transaction in several entries. They have the layout of FRAMES, and
+//! use its two unused fields:
+//!
+//! | Field | PART | COMMIT |
+//! |---|---|---|
+//! | transaction ID | the index of the first part; 0 in that part | the number of parts, whose indexes follow the page numbers |
+//! | truncate | the number of pages in all parts | the same |
 
 use std::sync::Arc;
 
-use crate::base::{CommitId, DecodeError, EntryKind, PageNo, Payload, Reader, Writer, limits, page_pool};
+use crate::base::{
+    CommitId, DecodeError, Entry, EntryKind, Index, PageNo, Payload, Reader, Writer, limits, page_pool,
+};
 
 const FORMAT: u8 = 1;
 const OPEN: u8 = 1;
 const FRAMES: u8 = 2;
 const UNDO: u8 = 3;
 const CHECKPOINT: u8 = 4;
+const PART: u8 = 5;
+const COMMIT: u8 = 6;
 
 /// The largest page number that C accepts.
 pub const PAGE_NUMBER_MAX: u64 = 0x7fff_ffff;
@@ -22,7 +34,7 @@ pub const PAGE_NUMBER_MAX: u64 = 0x7fff_ffff;
 pub enum Command<'a> {
     /// Does nothing. Written by releases before 1.0 only.
     Open { filename: &'a [u8] },
-    /// Pages of a transaction.
+    /// Pages of a transaction: FRAMES, PART or COMMIT.
     Frames(Frames<'a>),
     /// Drops the pages of FRAMES commands whose `is_commit` was not set. Written by releases before 1.0 only.
     Undo {
@@ -33,13 +45,30 @@ pub enum Command<'a> {
     Checkpoint { filename: &'a [u8] },
 }
 
+/// What the pages of a command are to their transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// FRAMES with the commit flag: the transaction ends here.
+    Whole,
+    /// FRAMES without it: the pages wait for the next FRAMES that has it, of any database.
+    Unfinished,
+    /// PART: ascending pages after those of the part before, but not page 1. They wait for COMMIT.
+    Part {
+        /// The entry with the first part, unless it is this one.
+        first: Option<Index>,
+        /// The number of pages in all parts.
+        count: u32,
+    },
+    /// COMMIT: the transaction consists of these entries, and of page 1 if this command has it.
+    Commit { parts: Vec<Index>, count: u32 },
+}
+
 /// The page images of one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frames<'a> {
     /// The database, byte for byte as the client named it; never a path.
     pub filename: &'a [u8],
-    /// Whether the transaction ends here; if not, the pages wait for the FRAMES with this flag.
-    pub is_commit: bool,
+    pub step: Step,
     /// A power of two between 512 and 32768: the field on disk has 16 bits.
     pub page_size: u32,
     /// In the order of the command; if a number occurs twice the last image wins.
@@ -58,11 +87,11 @@ impl Command<'_> {
         reader.take("command header", 6)?;
         match code {
             OPEN => Ok(Command::Open { filename: filename(&mut reader)? }),
-            FRAMES => Ok(Command::Frames(frames(&mut reader)?)),
+            FRAMES | PART | COMMIT => Ok(Command::Frames(frames(code, &mut reader)?)),
             UNDO => Ok(Command::Undo { tx_id: reader.u64("transaction id")? }),
             CHECKPOINT => Ok(Command::Checkpoint { filename: filename(&mut reader)? }),
             found => {
-                let expected = "1 (open), 2 (frames), 3 (undo) or 4 (checkpoint)";
+                let expected = "1 (open), 2 (frames), 3 (undo), 4 (checkpoint), 5 (part) or 6 (commit)";
                 Err(DecodeError::Value { field: "command type", expected, found: found.into() })
             }
         }
@@ -82,28 +111,32 @@ fn filename<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], DecodeError> {
     Ok(name)
 }
 
-fn frames<'a>(reader: &mut Reader<'a>) -> Result<Frames<'a>, DecodeError> {
-    let FramesHead { filename, is_commit, page_size, numbers } = frames_head(reader, 0)?;
+fn frames<'a>(code: u8, reader: &mut Reader<'a>) -> Result<Frames<'a>, DecodeError> {
+    let FramesHead { filename, step, page_size, numbers } = frames_head(code, reader, 0)?;
     let mut pages = Vec::with_capacity(numbers.len());
     for number in numbers {
         pages.push((number, reader.take("page", page_size.into())?));
     }
-    Ok(Frames { filename, is_commit, page_size: page_size.into(), pages })
+    Ok(Frames { filename, step, page_size: page_size.into(), pages })
 }
 
 /// A FRAMES command up to its pages.
 struct FramesHead<'a> {
     filename: &'a [u8],
-    is_commit: bool,
+    step: Step,
     page_size: u16,
     numbers: Vec<PageNo>,
 }
 
 /// Reads a FRAMES command up to its pages. `elsewhere` is the number of the command's bytes that `reader` lacks.
-fn frames_head<'a>(reader: &mut Reader<'a>, elsewhere: usize) -> Result<FramesHead<'a>, DecodeError> {
+fn frames_head<'a>(
+    code: u8,
+    reader: &mut Reader<'a>,
+    elsewhere: usize,
+) -> Result<FramesHead<'a>, DecodeError> {
     let filename = filename(reader)?;
-    reader.u64("transaction id")?;
-    reader.u32("truncate")?;
+    let id = reader.u64("transaction id")?;
+    let total = reader.u32("truncate")?;
     let is_commit = reader.u8("is_commit")? != 0;
     reader.take("unused bytes after is_commit", 3)?;
     let n_pages = u64::from(reader.u32("page count")?);
@@ -123,7 +156,19 @@ fn frames_head<'a>(reader: &mut Reader<'a>, elsewhere: usize) -> Result<FramesHe
     for _ in 0..count {
         numbers.push(page_number(listed.u64("page number")?, page_size.into())?);
     }
-    Ok(FramesHead { filename, is_commit, page_size, numbers })
+    let step = match code {
+        PART => Step::Part { first: (id > 0).then_some(Index(id)), count: total },
+        COMMIT => Step::Commit { parts: indexes(reader, id)?, count: total },
+        _ if is_commit => Step::Whole,
+        _ => Step::Unfinished,
+    };
+    Ok(FramesHead { filename, step, page_size, numbers })
+}
+
+fn indexes(reader: &mut Reader<'_>, count: u64) -> Result<Vec<Index>, DecodeError> {
+    let bytes = usize::try_from(count.saturating_mul(8)).unwrap_or(usize::MAX);
+    let (words, _) = reader.take("indexes of the parts", bytes)?.as_chunks();
+    Ok(words.iter().map(|word| Index(u64::from_le_bytes(*word))).collect())
 }
 
 fn page_number(found: u64, page_size: u32) -> Result<PageNo, DecodeError> {
@@ -145,7 +190,7 @@ fn page_number(found: u64, page_size: u32) -> Result<PageNo, DecodeError> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedFrames<'a> {
     pub filename: &'a [u8],
-    pub is_commit: bool,
+    pub step: Step,
     pub pages: Vec<(PageNo, &'a Arc<[u8]>)>,
 }
 
@@ -174,13 +219,37 @@ fn pages_of(bytes: &[u8]) -> Option<(&[u8], std::slice::ChunksExact<'_, u8>, &[u
     Some((before, pages.chunks_exact(size), beyond))
 }
 
-/// Reads a command up to its pages. Returns `None` unless it is a valid FRAMES command.
+/// Reads a command up to its pages. Returns `None` unless it is a valid command with pages.
 fn head_if_frames<'a>(reader: &mut Reader<'a>, elsewhere: usize) -> Option<FramesHead<'a>> {
-    if starts_frames(reader) { frames_head(reader, elsewhere).ok() } else { None }
+    let code = read_code(reader).filter(|code| [FRAMES, PART, COMMIT].contains(code))?;
+    frames_head(code, reader, elsewhere).ok()
 }
 
-fn starts_frames(reader: &mut Reader<'_>) -> bool {
-    reader.take("command header", 8).is_ok_and(|header| header.starts_with(&[FORMAT, FRAMES]))
+/// Reads the header of a command, and returns its type.
+fn read_code(reader: &mut Reader<'_>) -> Option<u8> {
+    match reader.take("command header", 8).ok()? {
+        [FORMAT, code, ..] => Some(*code),
+        _ => None,
+    }
+}
+
+fn code_of(payload: &Payload) -> Option<u8> {
+    read_code(&mut Reader::new(payload.parts().next()?))
+}
+
+/// Whether the command is PART, which changes no database yet.
+pub fn is_part(payload: &Payload) -> bool {
+    code_of(payload) == Some(PART)
+}
+
+/// Whether the command is COMMIT.
+pub fn commits_parts(payload: &Payload) -> bool {
+    code_of(payload) == Some(COMMIT)
+}
+
+/// Whether the entry belongs to a transaction in parts, which the C library and release 11 cannot apply.
+pub fn needs_parts(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Command && matches!(code_of(&entry.payload), Some(PART | COMMIT))
 }
 
 /// Returns the FRAMES command of a payload that is split into a head and pages, as by [`encode_frames`] and [`split`].
@@ -190,25 +259,26 @@ pub fn shared_frames(payload: &Payload) -> Option<SharedFrames<'_>> {
     let head = parts.next()?;
     let mut reader = Reader::new(head);
     let elsewhere = payload.len().checked_sub(head.len())?;
-    let FramesHead { filename, is_commit, page_size, numbers } = head_if_frames(&mut reader, elsewhere)?;
+    let FramesHead { filename, step, page_size, numbers } = head_if_frames(&mut reader, elsewhere)?;
     let wanted = numbers.len();
     let fitting = parts.take_while(|part| part.len() == usize::from(page_size));
     let pages: Vec<(PageNo, &Arc<[u8]>)> = numbers.into_iter().zip(fitting).collect();
     let found = pages.len() == wanted && reader.is_empty();
-    found.then_some(SharedFrames { filename, is_commit, pages })
+    found.then_some(SharedFrames { filename, step, pages })
 }
 
-/// The database of a FRAMES command that begins with these bytes.
+/// The database of a command with pages that begins with these bytes.
 pub fn frames_filename(start: &[u8]) -> Option<&[u8]> {
     let mut reader = Reader::new(start);
-    if starts_frames(&mut reader) { filename(&mut reader).ok() } else { None }
+    read_code(&mut reader).filter(|code| [FRAMES, PART, COMMIT].contains(code))?;
+    filename(&mut reader).ok()
 }
 
 /// The position of the pages within a FRAMES command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FramesLayout<'a> {
     pub filename: &'a [u8],
-    pub is_commit: bool,
+    pub step: Step,
     pub page_size: usize,
     pub numbers: Vec<PageNo>,
     /// The offset of the first image.
@@ -220,9 +290,9 @@ impl<'a> FramesLayout<'a> {
     pub fn of(start: &'a [u8], length: usize) -> Option<Self> {
         let mut reader = Reader::new(start);
         let elsewhere = length.checked_sub(start.len())?;
-        let FramesHead { filename, is_commit, page_size, numbers } = head_if_frames(&mut reader, elsewhere)?;
+        let FramesHead { filename, step, page_size, numbers } = head_if_frames(&mut reader, elsewhere)?;
         let pages_at = start.len() - reader.rest().len();
-        Some(Self { filename, is_commit, page_size: page_size.into(), numbers, pages_at })
+        Some(Self { filename, step, page_size: page_size.into(), numbers, pages_at })
     }
 }
 
@@ -265,6 +335,19 @@ pub fn encode_undo() -> Payload {
 /// # Panics
 /// If a page is not `page_size` bytes long, or the page size or count does not fit its field.
 pub fn encode_frames(filename: &[u8], page_size: u32, pages: Vec<(PageNo, Arc<[u8]>)>) -> Payload {
+    encode_step(&Step::Whole, filename, page_size, pages)
+}
+
+/// Like [`encode_frames`], for any command with pages.
+///
+/// # Panics
+/// As [`encode_frames`].
+pub fn encode_step(step: &Step, filename: &[u8], page_size: u32, pages: Vec<(PageNo, Arc<[u8]>)>) -> Payload {
+    let (code, id, total, indexes) = match step {
+        Step::Whole | Step::Unfinished => (FRAMES, 0, 0, &[][..]),
+        Step::Part { first, count } => (PART, first.unwrap_or_default().0, *count, &[][..]),
+        Step::Commit { parts, count } => (COMMIT, parts.len() as u64, *count, &parts[..]),
+    };
     let size = u16::try_from(page_size).unwrap_or(0);
     let count = u32::try_from(pages.len()).unwrap_or(0);
     assert!(
@@ -273,13 +356,16 @@ pub fn encode_frames(filename: &[u8], page_size: u32, pages: Vec<(PageNo, Arc<[u
         pages.len()
     );
     let mut head = Writer::with_capacity(48 + filename.len() + 8 * pages.len());
-    head.u8(FORMAT).u8(FRAMES).bytes(&[0; 6]).text(filename);
-    head.u64(0).u32(0).u8(1).bytes(&[0; 3]);
+    head.u8(FORMAT).u8(code).bytes(&[0; 6]).text(filename);
+    head.u64(id).u32(total).u8(matches!(step, Step::Whole | Step::Commit { .. }).into()).bytes(&[0; 3]);
     head.u32(count).u16(size).u16(0);
     let mut parts: Vec<Arc<[u8]>> = Vec::with_capacity(1 + pages.len());
     for (number, image) in &pages {
         assert!(image.len() == usize::from(size), "page {number} has {} bytes, not {size}", image.len());
         head.u64(number.0.into());
+    }
+    for index in indexes {
+        head.u64(index.0);
     }
     parts.push(head.into_bytes().into());
     parts.extend(pages.into_iter().map(|(_, image)| image));

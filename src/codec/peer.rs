@@ -13,6 +13,7 @@ mod frame;
 mod lease_tag;
 mod message;
 mod offer;
+mod parts;
 mod read_lease;
 mod reader;
 mod receiver;
@@ -25,7 +26,8 @@ pub use lease_tag::{LeaseRequest, LeaseTag};
 pub use message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
-pub use offer::{OFFER_ACCEPTED, has_offer, with_offer};
+pub use offer::{OFFER_ACCEPTED, OFFER_ACCEPTED_WITH_PARTS, has_offer, with_offer};
+pub use parts::TakesParts;
 pub use read_lease::{ReadLeaseGrant, ReadLeaseRequest};
 pub use reader::{Incoming, PeerReader};
 pub use receiver::{receiver_of, with_receiver};

@@ -23,7 +23,8 @@ use super::timer::SeededTimeout;
 use super::{Config, ConsensusError, Restored, logger};
 use crate::base::{Entry, EntryKind, Index, NodeId, Payload, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
-use crate::codec::peer::AppendResult;
+use crate::codec::peer::{AppendResult, TakesParts};
+use crate::consensus::part_takers::PartTakers;
 
 #[expect(clippy::large_enum_variant, reason = "a node has one, and nearly always the large variant")]
 enum State {
@@ -52,6 +53,7 @@ pub(super) struct RaftReplica {
     /// The last entry that this node applied, as leader, before the entry was durable here.
     applied_ahead: Option<(Index, Term)>,
     gate: CommitGate,
+    part_takers: PartTakers,
     bugs: Bugs,
 }
 
@@ -82,6 +84,7 @@ impl RaftReplica {
             lacks: restored.lacks,
             applied_ahead: None,
             gate: CommitGate::default(),
+            part_takers: PartTakers::default(),
             bugs: Bugs::of_this_thread(),
         };
         Ok((replica, start))
@@ -189,6 +192,27 @@ impl RaftReplica {
         message.reject = true;
         message.reject_hint = hint.0;
         self.answer(message);
+    }
+
+    pub(super) fn part_takers(&self) -> &PartTakers {
+        &self.part_takers
+    }
+
+    /// A peer has connected, and has said which transactions it takes in parts.
+    pub(super) fn handle_takes_parts(&mut self, id: NodeId, takes: TakesParts) {
+        self.part_takers.handle_connected(id, takes, &self.configurations.in_force().configuration);
+        if takes != TakesParts::Never && self.progress(id).is_some_and(|it| it.pending_request_snapshot > 0) {
+            self.require_snapshot(id, Index(0));
+        }
+    }
+
+    /// The peer gets no entries until it is sent a snapshot that covers this one. Index 0 ends that.
+    pub(super) fn require_snapshot(&mut self, id: NodeId, covering: Index) {
+        self.call("require snapshot", |raw| {
+            if let Some(progress) = raw.raft.mut_prs().get_mut(id.0) {
+                progress.pending_request_snapshot = covering.0;
+            }
+        });
     }
 
     /// Runs `handle`, and attaches `features` to the append responses that it queues in raft-rs.

@@ -137,6 +137,10 @@ pub enum SeededBug {
     UnreportedSyncs,
     /// A voter counts as hung for as long as the commit has waited, whatever progress it has made meanwhile.
     HungSinceLastCommit,
+    /// A peer that takes no transactions in parts is sent their entries.
+    PartsForAll,
+    /// A snapshot may lie between the parts of a transaction.
+    SnapshotBetweenParts,
 }
 
 impl SeededBug {

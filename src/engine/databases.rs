@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::scheduler::{ConnectionId, QueueEffect, Timeouts};
-use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{BrokenInvariant, Index, Prng, Time, VersionSeq};
+use crate::base::limits::STAGED_ABOVE_BYTES;
+use crate::base::{BrokenInvariant, Index, NodeId, Prng, Time, VersionSeq};
 use crate::pages::{CommitDenied, Database, Garbage, PageStore, ReadCheck, Version};
 pub use state::DatabaseState;
 
@@ -49,7 +49,9 @@ pub struct Databases {
     page_size: u32,
     sqlite_version: u32,
     writable: Result<(), CommitDenied>,
-    transaction_max: u64,
+    /// The limit for the bytes of a transaction, and the member that is its reason.
+    transaction_max: (u64, NodeId),
+    staged_above: u64,
     /// Databases whose queues may have effects. This set and the next four avoid scanning all databases.
     touched: DatabaseSet,
     /// Databases whose queues have a timeout.
@@ -90,7 +92,8 @@ impl Databases {
             page_size,
             sqlite_version,
             writable: Err(CommitDenied::NotLeader),
-            transaction_max: TRANSACTION_BYTES_MAX,
+            transaction_max: (u64::MAX, NodeId(0)),
+            staged_above: STAGED_ABOVE_BYTES,
             touched: DatabaseSet::default(),
             timed: DatabaseSet::default(),
             unproposed: DatabaseSet::default(),
@@ -121,6 +124,12 @@ impl Databases {
         Self { read_check: if skips { ReadCheck::Skipped } else { self.read_check }, ..self }
     }
 
+    /// Sets the bytes of pages above which a write set is staged.
+    #[must_use]
+    pub fn staging_above(self, staged_above: u64) -> Self {
+        Self { staged_above, ..self }
+    }
+
     /// Adds a database from a snapshot.
     pub fn insert(&mut self, database: Arc<Database>) -> DatabaseId {
         database.set_instance(self.instances.next_u64());
@@ -129,7 +138,8 @@ impl Databases {
         database.allow_idling();
         database.note_snapshot(self.unknown_to);
         database.set_writable(self.writable);
-        database.limit_transactions(self.transaction_max);
+        database.limit_transactions(self.transaction_max.0, self.transaction_max.1);
+        database.set_staged_above(self.staged_above);
         if let Some(store) = &self.store {
             store.attach(&database);
         }
@@ -165,7 +175,7 @@ impl Databases {
 
     fn restore_one(&mut self, db: DatabaseId, fresh: Arc<Database>) -> Vec<Arc<Version>> {
         let writable = self.writable;
-        let transaction_max = self.transaction_max;
+        let (bytes_max, member) = self.transaction_max;
         let store = self.store.clone();
         let Some(state) = self.get_mut(db) else { return Vec::new() };
         let old = match state.database.restore_from(&fresh) {
@@ -176,7 +186,7 @@ impl Databases {
                 log::warn!("database '{}': {error}", String::from_utf8_lossy(fresh.name()));
                 state.database.set_writable(Err(CommitDenied::NotLeader));
                 fresh.set_writable(writable);
-                fresh.limit_transactions(transaction_max);
+                fresh.limit_transactions(bytes_max, member);
                 // A new instance number, since its versions are unrelated to those of the old database.
                 fresh.set_instance(state.database.instance().wrapping_add(1));
                 fresh.set_takes_pages(state.database.takes_pages());
@@ -309,10 +319,9 @@ impl Databases {
     }
 
     /// Sets the size limit for transactions on all databases, including later ones.
-    pub fn limit_transactions(&mut self, bytes: u64) {
-        if bytes != self.transaction_max {
-            self.transaction_max = bytes;
-            self.list.values().for_each(|state| state.database.limit_transactions(bytes));
+    pub fn limit_transactions(&mut self, bytes: u64, member: NodeId) {
+        if std::mem::replace(&mut self.transaction_max, (bytes, member)) != (bytes, member) {
+            self.list.values().for_each(|state| state.database.limit_transactions(bytes, member));
         }
     }
 

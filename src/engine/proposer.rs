@@ -1,18 +1,25 @@
 //! Proposer: turns finished transactions into log entries. All transactions since the last proposal become
-//! one FRAMES entry per database, with each page once.
+//! one FRAMES entry per database, with each page once. Large transactions enter the log one at a time, and entries of
+//! other databases go between their parts.
 //!
 //! Invariant: proposals of one database enter the log in the order of its versions. Versions are committed in
 //! log order, only by the very entry (index and term) that was proposed.
 
+mod large;
+
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::apply::Known;
 use super::databases::{DatabaseId, Databases};
 use super::scheduler::ConnectionId;
 use crate::base::histogram::{Latencies, Latency};
 use crate::base::{BrokenInvariant, Index, Payload, Term, Time, VersionSeq, limits};
 use crate::codec::command::{encode_frames, with_commit_ids};
-use crate::pages::Database;
+use crate::pages::{Database, PageError};
+use large::{LargeTransaction, Next};
+pub use large::{Splitting, StagedRead, StagedResult};
 
 /// A group of transactions whose entry is not committed yet.
 #[derive(Debug)]
@@ -43,6 +50,8 @@ pub struct Proposer {
     held: Option<Proposal>,
     /// An entry in flight ends a transaction that an earlier leader left incomplete.
     undone: bool,
+    /// Large transactions whose last entry is not proposed, in order. Later versions of their databases wait.
+    large: VecDeque<LargeTransaction>,
 }
 
 /// A payload to propose, with the versions that it commits.
@@ -51,7 +60,8 @@ pub struct Proposal {
     pub payload: Payload,
     db: DatabaseId,
     seq: VersionSeq,
-    transactions: u32,
+    /// `None` for a part, which commits nothing.
+    transactions: Option<u32>,
 }
 
 impl Proposer {
@@ -91,6 +101,10 @@ impl Proposer {
         }
 
         while let Some(db) = databases.unproposed() {
+            if self.large.iter().any(|large| large.db == db) {
+                databases.note_proposed(db);
+                continue;
+            }
             if self.burst && databases.get(db).is_some_and(|state| state.queue.is_running()) {
                 let waited = self.waited.entry(db).or_default();
                 if *waited < limits::BURST_TRANSACTIONS_MAX {
@@ -118,7 +132,38 @@ impl Proposer {
             }
             databases.note_proposed(db);
         }
-        Ok(None)
+        Ok(self.next_of_large())
+    }
+
+    fn next_of_large(&mut self) -> Option<Proposal> {
+        let large = self.large.front_mut()?;
+        let (db, seq) = (large.db, large.seq);
+        Some(match large.next()? {
+            Next::Part(payload) => Proposal { payload, db, seq, transactions: None },
+            Next::Last(payload) => {
+                self.large.pop_front();
+                Proposal { payload, db, seq, transactions: Some(1) }
+            }
+        })
+    }
+
+    /// The staged pages to read next, for [`Self::handle_read`].
+    pub fn poll_read(&mut self, splitting: impl FnOnce() -> Splitting) -> Option<StagedRead> {
+        self.large.front_mut()?.poll_read(splitting)
+    }
+
+    /// # Errors
+    /// The pages cannot be read, so their transaction can never be committed.
+    pub fn handle_read(&mut self, read: StagedResult) -> Result<(), PageError> {
+        match self.large.front_mut().filter(|large| (large.db, large.seq) == read.of) {
+            Some(large) => read.pages.map(|pages| large.handle_read(pages)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a large transaction is on its way into the log.
+    pub fn has_large(&self) -> bool {
+        !self.large.is_empty()
     }
 
     /// The database's last version that is proposed and not committed.
@@ -147,7 +192,7 @@ impl Proposer {
 
     /// Whether [`Self::next`] may return a proposal. A cheap check for the common idle case.
     pub fn may_have_next(&self, databases: &Databases) -> bool {
-        self.held.is_some() || databases.unproposed().is_some()
+        self.held.is_some() || self.has_large() || databases.unproposed().is_some()
     }
 
     /// A series of short statements begins and lasts until [`Self::end_burst`].
@@ -173,9 +218,16 @@ impl Proposer {
         while let Some(database) = databases.get(db).map(|state| &state.database) {
             let bytes_max = limits::GROUP_PAGES_MAX * database.page_size() as usize;
             let Some(group) = database.take_group(limits::GROUP_PAGES_MAX, bytes_max) else { break };
+            if let Some(staged) = group.staged {
+                let pages = (group.pages, staged);
+                let large =
+                    LargeTransaction::new((db, group.last_seq), Arc::clone(database), pages, group.ids);
+                self.large.push_back(large);
+                break;
+            }
             if !group.pages.is_empty() {
                 let seq = group.last_seq;
-                let transactions = group.transactions;
+                let transactions = Some(group.transactions);
                 let pages = group.pages.into_iter().map(|(number, page)| (number, page.into_shared()));
                 let payload = encode_frames(database.name(), database.page_size(), pages.collect());
                 let payload = with_commit_ids(payload, &group.ids);
@@ -210,12 +262,15 @@ impl Proposer {
     /// The log accepted the proposal at this index and term.
     pub fn handle_proposed(&mut self, proposal: &Proposal, index: Index, term: Term, now: Time) {
         let &Proposal { db, seq, transactions, .. } = proposal;
+        let Some(transactions) = transactions else {
+            return self.large.front_mut().into_iter().for_each(|large| large.handle_proposed(index, term));
+        };
         *self.counts.entry(db).or_default() += 1;
         self.in_flight.push_back(InFlight { index, term, db, seq, transactions, since: now });
     }
 
     /// The entry at `index` is committed. If it is the oldest in flight, its versions are committed too.
-    /// Otherwise this returns false: the entry is another node's and must be applied from its bytes.
+    /// Returns what the applier need not take from the entry's bytes.
     ///
     /// # Errors
     /// An invariant is broken, and the versions are not committed.
@@ -225,11 +280,11 @@ impl Proposer {
         index: Index,
         term: Term,
         now: Time,
-    ) -> Result<bool, BrokenInvariant> {
-        let Some(oldest) = self.in_flight.front() else { return Ok(false) };
-        if oldest.index != index || oldest.term != term {
-            return Ok(false);
-        }
+    ) -> Result<Known, BrokenInvariant> {
+        let Some(oldest) = self.in_flight.front().filter(|it| it.index == index && it.term == term) else {
+            let pages = self.large.front_mut().and_then(|large| large.handle_committed(index, term));
+            return Ok(pages.map_or(Known::Nothing, Known::Part));
+        };
         let db = oldest.db;
         databases.commit_entry(db, index, oldest.seq)?;
         self.latency.record(now.since(oldest.since));
@@ -242,7 +297,7 @@ impl Proposer {
             }
         }
         databases.note_ran(db);
-        Ok(true)
+        Ok(Known::Versions)
     }
 
     /// Number of proposals in flight.
@@ -255,14 +310,16 @@ impl Proposer {
         (self.committed, self.latency.read())
     }
 
-    /// Leadership is lost: forgets the proposals in flight. Raft may still commit their entries.
-    pub fn clear(&mut self) {
+    /// Leadership is lost: forgets the proposals in flight. Raft may still commit their entries. Returns the first
+    /// part of a transaction that can never be committed now.
+    pub fn clear(&mut self) -> Option<(Index, Term)> {
         self.in_flight.clear();
         self.counts.clear();
         self.waited.clear();
         self.commit_delay = CommitDelay::default();
         self.held = None;
         self.undone = false;
+        std::mem::take(&mut self.large).front()?.beginning()
     }
 }
 
@@ -308,8 +365,6 @@ impl CommitDelay {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::base::PageNo;
     use crate::engine::scheduler::Timeouts;
@@ -321,7 +376,7 @@ mod tests {
         let pinned = database.pin(View::Head);
         database.reserve(WriterId(1), &pinned).unwrap();
         let pages = [(PageNo(2), Page::from_slice(&[7; 4096]))].into();
-        let seq = database.publish(WriterId(1), pinned, Changes { pages, n_pages: 2 }).seq();
+        let seq = database.publish(WriterId(1), pinned, Changes::new(pages, 2)).seq();
         database.release(WriterId(1));
 
         let timeouts = Timeouts { wait: Duration::ZERO, is_wait_set: false, idle: None };
@@ -341,7 +396,7 @@ mod tests {
             let commits =
                 proposer.handle_committed(&mut databases, Index(index), Term(term), Time(1)).unwrap();
             assert_eq!(
-                (commits, database.committed_seq() == seq),
+                (matches!(commits, Known::Versions), database.committed_seq() == seq),
                 (is_own, is_own),
                 "{index} of term {term}"
             );
@@ -351,7 +406,7 @@ mod tests {
     #[test]
     fn a_database_whose_entries_are_all_committed_takes_no_memory_here() {
         let (mut proposer, mut databases, ..) = proposed();
-        assert!(proposer.handle_committed(&mut databases, Index(5), Term(2), Time(1)).unwrap());
+        proposer.handle_committed(&mut databases, Index(5), Term(2), Time(1)).unwrap();
         assert_eq!((proposer.in_flight(), proposer.counts.len()), (0, 0));
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::snapshots::policy::SnapshotPolicy;
 use super::snapshots::retention::KeepLog;
-use crate::base::{NodeId, Prng, limits};
+use crate::base::{NodeId, Prng, SLOT_BYTES, bytes_of_slots, limits};
 use crate::consensus;
 use crate::engine::activity::ActivitySettings;
 use crate::engine::{ConnectionId, Timeouts};
@@ -24,6 +24,35 @@ pub struct CoreSettings {
     /// Whether role management keeps this node from being a voter.
     pub never_votes: bool,
     pub roles: RolePolicy,
+    pub parts: PartSizes,
+}
+
+/// The sizes that decide how a large transaction enters the log, in bytes of pages. Only tests change them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartSizes {
+    /// A larger transaction is staged. It enters the log in parts if all replicas have a memory budget.
+    pub staged_above: u64,
+    /// A larger one does so without a budget too. So does any that does not fit one entry.
+    pub unbudgeted_above: u64,
+    pub part: usize,
+}
+
+impl Default for PartSizes {
+    fn default() -> Self {
+        Self {
+            staged_above: limits::STAGED_ABOVE_BYTES,
+            unbudgeted_above: u64::MAX,
+            part: limits::PART_BYTES,
+        }
+    }
+}
+
+impl PartSizes {
+    /// For tests: parts of this many pages, for every transaction that has more.
+    pub fn of_pages(pages: usize) -> Self {
+        let above = bytes_of_slots(pages);
+        Self { staged_above: above, unbudgeted_above: above, part: pages.saturating_mul(SLOT_BYTES) }
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -28,6 +28,8 @@ use super::snapshots::create::Snapshotter;
 use super::snapshots::install::Intake;
 use super::status::NodeStatus;
 use crate::base::{Entry, EntryKind, Event, Index, NodeId, Term, Time};
+use crate::codec::command::commits_parts;
+use crate::codec::peer::TakesParts;
 use crate::consensus::{self, Consensus};
 use crate::engine::Databases;
 use crate::pages::Database;
@@ -65,6 +67,7 @@ impl Core {
         let mut consensus = Consensus::new(config.consensus.clone(), restored.consensus, now)?;
         let mut databases = Databases::new(config.timeouts, config.page_size, config.sqlite_version)
             .with_seed(config.consensus.seed)
+            .staging_above(config.settings.parts.staged_above)
             .skipping_read_checks(consensus.has_bug(consensus::SeededBug::UncheckedReads));
         databases.set_takes_pages(config.settings.pages == PagesAccess::Write);
         for database in restored.databases {
@@ -72,15 +75,17 @@ impl Core {
         }
         databases.note_snapshot(restored.snapshot.0);
         consensus.set_snapshot_size(databases.size().bytes);
+        let snapshots = Snapshotter::new(config.snapshots, config.settings.keep_log, restored.snapshot)
+            .ignoring_transactions(consensus.has_bug(consensus::SeededBug::SnapshotBetweenParts));
         let mut core = Self {
             consensus,
             databases,
-            replica: DataReplica::new(restored.snapshot),
+            replica: DataReplica::new(restored.snapshot, config.settings.parts),
             clients: Clients::new(&config.settings),
             peers: Peers::default(),
             membership: Membership::new(&config),
             leader_monitor: LeaderMonitor::default(),
-            snapshots: Snapshotter::new(config.snapshots, config.settings.keep_log, restored.snapshot),
+            snapshots,
             intake: Intake::default(),
             backpressure: Backpressure::default(),
             outbox: Outbox::default(),
@@ -184,7 +189,7 @@ impl Core {
         }
         self.consensus.watch_commits(now);
         if !still_serves {
-            self.databases.limit_transactions(self.consensus.transaction_max());
+            self.limit_transactions();
             if let Some(conn) = self.intake.cancel_if_abandoned(&mut self.consensus, &mut self.outbox, now) {
                 self.peers.close(conn, "a snapshot transfer has stalled", &mut self.outbox, now);
             }
@@ -198,6 +203,16 @@ impl Core {
             let garbage = self.databases.take_garbage();
             let payloads = self.consensus.take_garbage();
             self.outbox.push(Effect::Drop(Discarded { garbage, payloads }));
+        }
+    }
+
+    /// Limits transactions to one entry while a follower takes none in parts.
+    fn limit_transactions(&mut self) {
+        match self.consensus.least_part_taker() {
+            Some((TakesParts::Never, id)) => {
+                self.databases.limit_transactions(self.consensus.entry_bytes_max(), id);
+            }
+            _ => self.databases.limit_transactions(u64::MAX, NodeId(0)),
         }
     }
 
@@ -235,7 +250,16 @@ impl Core {
                 self.outbox.note(now, Event::Persist, [ticket, entries.len() as u64]);
                 self.outbox.push(Effect::Persist { ticket, truncate_from, entries, metadata });
             }
-            Raft::Apply { entries } => self.apply(&entries, now),
+            // A snapshot that is due must get its turn between two transactions in parts.
+            Raft::Apply { entries } => {
+                for run in
+                    entries.split_inclusive(|it| it.kind == EntryKind::Command && commits_parts(&it.payload))
+                {
+                    if self.unavailable().is_none() {
+                        self.apply(run, now);
+                    }
+                }
+            }
             Raft::BecameLeader { term } => {
                 log::info!("this node leads term {term}");
                 self.outbox.note(now, Event::Leads, [term.0, 0]);
@@ -296,7 +320,7 @@ impl Core {
         }
     }
 
-    /// Applies all entries that consensus returned at once.
+    /// Applies committed entries, and starts a snapshot after them if one is due.
     fn apply(&mut self, entries: &[Entry], now: Time) {
         let last = entries.last().map(|entry| entry.index);
         self.outbox.note(now, Event::Apply, [last.map_or(0, |index| index.0), entries.len() as u64]);

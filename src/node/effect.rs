@@ -14,6 +14,7 @@ use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::{Configuration, Server, SnapshotMeta};
 use crate::codec::peer::{InstallSnapshot, Message};
 use crate::engine::jobs::SqlRequest;
+use crate::engine::proposer::StagedRead;
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::pages::{Database, Garbage, Version};
 
@@ -145,8 +146,8 @@ pub enum Effect {
     StoreLineage(Lineage),
     /// Another server has connected: it can be reached again.
     PeerConnected { id: NodeId },
-    /// Tell the server on this connection that its offer of extensions is accepted.
-    AcceptOffer { conn: ConnectionId },
+    /// Tell the server on this connection that its offer of extensions is accepted, and whether it may send parts.
+    AcceptOffer { conn: ConnectionId, with_parts: bool },
     /// Work for the cluster's identity.
     Identity(IdentityEffect),
     /// Connect to this peer, unless there is a connection.
@@ -161,6 +162,8 @@ pub enum Effect {
     ReadLog { conn: ConnectionId, read: LogRead },
     /// Read evicted pages of a database for a dump or a copy. Result: `handle_pages_read`.
     ReadPages { conn: ConnectionId, db: DatabaseId, version: Arc<Version>, pages: Vec<PageNo> },
+    /// Read staged pages of a large transaction. Result: `handle_staged_read`.
+    ReadStaged(StagedRead),
     /// Receive a leader's snapshot, and cancel an earlier one that is still arriving. Result:
     /// `handle_intake_stored` or `handle_intake_failed`.
     TakeSnapshot(InstallSnapshot, SnapshotForm),

@@ -20,10 +20,10 @@ use std::time::Duration;
 use super::effect::{Effect, Outbox, RepairOrder};
 use crate::base::{Entry, EntryKind, Index, Role, Time};
 use crate::codec::client::verify::Outvoted;
-use crate::codec::command::shared_frames;
+use crate::codec::command::{Step, shared_frames};
 use crate::consensus::{self, Consensus};
 use crate::engine::Databases;
-use crate::pages::{DamagedPage, FailedRead, Page, PageDamage, View, page1};
+use crate::pages::{DamagedPage, FailedRead, Page, PageDamage, View, page1, pending_page};
 use succession::Succession;
 
 /// The pause after a repair that has left damage. It doubles, since each attempt may read all files.
@@ -91,9 +91,18 @@ impl Quarantine {
         if !self.is_active() || entry.kind != EntryKind::Command {
             return None;
         }
-        let frames = shared_frames(&entry.payload).filter(|frames| frames.is_commit)?;
-        let count = page1::page_count(frames.pages.first()?.1).max(1);
-        let is_whole = frames.pages.iter().map(|(no, _)| no.0).eq(1..=count);
+        let frames = shared_frames(&entry.payload)?;
+        let in_parts = match frames.step {
+            Step::Whole => 0,
+            Step::Commit { count, .. } => count as usize,
+            Step::Unfinished | Step::Part { .. } => return None,
+        };
+        let (_, first) = frames.pages.first().filter(|(no, _)| no.0 == 1)?;
+        let count = page1::page_count(first).max(1);
+        let lock_page = pending_page(u32::try_from(first.len()).ok()?).0;
+        let numbers = (1..=count).filter(|no| *no != lock_page);
+        let is_whole = frames.pages.iter().map(|(no, _)| no.0).eq(numbers.clone().take(frames.pages.len()))
+            && numbers.count() == frames.pages.len() + in_parts;
         is_whole.then(|| DamageEvent::Replaced(frames.filename.to_vec(), entry.index))
     }
 

@@ -1,17 +1,19 @@
 //! This node's copy of the databases, and the log behind it: proposes finished transactions, applies committed entries,
 //! and decides whether the databases take writes. The replica knows nothing of clients or peers.
 
-use super::effect::Outbox;
+use super::config::PartSizes;
+use super::effect::{Effect, Outbox};
 use super::last_writes::{LastWrites, WriteIndexes};
 use super::quarantine::Quarantine;
 use super::shortage::Shortage;
 use super::verification::Verification;
 use crate::base::histogram::Latencies;
 use crate::base::{Entry, EntryKind, Event, Index, Resource, Term, Time};
-use crate::codec::command::encode_undo;
+use crate::codec::command::{encode_undo, is_part};
+use crate::codec::peer::TakesParts;
 use crate::consensus::{Consensus, ConsensusError, SeededBug};
-use crate::engine::apply::{Applier, ApplyFailure};
-use crate::engine::proposer::Proposer;
+use crate::engine::apply::{Applier, ApplyFailure, Known, PartsProgress};
+use crate::engine::proposer::{Proposer, Splitting, StagedResult};
 use crate::engine::{ConnectionId, Databases};
 use crate::pages::CommitDenied;
 
@@ -37,6 +39,7 @@ enum NodeState {
 pub(super) struct DataReplica {
     state: NodeState,
     shortage: Shortage,
+    part_sizes: PartSizes,
     proposer: Proposer,
     applier: Applier,
     applied: (Index, Term),
@@ -52,8 +55,8 @@ pub(super) struct DataReplica {
 
 impl DataReplica {
     /// A follower whose databases are those of a snapshot at this entry.
-    pub fn new(applied: (Index, Term)) -> Self {
-        let mut replica = Self::default();
+    pub fn new(applied: (Index, Term), part_sizes: PartSizes) -> Self {
+        let mut replica = Self { part_sizes, ..Self::default() };
         replica.handle_restored(applied);
         replica
     }
@@ -107,6 +110,21 @@ impl DataReplica {
         self.applier.is_within_transaction()
     }
 
+    /// Whether that transaction is one of an old release of the C library, whose entries no stream can follow.
+    pub fn has_unfinished_frames(&self) -> bool {
+        self.applier.has_unfinished_frames()
+    }
+
+    /// Whether this leader has a large transaction whose last entry is not in the log yet.
+    pub fn has_large_transaction(&self) -> bool {
+        self.proposer.has_large()
+    }
+
+    /// How far the transaction in parts has come, if the applied entries end within one.
+    pub fn parts_progress(&self) -> Option<PartsProgress> {
+        self.applier.progress()
+    }
+
     /// The number of entries that were applied since the start, and their bytes.
     pub fn applied_totals(&self) -> (u64, u64) {
         (self.entries, self.entry_bytes)
@@ -154,10 +172,10 @@ impl DataReplica {
         consensus: &mut Consensus,
         databases: &mut Databases,
         commits_soon: impl Fn(ConnectionId) -> bool,
-        outbox: &Outbox,
+        outbox: &mut Outbox,
         now: Time,
     ) -> Result<(), ConsensusError> {
-        if !self.proposer.may_have_next(databases) && !self.is_within_transaction() {
+        if !self.proposer.may_have_next(databases) && !self.has_unfinished_frames() {
             return Ok(());
         }
         // Transactions wait during a leadership transfer. If the transfer fails they continue. Otherwise they
@@ -165,7 +183,7 @@ impl DataReplica {
         if !self.is_leading() || !consensus.takes_proposals() || self.have_writes_ended {
             return Ok(());
         }
-        if self.is_within_transaction() && !self.proposer.has_undone() {
+        if self.has_unfinished_frames() && !self.proposer.has_undone() {
             // Otherwise the pages of the unfinished transaction would become part of this leader's first one,
             // on all other servers.
             if consensus.propose(EntryKind::Command, encode_undo()).is_err() {
@@ -176,6 +194,7 @@ impl DataReplica {
         loop {
             let proposal = match self.proposer.next(databases, &commits_soon, now) {
                 Ok(Some(proposal)) => proposal,
+                Ok(None) if self.read_staged(consensus, databases, outbox) => continue,
                 Ok(None) => break,
                 Err(broken) => {
                     consensus.fail(&broken.to_string());
@@ -200,17 +219,46 @@ impl DataReplica {
         Ok(())
     }
 
+    /// Requests the next pages of a large transaction. Returns whether they are there already.
+    fn read_staged(&mut self, consensus: &mut Consensus, databases: &Databases, outbox: &mut Outbox) -> bool {
+        let splitting = || splitting(self.part_sizes, consensus, databases);
+        match self.proposer.poll_read(splitting) {
+            Some(read) if read.may_block() => outbox.push(Effect::ReadStaged(read)),
+            Some(read) => return self.handle_staged_read(read.run(), consensus),
+            None => {}
+        }
+        false
+    }
+
+    /// Takes pages of a large transaction, and returns whether they could be read. If not, only the end of the term can
+    /// discard the transaction: later versions build on it.
+    pub fn handle_staged_read(&mut self, read: StagedResult, consensus: &mut Consensus) -> bool {
+        let handled = self.proposer.handle_read(read);
+        if let Err(error) = &handled {
+            log::error!("a large transaction cannot be committed, so this node steps down: {error}");
+            consensus.end_term();
+        }
+        handled.is_ok()
+    }
+
+    /// Forgets the proposals of a term that has ended.
+    fn end_proposals(&mut self, databases: &mut Databases) {
+        // Without this, a full disk could keep the entry of the next term out, and the parts any snapshot.
+        if let Some(first) = self.proposer.clear() {
+            self.applier.abandon(first, databases);
+        }
+    }
+
     /// Applies a committed entry.
     ///
     /// # Errors
     /// The entry is invalid, or an invariant is broken. The entry does not count as applied, so no snapshot will cover it.
     pub fn apply(&mut self, entry: &Entry, databases: &mut Databases, now: Time) -> Result<(), ApplyFailure> {
-        if entry.kind == EntryKind::Command {
-            let is_own = (self.proposer.handle_committed(databases, entry.index, entry.term, now))
-                .map_err(|broken| ApplyFailure { index: entry.index, reason: broken.to_string() })?;
-            if !is_own {
-                self.applier.apply(databases, entry.index, &entry.payload)?;
-            }
+        let known = (self.proposer.handle_committed(databases, entry.index, entry.term, now))
+            .map_err(|broken| ApplyFailure { index: entry.index, reason: broken.to_string() })?;
+        let is_own = matches!(known, Known::Versions);
+        self.applier.apply(databases, entry, known)?;
+        if entry.kind == EntryKind::Command && !is_part(&entry.payload) {
             self.writes.handle_applied(entry.index, is_own);
         }
         self.applied = (entry.index, entry.term);
@@ -278,7 +326,7 @@ impl DataReplica {
         if let NodeState::Elected { is_full } | NodeState::Serving { is_full } = &mut self.state {
             *is_full = true;
         }
-        self.proposer.clear();
+        self.end_proposals(databases);
         self.refuse_writes(true, databases);
         databases.discard_speculative()
     }
@@ -309,10 +357,21 @@ impl DataReplica {
             None if self.is_leading() => self.state = NodeState::Following,
             None => {}
         }
-        self.proposer.clear();
+        self.end_proposals(databases);
         databases.set_writable(Err(reason));
         let held = databases.discard_speculative();
         databases.set_writable(Err(CommitDenied::NotLeader));
         held
     }
+}
+
+/// Parts are used only where they are needed, unless all replicas have a memory budget: the C library cannot read them.
+fn splitting(sizes: PartSizes, consensus: &Consensus, databases: &Databases) -> Splitting {
+    let own = TakesParts::of_this_library(databases.page_store().is_some());
+    let above = match consensus.least_part_taker().map_or(own, |(takes, _)| takes.min(own)) {
+        TakesParts::Never => u64::MAX,
+        TakesParts::IfNeeded => sizes.unbudgeted_above,
+        TakesParts::IfLarge => sizes.staged_above,
+    };
+    Splitting { above: above.min(consensus.entry_bytes_max()), part_bytes: sizes.part }
 }

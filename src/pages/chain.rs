@@ -15,10 +15,10 @@ use super::recent::Recent;
 use super::store::StoreAccess;
 use super::tree::Written;
 use super::{
-    ApplyError, CommitDenied, CommitOutcome, Garbage, Page, Version, View, WriteLockError, WriterId,
+    ApplyError, CommitDenied, CommitOutcome, Garbage, Page, StagedPages, Version, View, WriteLockError,
+    WriterId,
 };
-use crate::base::limits::TRANSACTION_BYTES_MAX;
-use crate::base::{BrokenInvariant, CommitId, Index, PageNo, VersionSeq};
+use crate::base::{BrokenInvariant, CommitId, Index, NodeId, PageNo, VersionSeq};
 use deltas::ChangeMasks;
 use first_page::FirstPage;
 
@@ -43,8 +43,11 @@ struct WriteLock {
 }
 
 /// A transaction that is ready to become a version.
+#[derive(Default)]
 pub(super) struct Finished {
     pub(super) pages: Vec<(PageNo, Page)>,
+    /// The further pages of a large transaction. Its version is always built beforehand, and never rebuilt.
+    pub(super) staged: Option<Arc<StagedPages>>,
     pub(super) n_pages: u32,
     pub(super) deletes: bool,
     pub(super) prepared: Option<Vec<(PageNo, Page)>>,
@@ -70,8 +73,8 @@ pub(super) struct Chain {
     granted_to: Option<WriterId>,
     writable: Result<(), CommitDenied>,
     is_damaged: bool,
-    /// Limit of the bytes of pages that a transaction may change.
-    transaction_max: u64,
+    /// Limit of the bytes of pages that a transaction may change, and the member that is its reason.
+    transaction_max: (u64, NodeId),
     discarded: VecDeque<(VersionSeq, VersionSeq, DiscardCause)>,
     /// Pages held by `records`.
     pages_held: usize,
@@ -95,7 +98,7 @@ impl Chain {
             granted_to: None,
             writable: Ok(()),
             is_damaged: false,
-            transaction_max: TRANSACTION_BYTES_MAX,
+            transaction_max: (u64::MAX, NodeId(0)),
             discarded: VecDeque::new(),
             pages_held: 0,
             recent: Recent::default(),
@@ -152,16 +155,16 @@ impl Chain {
         if self.is_damaged && !lock.is_replacement {
             return Err(CommitDenied::Damaged);
         }
-        let max = self.transaction_max;
-        if bytes > max { Err(CommitDenied::TooLarge { found: bytes, max }) } else { Ok(()) }
+        let (max, member) = self.transaction_max;
+        if bytes > max { Err(CommitDenied::TooLarge { max, member }) } else { Ok(()) }
     }
 
-    pub(super) fn limit_transactions(&mut self, bytes: u64) {
-        self.transaction_max = bytes;
+    pub(super) fn limit_transactions(&mut self, bytes: u64, member: NodeId) {
+        self.transaction_max = (bytes, member);
     }
 
     pub(super) fn transaction_max(&self) -> u64 {
-        self.transaction_max
+        self.transaction_max.0
     }
 
     pub(super) fn release(&mut self, who: WriterId) {
@@ -211,6 +214,10 @@ impl Chain {
             && pinned.seq == self.head().seq
             && finished.id.is_none_or(|id| !self.ids.is_lost(id));
         if !stands {
+            // No sweep would see the slots of a staged version outside the chain.
+            if finished.staged.is_some() {
+                return self.discard_at_once(Version::clone(&pinned), DiscardCause::Lost);
+            }
             return self
                 .discard_at_once(built.unwrap_or_else(|| advanced(&pinned, &finished)), DiscardCause::Lost);
         }
@@ -226,8 +233,11 @@ impl Chain {
         self.counter_max = counter;
         // A newest version that is not the end of a group in flight leaves the chain. If no connection holds
         // it, the new one reuses its nodes.
-        let replaced = if self.head().seq > self.proposed_up_to { self.versions.pop_back() } else { None };
+        let is_staged = self.records.back().is_some_and(|record| record.staged.is_some());
+        let leaves = self.head().seq > self.proposed_up_to && !is_staged;
+        let replaced = if leaves { self.versions.pop_back() } else { None };
         let mut next = match built {
+            Some(version) if finished.staged.is_some() => Arc::new(version),
             // The newest version's store access suffices, since `built` refers to no other evicted pages.
             Some(version) => Arc::new(Version { access: self.head().access.clone(), ..version }),
             None => {
@@ -240,13 +250,21 @@ impl Chain {
         let version = Arc::make_mut(&mut next);
         version.seq = seq;
         version.counter = counter;
-        let Finished { pages, n_pages, deletes, prepared, id } = finished;
-        self.pages_held += pages.len();
-        self.recent.note(seq, n_pages, &pages);
-        self.records.push_back(Record { seq, counter, pages, before, n_pages, deletes, id, prepared });
+        self.note_recent(seq, &finished);
+        let Finished { pages, staged, n_pages, deletes, prepared, id } = finished;
+        let record = Record { seq, counter, pages, staged, before, n_pages, deletes, id, prepared };
+        self.pages_held += record.count_held();
+        self.records.push_back(record);
         self.versions.push_back(Arc::clone(&next));
         self.debug_assert_invariants();
         next
+    }
+
+    fn note_recent(&mut self, seq: VersionSeq, finished: &Finished) {
+        match finished.staged {
+            Some(_) => self.recent.restart(seq, finished.n_pages),
+            None => self.recent.note(seq, finished.n_pages, &finished.pages),
+        }
     }
 
     /// In place of [`Self::publish`]: the transaction's version has none of its changes, and counts as discarded.
@@ -271,7 +289,7 @@ impl Chain {
         let pages_max = group::pages_max(page_size, max_pages, max_bytes);
         let at = self.records.partition_point(|record| record.seq <= proposed_up_to);
         let first = self.records.get_mut(at)?;
-        let group = match first.pages.len() > pages_max {
+        let group = match first.pages.len() > pages_max || first.staged.is_some() {
             true => group::alone(first),
             false => match group::merge(self.records.iter().skip(at), page_size, pages_max)? {
                 Ok(group) => group,
@@ -283,8 +301,14 @@ impl Chain {
             },
         };
         self.proposed_up_to = group.last_seq;
-        self.logged = group.last_seq;
+        if group.staged.is_none() {
+            self.note_logged(group.last_seq);
+        }
         Some(group)
+    }
+
+    pub(super) fn note_logged(&mut self, seq: VersionSeq) {
+        self.logged = seq;
     }
 
     /// Checks that the transactions up to `seq` lead from the committed version to that version.
@@ -335,7 +359,7 @@ impl Chain {
         let mut next = garbage.versions.pop().unwrap_or_else(|| Arc::clone(&self.committed));
         let done = self.records.partition_point(|record| record.seq <= seq);
         for record in self.records.drain(..done) {
-            self.pages_held -= record.pages.len();
+            self.pages_held -= record.count_held();
             self.ids.note_committed(record.id);
             if record.seq > next.seq {
                 let version = Arc::make_mut(&mut next);
@@ -387,7 +411,8 @@ impl Chain {
         if let Some(version) = built {
             garbage.pages =
                 changes.pages.len() + self.committed.n_pages.saturating_sub(version.n_pages) as usize;
-            let version = Version { access: self.committed.access.clone(), ..version };
+            let access = if changes.staged.is_some() { &version.access } else { &self.committed.access };
+            let version = Version { access: access.clone(), ..version };
             garbage.versions.push(std::mem::replace(&mut self.committed, Arc::new(version)));
         }
         let version = Arc::make_mut(&mut self.committed);
@@ -396,7 +421,7 @@ impl Chain {
         }
         version.seq = seq;
         version.counter = counter;
-        self.recent.note(seq, version.n_pages, &changes.pages);
+        self.note_recent(seq, changes);
         self.finish_remote_version();
         Ok(garbage)
     }
@@ -531,6 +556,11 @@ impl Chain {
         seq <= self.logged || self.records.binary_search_by_key(&seq, |record| record.seq).is_ok()
     }
 
+    /// The pages in memory of the transactions that are not committed.
+    pub(super) fn pages_held(&self) -> usize {
+        self.pages_held
+    }
+
     pub(super) fn speculative_bytes(&self) -> usize {
         self.pages_held * self.committed.page_size as usize
     }
@@ -544,5 +574,6 @@ impl Chain {
 pub(super) fn advanced(pinned: &Version, finished: &Finished) -> Version {
     let mut version = pinned.clone();
     version.advance(&finished.pages, finished.n_pages);
+    finished.staged.iter().for_each(|staged| version.take_staged(staged));
     version
 }

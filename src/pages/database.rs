@@ -3,6 +3,7 @@
 mod evict;
 mod first_page;
 mod publish;
+mod staging;
 mod watch;
 
 use std::fmt;
@@ -14,9 +15,9 @@ use super::pins::{Pin, Pinned, Pins};
 use super::tree::Tree;
 use super::{
     ApplyError, CommitDenied, CommitOutcome, Garbage, Group, PAGE_NO_MAX, Page, PageError, PageStore,
-    ReadCheck, StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
+    ReadCheck, StagedPages, StoredPage, Version, View, WriteLockError, WriterId, page1, pending_page,
 };
-use crate::base::limits::{SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX};
+use crate::base::limits::{SPECULATIVE_BYTES_MAX, SPECULATIVE_TRANSACTIONS_MAX, STAGED_ABOVE_BYTES};
 use crate::base::{BrokenInvariant, CommitId, Index, PageNo, VersionSeq, lock};
 pub use first_page::FirstPageUse;
 pub use watch::{CommittedVersion, ReplacedVersions};
@@ -38,6 +39,7 @@ pub struct Database {
     schema_epoch: AtomicU64,
     takes_pages: AtomicBool,
     read_check: OnceLock<ReadCheck>,
+    staged_above: AtomicU64,
     /// The store for pages that exceed the memory budget.
     store: OnceLock<Arc<PageStore>>,
 }
@@ -120,6 +122,7 @@ impl Database {
             schema_epoch: AtomicU64::new(0),
             takes_pages: AtomicBool::new(false),
             read_check: OnceLock::new(),
+            staged_above: AtomicU64::new(STAGED_ABOVE_BYTES),
             store: OnceLock::new(),
         })
     }
@@ -244,16 +247,6 @@ impl Database {
         self.chain().set_writable(writable);
     }
 
-    /// Refuses the commit of transactions that change more bytes of pages than this.
-    pub fn limit_transactions(&self, bytes: u64) {
-        self.chain().limit_transactions(bytes);
-    }
-
-    /// The limit of [`Self::limit_transactions`].
-    pub fn transaction_max(&self) -> u64 {
-        self.chain().transaction_max()
-    }
-
     /// Whether clients may write here now.
     pub fn check_writable(&self) -> Result<(), CommitDenied> {
         self.chain().check_writable()
@@ -308,14 +301,15 @@ impl Database {
         if entry.is_some() {
             self.keep_for_watches();
         }
-        let garbage = self.change_committed(|chain| {
+        let (garbage, held) = self.change_committed(|chain| {
             chain.check_links(seq)?;
             if let Some(entry) = entry {
                 chain.ids().note_entry(entry);
             }
-            Ok(chain.commit_to(seq))
+            let before = chain.pages_held();
+            Ok((chain.commit_to(seq), before - chain.pages_held()))
         })?;
-        self.note_committed(garbage.pages());
+        self.note_committed(held);
         Ok(garbage)
     }
 
@@ -348,21 +342,30 @@ impl Database {
     /// When the pages cannot be a transaction of this database, or finished local transactions are in the
     /// way.
     pub fn apply_pages(&self, pages: Vec<(PageNo, Page)>) -> Result<Garbage, ApplyError> {
+        self.apply_staged(None, pages)
+    }
+
+    /// Like [`Self::apply_pages`], for a transaction whose further pages are `staged`.
+    pub fn apply_staged(
+        &self,
+        staged: Option<Arc<StagedPages>>,
+        pages: Vec<(PageNo, Page)>,
+    ) -> Result<Garbage, ApplyError> {
         for (no, image) in &pages {
-            check_size(self.page_size, image.as_slice())?;
-            if no.0 == 0 || no.0 > PAGE_NO_MAX || *no == pending_page(self.page_size) {
-                return Err(ApplyError::PageNumber { found: no.0 });
-            }
+            check_page(self.page_size, *no, image)?;
         }
 
         // Without page 1 the database must not shrink, since an entry has only the changed pages. A count of
         // 0 is valid only as in a deletion, where page 1 comes alone.
         let base = self.pin(View::Committed);
-        let highest = pages.iter().map(|(no, _)| no.0).max().ok_or(ApplyError::Empty)?;
+        let highest = || {
+            let staged = staged.iter().flat_map(|staged| staged.numbers());
+            pages.iter().map(|(no, _)| *no).chain(staged).max().ok_or(ApplyError::Empty)
+        };
         let first = pages.iter().rfind(|(no, _)| *no == PageNo(1));
         let n_pages = match first.map(|(_, image)| page1::page_count(image.as_slice())) {
-            None => highest.max(base.n_pages),
-            Some(0) if pages.len() == 1 => 1,
+            None => highest()?.0.max(base.n_pages),
+            Some(0) if pages.len() == 1 && staged.is_none() => 1,
             Some(found) if found == 0 || found > PAGE_NO_MAX => {
                 return Err(ApplyError::PageCount { found, pages: pages.len() });
             }
@@ -372,16 +375,21 @@ impl Database {
         let restarts_schema =
             first.is_some_and(|(_, new)| page1::is_marker(new.as_slice()) || page1::is_marker(base.first()));
 
-        let changes = Finished { pages, n_pages, deletes: false, prepared: None, id: None };
-        let large = changes.pages.len() > IN_PLACE_PAGES_MAX;
+        let changes = Finished { pages, staged, n_pages, ..Finished::default() };
+        let large = changes.pages.len() > IN_PLACE_PAGES_MAX || changes.staged.is_some();
         let built = large.then(|| advanced(&base, &changes));
         // The store has the only reference then, so a small change can reuse its nodes.
         drop(base);
-        let garbage = self.change_committed(|chain| chain.apply(&changes, built))?;
+        let mut garbage = self.change_committed(|chain| chain.apply(&changes, built))?;
         if restarts_schema {
             self.schema_epoch.fetch_add(1, Ordering::Release);
         }
         self.note_committed(changes.pages.len());
+        if let Some(staged) = changes.staged {
+            // A spill may have evicted staged pages that the version had already taken.
+            self.note_held();
+            garbage.note_staged(staged);
+        }
         Ok(garbage)
     }
 
@@ -500,6 +508,14 @@ impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Database({})", self.name.escape_ascii())
     }
+}
+
+fn check_page(page_size: u32, no: PageNo, image: &Page) -> Result<(), ApplyError> {
+    check_size(page_size, image.as_slice())?;
+    if no.0 == 0 || no.0 > PAGE_NO_MAX || no == pending_page(page_size) {
+        return Err(ApplyError::PageNumber { found: no.0 });
+    }
+    Ok(())
 }
 
 fn check_size(page_size: u32, image: &[u8]) -> Result<(), ApplyError> {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::Version;
 use super::group::Record;
+use super::{StagedPages, Version};
 
 /// Freeing this many pages takes less than a millisecond.
 pub(super) const LARGE_PAGES: usize = 1024;
@@ -14,6 +14,7 @@ pub(super) const LARGE_PAGES: usize = 1024;
 pub struct Garbage {
     pub(super) versions: Vec<Arc<Version>>,
     pub(super) records: Vec<Record>,
+    pub(super) staged: Vec<Arc<StagedPages>>,
     pub(super) pages: usize,
 }
 
@@ -21,7 +22,13 @@ impl Garbage {
     /// The garbage of a version that was read for a long time, and that may be the last to hold its pages.
     pub fn of_reader(version: Arc<Version>) -> Self {
         let pages = version.n_pages() as usize;
-        Self { versions: vec![version], records: Vec::new(), pages }
+        Self { versions: vec![version], pages, ..Self::default() }
+    }
+
+    /// Adds the pages of a large transaction that has ended.
+    pub fn note_staged(&mut self, staged: Arc<StagedPages>) {
+        self.pages = self.pages.saturating_add(staged.count());
+        self.staged.push(staged);
     }
 
     /// Whether dropping it would delay a waiting thread noticeably.
@@ -40,7 +47,8 @@ impl Garbage {
 
     /// Adds the transaction between two versions: it holds its own pages, and the version before holds the
     /// replaced ones.
-    pub(super) fn note_record(&mut self, record: Record) {
+    pub(super) fn note_record(&mut self, mut record: Record) {
+        record.staged.take().into_iter().for_each(|staged| self.note_staged(staged));
         let cut = record.before.saturating_sub(record.n_pages) as usize;
         self.pages = self.pages.saturating_add(record.pages.len()).saturating_add(cut);
         // Most records are small, and are dropped at once instead of being collected.

@@ -1,9 +1,10 @@
 //! Groups: finished transactions that become one log entry.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::entry_shape::EntryShape;
-use super::{Page, pending_page};
+use super::{Page, StagedPages, pending_page};
 use crate::base::{CommitId, PageNo, VersionSeq};
 
 /// The changes of one finished transaction, kept until it is committed or discarded.
@@ -13,6 +14,8 @@ pub(super) struct Record {
     pub(super) counter: u64,
     /// Ascending, in stored form, none above `n_pages`.
     pub(super) pages: Vec<(PageNo, Page)>,
+    /// The pages of a large transaction, of which `pages` has page 1 at most.
+    pub(super) staged: Option<Arc<StagedPages>>,
     /// The page count before the transaction.
     pub(super) before: u32,
     pub(super) n_pages: u32,
@@ -23,13 +26,22 @@ pub(super) struct Record {
     pub(super) prepared: Option<Vec<(PageNo, Page)>>,
 }
 
+impl Record {
+    /// The number of its pages that are in memory.
+    pub(super) fn count_held(&self) -> usize {
+        self.pages.len() + self.staged.as_ref().filter(|it| !it.has_store()).map_or(0, |it| it.count())
+    }
+}
+
 /// The pages of one log entry: one transaction, or several that commit or fail as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The newest version when the entry is committed.
     pub last_seq: VersionSeq,
-    /// Stored images, ascending. Empty: no change that another node could see, so no entry is needed.
+    /// Stored images, ascending. If there are none, and none are staged, no entry is needed.
     pub pages: Vec<(PageNo, Page)>,
+    /// The further pages of a large transaction, which is alone in its group and may need several entries.
+    pub staged: Option<Arc<StagedPages>>,
     /// The page count afterwards.
     pub n_pages: u32,
     /// The number of its transactions that changed a page.
@@ -42,8 +54,9 @@ pub struct Group {
 pub(super) fn alone(record: &mut Record) -> Group {
     let pages = record.prepared.take().unwrap_or_else(|| record.pages.clone());
     let ids = record.id.into_iter().collect();
-    let transactions = u32::from(!pages.is_empty());
-    Group { last_seq: record.seq, pages, n_pages: record.n_pages, transactions, ids }
+    let staged = record.staged.clone();
+    let transactions = u32::from(!pages.is_empty() || staged.is_some());
+    Group { last_seq: record.seq, pages, staged, n_pages: record.n_pages, transactions, ids }
 }
 
 /// How many pages fit a group.
@@ -68,7 +81,7 @@ pub(super) fn merge<'a>(
     let mut ids = Vec::from_iter(first.id);
 
     // A deletion is an entry of its own: a node of the C library aborts when it finds it beside other pages.
-    while let Some(next) = records.next_if(|next| !first.deletes && !next.deletes) {
+    while let Some(next) = records.next_if(|next| !first.deletes && !next.deletes && next.staged.is_none()) {
         debug_assert!(next.seq > last.seq, "the newest image of a page must win");
         let added = next.pages.iter().filter(|(no, _)| !pages.contains_key(no)).count();
         if pages.len() + added > max_pages {
@@ -93,7 +106,8 @@ pub(super) fn merge<'a>(
 
     let last_seq = last.seq;
     let n_pages = last.n_pages;
-    let group = Group { last_seq, pages: pages.into_iter().collect(), n_pages, transactions, ids };
+    let group =
+        Group { last_seq, pages: pages.into_iter().collect(), staged: None, n_pages, transactions, ids };
     let shape = EntryShape { page_size, before, n_pages, deletes: last.deletes };
     Some(shape.check(&group.pages).map(|()| group))
 }
@@ -110,6 +124,7 @@ mod tests {
                 seq,
                 counter: 1,
                 pages,
+                staged: None,
                 before: n_pages,
                 n_pages,
                 deletes: false,

@@ -115,7 +115,7 @@ impl Pin {
 
 fn garbage(version: Arc<Version>, committed: &Version) -> Garbage {
     let pages = version.tree.count_unshared(&committed.tree, LARGE_PAGES + 1);
-    Garbage { versions: vec![version], records: Vec::new(), pages }
+    Garbage { versions: vec![version], records: Vec::new(), staged: Vec::new(), pages }
 }
 
 /// The pins of all connections to one database.

@@ -4,8 +4,8 @@
 //! which page is known to the versions, and to the page tables of snapshots.
 //!
 //! Invariants:
-//! * A slot of the file is written only while no version and no [`RetainedSlots`] refers to it. So an address stands
-//!   for one image, as long as anything can reach it.
+//! * A slot of the file is written only while no version, no [`RetainedSlots`] and no staged page refers to it. So an
+//!   address stands for one image, as long as anything can reach it.
 //! * A slot's old page leaves the cache before any version refers to the reused slot.
 //! * One thread at a time writes to the file.
 //! * Other processes are told before a slot is written again: see `outside`.
@@ -23,16 +23,17 @@ mod seeded_bugs;
 mod slot_set;
 mod space;
 mod spill;
+mod staging;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-use super::{Database, Page, View};
+use super::{Database, Page, StagedPages, View};
 use crate::base::limits::{PEER_PAYLOAD_BYTES_MAX, WRITER_CACHE_BYTES};
 use crate::base::{
     BrokenInvariant, PageAddress, PageNo, SLOT_BYTES, bytes_of_slots, lock, page_pool, slot_offset,
@@ -196,6 +197,8 @@ pub struct PageStore {
     /// Set while a snapshot needs the disk's free space.
     spills_paused: AtomicBool,
     databases: Mutex<Vec<Weak<Database>>>,
+    staged: Mutex<Vec<Weak<StagedPages>>>,
+    obsolete_bytes: AtomicU64,
     /// Held by the thread that writes.
     space: Mutex<FreeSpace>,
     /// The usage as of the last spill, for callers that cannot wait for the next one to end.
@@ -223,6 +226,16 @@ impl StoreAccess {
     /// versions.
     pub(super) fn kept_bytes(&self) -> u64 {
         bytes_of_slots(self.guard.kept.load(Ordering::Relaxed))
+    }
+
+    /// The same access with the newest guard.
+    pub(super) fn renewed(&self) -> Arc<Self> {
+        Arc::new(Self {
+            store: Arc::clone(&self.store),
+            database_name: self.database_name.clone(),
+            database: Weak::clone(&self.database),
+            guard: Arc::clone(&lock(&self.store.guard)),
+        })
     }
 
     pub(super) fn request_addresses(&self) {
@@ -253,6 +266,8 @@ impl PageStore {
             release_wanted: AtomicBool::new(false),
             spills_paused: AtomicBool::new(false),
             databases: Mutex::default(),
+            staged: Mutex::default(),
+            obsolete_bytes: AtomicU64::new(0),
             space: Mutex::default(),
             usage: Mutex::default(),
             guard: Mutex::new(SlotGuard::new(&file)),
@@ -289,9 +304,10 @@ impl PageStore {
         PageStats { cached, held: bytes(held), file: bytes(on_disk), free: bytes(free), cache_hits }
     }
 
-    /// Committed pages in memory outside the cache.
+    /// Committed and staged pages in memory outside the cache.
     fn count_held(&self) -> usize {
-        self.databases().into_iter().map(|it| it.pin(View::Committed).tree.count_held()).sum()
+        let committed = self.databases().into_iter().map(|it| it.pin(View::Committed).tree.count_held());
+        committed.chain(self.staged().into_iter().map(|it| it.tree().count_held())).sum()
     }
 
     /// The image at this address, which is this page of this database, from the cache or the file.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::*;
-use crate::base::limits::TRANSACTION_BYTES_MAX;
 use crate::base::{PageNo, Prng, VersionSeq};
 
 const SIZE: u32 = 512;
@@ -28,7 +27,7 @@ fn changes(pinned: &Version, n_pages: u32, cookie: u8, pages: &[(u32, u8)]) -> C
     first[43] = cookie;
     let mut all = BTreeMap::from([(PageNo(1), Page::from_slice(&first))]);
     all.extend(pages.iter().map(|(no, byte)| (PageNo(*no), page(*byte))));
-    Changes { pages: all, n_pages }
+    Changes::new(all, n_pages)
 }
 
 /// One whole transaction of `who` on the newest version.
@@ -104,15 +103,13 @@ fn a_veto_is_told_when_the_slot_is_asked_for_and_at_the_commit() {
     let pinned = db.pin(View::Head);
     assert_eq!(db.check_commit(A, 1), Err(CommitDenied::LeadershipLost), "without the slot");
     db.reserve(A, &pinned).unwrap();
-    assert_eq!(db.check_commit(A, TRANSACTION_BYTES_MAX), Ok(()));
-    let refused = |found, max| Err(CommitDenied::TooLarge { found, max });
-    assert_eq!(
-        db.check_commit(A, TRANSACTION_BYTES_MAX + 1),
-        refused(TRANSACTION_BYTES_MAX + 1, TRANSACTION_BYTES_MAX)
-    );
-    db.limit_transactions(9000);
+    assert_eq!(db.check_commit(A, u64::MAX), Ok(()));
+    db.limit_transactions(9000, crate::base::NodeId(2));
     assert_eq!(db.check_commit(A, 9000), Ok(()));
-    assert_eq!(db.check_commit(A, 9001), refused(9001, 9000));
+    assert_eq!(
+        db.check_commit(A, 9001),
+        Err(CommitDenied::TooLarge { max: 9000, member: crate::base::NodeId(2) })
+    );
     db.set_writable(Err(CommitDenied::NotLeader));
     assert_eq!(db.check_commit(A, 1), Err(CommitDenied::NotLeader));
     db.release(A);

@@ -8,6 +8,7 @@
 
 mod digest;
 mod evict;
+mod overlay;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

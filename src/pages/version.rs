@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::store::{Caching, PageError, StoreAccess};
 use super::tree::{Found, Tree};
-use super::{Page, page1};
+use super::{Page, StagedPages, page1};
 use crate::base::{PageAddress, PageNo, VersionSeq};
 
 /// The number of evicted pages that are prefetched at a time, for a caller that reads a whole database.
@@ -223,6 +223,11 @@ impl Version {
         matches!(self.read(no), Ok(Some(page)) if page.as_slice() == image)
     }
 
+    /// Like [`Self::has_image`], for an image that probably differs: a checksum spares most reads.
+    pub fn has_unlikely_image(&self, no: PageNo, image: &[u8]) -> bool {
+        self.address(no).is_none_or(|address| address.fits(image)) && self.has_image(no, image)
+    }
+
     /// A hash of the content: equal on all nodes that have the same pages, and never 0. The first call for a database
     /// reads all of its pages in memory, later ones only those that have changed.
     pub fn digest(&self) -> u64 {
@@ -248,6 +253,16 @@ impl Version {
         }
         self.n_pages = n_pages;
         self.changes = !pages.is_empty();
+    }
+
+    /// Takes the staged pages too, after [`Self::advance`]. They must stay staged until a database has this version.
+    pub(super) fn take_staged(&mut self, staged: &StagedPages) {
+        let mut pages = staged.tree();
+        pages.truncate(self.n_pages);
+        self.tree.overlay(pages);
+        self.changes = true;
+        // The old guard may not cover the slots of these pages. One that is taken after them does.
+        self.access = self.access.as_ref().map(|access| access.renewed());
     }
 }
 

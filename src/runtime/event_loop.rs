@@ -106,6 +106,8 @@ pub enum Message {
         of: (DatabaseId, VersionSeq),
         result: Result<Vec<(PageNo, Page)>, PageError>,
     },
+    /// Staged pages of a large transaction were read.
+    StagedRead(crate::engine::proposer::StagedResult),
     /// From the thread of the page file.
     PageFile(PageEvent),
     /// From a snapshot thread: the finished files.
@@ -370,6 +372,7 @@ impl EventLoop {
             Message::Sql(SqlDone::Closed { conn }) => self.forget_sql(conn, now),
             Message::Sql(SqlDone::Waiting) => self.pool.handle_waiting(now),
             Message::Disk(done) => self.handle_disk(done, now),
+            Message::StagedRead(read) => self.core.handle_staged_read(read, now),
             Message::PagesRead { conn, of, result } => self.core.handle_pages_read(conn, of, result, now),
             Message::PageFile(event) => self.core.handle_page_event(event, now),
             Message::LogRead { conn, read, result } => self.core.handle_log_read(conn, &read, result, now),
@@ -463,7 +466,8 @@ impl EventLoop {
             Effect::EraseLog => self.submit(DiskWork::Erase),
             Effect::StoreLineage(lineage) => self.submit(DiskWork::StoreLineage(lineage)),
             Effect::PeerConnected { id } => self.peers.handle_heard(id, now),
-            Effect::AcceptOffer { conn } => self.accept_offer(conn),
+            Effect::AcceptOffer { conn, with_parts } => self.accept_offer(conn, with_parts),
+            Effect::ReadStaged(read) => self.read_staged(read, now),
             Effect::SendPeer { to, address, message } => self.send_peer(to, &address, &message, now),
             Effect::Identity(effect) => self.execute_identity(effect),
             Effect::EndMoves => self.end_moves(),

@@ -149,6 +149,7 @@ impl RunningNode {
         core.set_cluster_files(files, options.founds_cluster, clock.now());
         if let Some(file) = &page_file {
             core.set_page_store(Arc::clone(file.store()));
+            crate::vfs::limit_undo_memory();
         }
         if options.role_management {
             let targets = Targets { voters: options.target_voters, standbys: options.target_standbys };
@@ -179,8 +180,8 @@ impl RunningNode {
         let Parts { memory, options, lock, directory, mut acceptor, .. } = parts;
         let Parts { clock, core, writer, snapshot_time, meters, page_file, .. } = parts;
         let describe = DescribeClient::new(options.connector.clone());
-        let dials = Dials::new(options.connector, options.id, &options.address).of(core.cluster_identity());
-        let dials = dials.with_spare_threads()?;
+        let dials = Dials::new(options.connector, options.id, &options.address, core.takes_parts());
+        let dials = dials.of(core.cluster_identity()).with_spare_threads()?;
         let poll = Poll::new()?;
         let (mailbox, inbox) = mailbox(Waker::new(poll.registry(), WAKE)?);
         poll.registry().register(acceptor.source(), LISTEN, Interest::READABLE)?;

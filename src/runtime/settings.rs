@@ -12,10 +12,10 @@ use crate::base::{SLOT_BYTES, limits};
 use crate::consensus::Reads;
 use crate::engine::Timeouts;
 use crate::engine::activity::ActivitySettings;
-use crate::node::CoreSettings;
 use crate::node::clients::pages::PagesAccess;
 use crate::node::clients::reader_limits::ReaderLimits;
 use crate::node::snapshots::retention::KeepLog;
+use crate::node::{CoreSettings, PartSizes};
 use crate::pages::MemoryBudget;
 use crate::roles::{LeadPreference, RolePolicy};
 use crate::sqlite::threads;
@@ -125,6 +125,7 @@ impl Settings {
                     bytes: set.number(&table::KEEP_LOG_MIB) << 20,
                     time: Duration::from_secs(set.number(&table::KEEP_LOG_FOR)),
                 },
+                parts: set.count(&table::TEST_PART_PAGES).map(PartSizes::of_pages).unwrap_or_default(),
                 never_votes: set.is_on(&table::NEVER_VOTE),
                 roles: RolePolicy {
                     forget_after: Some(Duration::from_secs(set.number(&table::FORGET_AFTER)))

@@ -299,6 +299,7 @@ impl Session {
         }
         let identity = crate::codec::identity::of_connect(&frame).map(Box::new);
         let has_offer = crate::codec::peer::has_offer(&frame);
+        let takes_parts = crate::codec::peer::TakesParts::of_connect(&frame);
         let receiver = crate::codec::peer::receiver_of(&frame);
         let allowed = self.client.rights.check_type(frame.header.kind).map_err(RequestError::Answer);
         let next = match allowed.and_then(|()| Request::decode(frame)) {
@@ -332,6 +333,7 @@ impl Session {
                     identity,
                     receiver,
                     has_offer,
+                    takes_parts,
                     rest,
                 }));
             }

@@ -91,6 +91,7 @@ pub enum SessionEvent {
         receiver: Option<NodeId>,
         /// The peer offers this library's extensions.
         has_offer: bool,
+        takes_parts: crate::codec::peer::TakesParts,
         /// Bytes of the peer protocol that arrived with it.
         rest: Vec<u8>,
     },

@@ -475,6 +475,7 @@ fn a_connect_hands_the_rest_of_the_bytes_to_the_peer_protocol() {
                 identity: None,
                 receiver: None,
                 has_offer: false,
+                takes_parts: crate::codec::peer::TakesParts::Never,
                 rest
             }],
             vec![]

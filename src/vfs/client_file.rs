@@ -183,9 +183,10 @@ impl ClientFile {
         }
         let images = images.chunks_exact(size).map(Page::from_slice);
         let changes: BTreeMap<PageNo, Page> = pages.iter().copied().zip(images).collect();
+        let mut changes = Changes::new(changes, n_pages);
+        changes.limit_memory(&database).map_err(CommitError::Denied)?;
         // The store reuses the nodes of a version without other users.
         self.control.pin().keep(None);
-        let changes = Changes { pages: changes, n_pages };
         let version = database.publish_as(id, self.control.who(), pin, changes);
         self.set_pin(Arc::clone(&version));
         self.control.note_published(&version);

@@ -1,7 +1,7 @@
 //! Erasure of deleted data, where SQLite is built with `secure_delete` on.
 //!
-//! SQLite then overwrites each page that a transaction frees. If all of those went to the log, a DROP TABLE of gigabytes
-//! could never be committed. So beyond [`ERASED_BYTES_MAX`] only their numbers are kept, and they read as zeros. The commit
+//! SQLite then overwrites each page that a transaction frees. If all of those went to the log, a DROP TABLE would write
+//! the whole table again. So beyond [`ERASED_BYTES_MAX`] only their numbers are kept, and they read as zeros. The commit
 //! leaves out those that are leaves of the freelist, which by SQLite's file format hold no information. Dumps blank them.
 
 use std::collections::BTreeSet;
@@ -58,7 +58,7 @@ impl Erasure {
             return;
         }
         // With `auto_vacuum`, SQLite truncates the file to the size in its header afterwards.
-        let first = writes.pages.get(&PageNo(1));
+        let first = writes.first();
         let n_pages = first.map_or(writes.n_pages, |first| page1::page_count(first.as_slice()));
         let freelist = Freelist::read_from(n_pages, |no| {
             let mut image = vec![0; pin.page_size() as usize];
@@ -69,7 +69,7 @@ impl Erasure {
         self.deferred.retain(|no| {
             let is_unused = no.0 > n_pages || freelist.is_leaf(*no);
             if !is_unused {
-                writes.pages.insert(*no, zeros.clone());
+                writes.insert(*no, zeros.clone());
             }
             is_unused
         });

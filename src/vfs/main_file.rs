@@ -266,8 +266,7 @@ impl MainFile {
         self.count_read();
         let page_size = self.page_size();
         let (no, within) = locate(offset, page_size);
-        let is_written =
-            |(writes, no): (&Changes, PageNo)| no.0 > writes.n_pages || writes.pages.contains_key(&no);
+        let is_written = |(writes, no): (&Changes, PageNo)| no.0 > writes.n_pages || writes.contains(no);
         if self.writes.as_ref().zip(no).is_some_and(is_written) || self.erasure.is_deferred(no) {
             return None;
         }
@@ -303,7 +302,7 @@ impl MainFile {
         let (true, Some(pin)) = (self.holds_lock, &self.pin) else { return Err(ffi::SQLITE_IOERR_WRITE) };
         let size = pin.page_size();
         let writes = self.writes.get_or_insert_with(|| untouched(pin));
-        let before = writes.pages.len();
+        let before = writes.count();
         let mut at = offset;
         let mut rest = bytes;
         while !rest.is_empty() {
@@ -323,7 +322,7 @@ impl MainFile {
             };
             // A page that replaces one of this transaction takes no more memory, and SQLite needs it to roll
             // back.
-            let is_first = || !writes.pages.contains_key(&no);
+            let is_first = || !writes.contains(no);
             if memory::is_short() && is_first() && !self.erasure.is_deferred(Some(no)) {
                 return Err(ffi::SQLITE_IOERR_NOMEM);
             }
@@ -334,14 +333,21 @@ impl MainFile {
             // The lock page has a page number, but is never stored.
             if !is_left_out && no != pending_page(size) {
                 grow(writes, pin, no.0);
-                writes.pages.insert(no, page);
+                // The rollback of a large transaction must not stage all its pages once more.
+                if writes.is_staged() && no != PageNo(1) && pin.has_unlikely_image(no, page.as_slice()) {
+                    writes.remove(no);
+                } else {
+                    writes.insert(no, page);
+                }
             }
             at = at.saturating_add(part_len as u64);
             rest = next;
         }
         // A transaction that cannot be committed must fail early, not after minutes. The rollback that
         // follows adds a few pages: it is far from the next check.
-        if before / PAGES_PER_CHECK != writes.pages.len() / PAGES_PER_CHECK {
+        let is_due = before / PAGES_PER_CHECK < writes.count() / PAGES_PER_CHECK;
+        writes.limit_memory(self.control.database()).map_err(|denied| self.control.deny(denied))?;
+        if is_due {
             self.check_writes()?;
         }
         Ok(())
@@ -353,8 +359,7 @@ impl MainFile {
         let n_pages = n_pages.ok().filter(|n| *n <= PAGE_NO_MAX).ok_or(ffi::SQLITE_FULL)?;
         let writes = self.writes.get_or_insert_with(|| untouched(pin));
         if n_pages < writes.n_pages {
-            let _above_the_end = writes.pages.split_off(&PageNo(n_pages + 1));
-            writes.n_pages = n_pages;
+            writes.truncate(n_pages);
             self.erasure.truncate(n_pages);
         } else {
             grow(writes, pin, n_pages);
@@ -368,11 +373,12 @@ impl MainFile {
             self.erasure.settle(pin, writes);
         }
         self.check_writes()?;
-        let Some((pin, writes)) = self.pin.as_ref().zip(self.writes.as_ref()) else { return Ok(()) };
+        let Some((pin, writes)) = self.pin.as_ref().zip(self.writes.as_mut()) else { return Ok(()) };
+        writes.spill().map_err(|denied| self.control.deny(denied))?;
         if writes.n_pages <= pin.n_pages() {
             return Ok(());
         }
-        let bytes = commit_bytes(pin, writes.n_pages, writes.pages.keys().copied());
+        let bytes = commit_bytes(pin, writes.n_pages, writes.numbers());
         self.control.check_commit(bytes.map_err(|denied| self.control.deny(denied))?)
     }
 
@@ -380,14 +386,14 @@ impl MainFile {
     fn check_writes(&self) -> Result<(), Code> {
         let (true, Some(writes)) = (self.holds_lock, &self.writes) else { return Ok(()) };
         // SQL can write raw pages where SQLite has `sqlite_dbpage`. Without this header no snapshot could be read.
-        if writes.pages.get(&PageNo(1)).is_some_and(|first| page1::check_format(first.as_slice()).is_err()) {
+        if writes.first().is_some_and(|first| page1::check_format(first.as_slice()).is_err()) {
             return Err(ffi::SQLITE_CORRUPT);
         }
-        let changed = writes.pages.len();
-        if changed > SMALL_PAGES && !memory::has_room(changed.saturating_mul(COMMIT_BYTES_PER_PAGE)) {
+        let held = writes.count_in_memory();
+        if held > SMALL_PAGES && !memory::has_room(held.saturating_mul(COMMIT_BYTES_PER_PAGE)) {
             return Err(ffi::SQLITE_IOERR_NOMEM);
         }
-        self.control.check_commit(changed as u64 * u64::from(self.page_size()))
+        self.control.check_commit(writes.count() as u64 * u64::from(self.page_size()))
     }
 
     /// The commit point. It cannot fail: SQLite already considers the transaction committed.
@@ -400,7 +406,7 @@ impl MainFile {
         let database = self.control.database();
         let who = self.control.who();
         // With other changes in the transaction the deletion is ignored, as C does.
-        let unchanged = self.writes.as_ref().is_none_or(|w| w.pages.is_empty() && w.n_pages == pin.n_pages());
+        let unchanged = self.writes.as_ref().is_none_or(|w| w.count() == 0 && w.n_pages == pin.n_pages());
         if self.control.deletes() && unchanged {
             // The pin stays: SQLite's cache holds the old content until the lock is released.
             let version = database.publish_delete(who, pin);
@@ -411,10 +417,10 @@ impl MainFile {
             self.spoil = true;
             return;
         }
-        let Some(writes) = self.writes.take_if(|w| !w.pages.is_empty() || w.n_pages != pin.n_pages()) else {
+        let Some(writes) = self.writes.take_if(|w| w.count() > 0 || w.n_pages != pin.n_pages()) else {
             return;
         };
-        let written = writes.pages.get(&PageNo(1)).map(|page| page1::counter(page.as_slice()));
+        let written = writes.first().map(|page| page1::counter(page.as_slice()));
         self.lending.handle_commit(&pin);
         // The store reuses the nodes of a version without other users, so the pin is dropped first.
         self.pin = None;

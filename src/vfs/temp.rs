@@ -17,7 +17,9 @@ use libsqlite3_sys as ffi;
 use self::chunks::{CHUNK, Chunk};
 use super::control::Control;
 use super::main_file::Code;
-use crate::base::limits::{TEMPORARY_BYTES_MAX, UNDO_BYTES_MAX, is_reserved_descriptor};
+use crate::base::limits::{
+    BUDGETED_UNDO_BYTES_MAX, TEMPORARY_BYTES_MAX, UNDO_BYTES_MAX, is_reserved_descriptor,
+};
 use crate::base::{ProcessMutex, memory};
 use crate::platform;
 
@@ -32,7 +34,7 @@ const STAGED_STEP: u64 = 1 << 20;
 /// Budget of all temporary files together.
 pub(super) struct Budget {
     used: AtomicUsize,
-    limit: usize,
+    limit: AtomicUsize,
     on_disk: AtomicU64,
     /// Returns the free bytes of the file system with this file.
     free: fn(&File) -> io::Result<u64>,
@@ -46,9 +48,20 @@ pub(super) static BUDGET: Budget = Budget::new(TEMPORARY_BYTES_MAX, platform::fr
 /// The budget of the journals of transactions and savepoints.
 pub(super) static UNDO_BUDGET: Budget = Budget::new(UNDO_BYTES_MAX, platform::free_space);
 
+/// From now on the journals of large transactions go to disk: a node of this process has a memory budget.
+pub fn limit_undo_memory() {
+    UNDO_BUDGET.limit.store(BUDGETED_UNDO_BYTES_MAX, Ordering::Relaxed);
+}
+
 impl Budget {
     pub(super) const fn new(limit: usize, free: fn(&File) -> io::Result<u64>) -> Self {
-        Self { used: AtomicUsize::new(0), limit, on_disk: AtomicU64::new(0), free, make: unlinked_file }
+        Self {
+            used: AtomicUsize::new(0),
+            limit: AtomicUsize::new(limit),
+            on_disk: AtomicU64::new(0),
+            free,
+            make: unlinked_file,
+        }
     }
 
     #[cfg(test)]
@@ -71,7 +84,8 @@ impl Budget {
     }
 
     fn take(&self, bytes: usize) -> bool {
-        let fits = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
+        let fits =
+            |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.limit.load(Ordering::Relaxed));
         self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 

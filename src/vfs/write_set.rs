@@ -33,9 +33,10 @@ pub(super) fn fill(
         out.fill(0);
         return Ok(false);
     };
-    if let Some(page) = writes.and_then(|writes| writes.pages.get(&no)) {
+    let written = writes.map_or(Ok(None), |writes| writes.read(no));
+    if let Some(page) = written.map_err(|_| ffi::SQLITE_IOERR_READ)? {
         // Page 1 too is returned to SQLite as SQLite wrote it.
-        copy(page, within, out);
+        copy(&page, within, out);
     } else if let Some(page) = version.read(no).map_err(|_| ffi::SQLITE_IOERR_READ)? {
         match no {
             PageNo(1) => page1::present(page.as_slice(), version.counter(), within, out),
@@ -53,7 +54,7 @@ fn copy(page: &Page, within: usize, out: &mut [u8]) {
 
 /// A write set that changes nothing yet.
 pub(super) fn untouched(pin: &Version) -> Changes {
-    Changes { pages: BTreeMap::new(), n_pages: pin.n_pages() }
+    Changes::new(BTreeMap::new(), pin.n_pages())
 }
 
 /// Makes the write set reach up to page `to`. Pages of the base that were truncated earlier in this transaction come
@@ -61,7 +62,7 @@ pub(super) fn untouched(pin: &Version) -> Changes {
 pub(super) fn grow(writes: &mut Changes, pin: &Version, to: u32) {
     let returning = writes.n_pages.saturating_add(1)..=to.min(pin.n_pages());
     for no in returning.map(PageNo).filter(|no| *no != pending_page(pin.page_size())) {
-        writes.pages.entry(no).or_insert_with(|| Page::zeroed(pin.page_size()));
+        writes.insert(no, Page::zeroed(pin.page_size()));
     }
     writes.n_pages = writes.n_pages.max(to);
 }

@@ -80,7 +80,11 @@ fn check_command(payload: &[u8], expected: &Value, place: &str) {
         Command::Frames(frames) => {
             assert_eq!(expected["command"], "frames", "{place}");
             assert_eq!(frames.filename, expected["filename"].as_str().unwrap().as_bytes(), "{place}");
-            assert_eq!(frames.is_commit, expected["is_commit"] == 1, "{place}");
+            assert_eq!(
+                frames.step == dqlite::codec::command::Step::Whole,
+                expected["is_commit"] == 1,
+                "{place}"
+            );
             assert_eq!(json!(frames.page_size), expected["page_size"], "{place}");
             let numbers: Vec<u32> = frames.pages.iter().map(|(number, _)| number.0).collect();
             assert_eq!(json!(numbers), expected["page_numbers"], "{place}");

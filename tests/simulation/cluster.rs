@@ -16,7 +16,7 @@ use dqlite::engine::ConnectionId;
 
 use super::client::Client;
 use super::history::History;
-use super::node::{Node, found};
+use super::node::{Node, found, tiny_parts};
 use super::page_client::{Commits, Mistake, PageClient};
 pub use faults::Attack;
 use network::{Break, Link};
@@ -49,7 +49,7 @@ const ROUND: Duration = Duration::from_millis(100);
 enum Kind {
     Lease,
     Quorum,
-    /// A release without leases: it sees no tags, probes no leader, and votes right after its start.
+    /// A release without leases: it sees no tags, probes no leader, takes no parts, and votes right after its start.
     Released,
 }
 
@@ -81,6 +81,8 @@ pub struct Cluster {
     places: Vec<Place>,
     kinds: &'static [Kind],
     bug: Option<SeededBug>,
+    /// Whether most transactions enter the log in parts.
+    has_parts: bool,
     breaks: BTreeMap<(usize, usize), Break>,
     /// The node that a dial reaches in place of the one that is meant.
     misdirected: BTreeMap<(usize, usize), usize>,
@@ -118,6 +120,7 @@ impl Cluster {
             now: Duration::ZERO,
             kinds,
             bug: None,
+            has_parts: false,
             breaks: BTreeMap::new(),
             misdirected: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -136,6 +139,17 @@ impl Cluster {
         Self { bug: Some(bug), ..self }
     }
 
+    /// Lets most transactions enter the log in parts. Only the first node may come back as one that takes none: a
+    /// majority of those could not follow a leader that has parts in its log.
+    pub fn with_parts(self) -> Self {
+        Self { has_parts: true, ..self }
+    }
+
+    /// The transactions in parts that the running nodes have written.
+    pub fn commits_of_parts(&self) -> usize {
+        self.places.iter().flat_map(|place| &place.node).map(|node| node.commits_of_parts).sum()
+    }
+
     fn below(&mut self, bound: u64) -> usize {
         usize::try_from(self.prng.below(bound)).unwrap()
     }
@@ -147,6 +161,7 @@ impl Cluster {
 
     fn start(&mut self, place: usize) -> Result<(), String> {
         let drawn = self.kinds[self.below(self.kinds.len() as u64)];
+        let drawn = if self.has_parts && place > 0 && drawn == Kind::Released { Kind::Lease } else { drawn };
         let now = self.places[place].clock(self.now);
         let Place { id, disk, node: node @ None, kind, killed_at, .. } = &mut self.places[place] else {
             return Ok(());
@@ -156,7 +171,12 @@ impl Cluster {
         }
         let reads = if *kind == Kind::Lease { Reads::Lease } else { Reads::Quorum };
         SeededBug::seed(if *kind == Kind::Released { Some(SeededBug::NoWaitAfterStart) } else { self.bug });
-        let started = Node::start_as(*id, now, disk, &mut self.prng, |config| config.consensus.reads = reads);
+        let has_parts = self.has_parts && *kind != Kind::Released;
+        let parts = if has_parts { tiny_parts(&mut self.prng) } else { Default::default() };
+        let started = Node::start_as(*id, now, disk, &mut self.prng, |config| {
+            config.consensus.reads = reads;
+            config.settings.parts = parts;
+        });
         SeededBug::seed(None);
         *node = Some(started.map_err(|text| format!("{id}: {text}"))?);
         Ok(())

@@ -53,6 +53,8 @@ struct Sim {
     refreshed: u64,
     /// The database's pages, while nothing can have changed them.
     image: Option<Vec<u8>>,
+    /// The number of transactions in parts, if the node is to make any.
+    in_parts: Option<usize>,
 }
 
 impl Sim {
@@ -67,6 +69,7 @@ impl Sim {
             connections: 0,
             refreshed: 0,
             image: None,
+            in_parts: None,
         }
     }
 
@@ -92,13 +95,15 @@ impl Sim {
                 self.disk.fail_at(at, Fault::PowerOff);
             }
             let mut node = loop {
-                match Node::start(&self.disk, &mut self.prng) {
+                let start = if self.in_parts.is_some() { Node::start_with_parts } else { Node::start };
+                match start(&self.disk, &mut self.prng) {
                     Ok(node) => break node,
                     Err(_) if self.power_is_off() => self.crash(),
                     Err(text) => return Err(format!("life {life}: no start: {text}")),
                 }
             };
             let clean = self.live(&mut node).map_err(|text| format!("life {life}: {text}"))?;
+            self.in_parts = self.in_parts.map(|count| count + node.commits_of_parts);
             self.refreshed += node.core.stats().refreshed;
             for client in std::mem::take(&mut self.clients) {
                 client.leave(&mut self.history)?;
@@ -312,6 +317,42 @@ fn whatever_happens_clients_are_told_the_truth_and_the_node_starts_again() {
         sim.run().map(|()| refreshed += sim.refreshed)
     });
     println!("{refreshed} transactions refreshed");
+}
+
+#[test]
+fn a_transaction_in_parts_is_whole_or_absent_whatever_happens_to_its_node() {
+    run_until_covered(&Seeds::named("NODE", SEEDS / 2), |seed| {
+        let mut sim = Sim { in_parts: Some(0), ..Sim::new(seed) };
+        sim.run().map(|()| sim.in_parts > Some(10))
+    });
+}
+
+#[test]
+fn a_transaction_in_parts_is_whole_or_absent_on_all_nodes_while_leaders_die() {
+    run_until_covered(&Seeds::named("NODE", CLUSTER_SEEDS / 2), |seed| {
+        let mut cluster = Cluster::new(seed, None).with_parts();
+        cluster.run().map(|()| cluster.commits_of_parts() > 10 && cluster.leaders_lost > 0)
+    });
+}
+
+#[test]
+fn transactions_in_parts_survive_full_disks_and_leaders_that_run_ahead() {
+    Seeds::named("NODE", CLUSTER_SPACE_SEEDS).try_run(|seed| {
+        let mut cluster = Cluster::new(seed / 2, None).with_parts();
+        match seed % 2 {
+            0 => cluster.run_on_small_disks(&mut Default::default()),
+            _ => cluster.run_with_stalling_leaders(&mut Default::default()),
+        }
+    });
+}
+
+#[test]
+fn seeded_bugs_of_transactions_in_parts_are_found() {
+    for (bug, recorded) in [(SeededBug::SnapshotBetweenParts, 0), (SeededBug::PartsForAll, 69)] {
+        let run = |cluster: Cluster| cluster.with_parts().run();
+        let seed = search(bug, recorded, 0..200, |seed| run(Cluster::new(seed, None).with_bug(bug)).is_err());
+        assert_eq!(run(Cluster::new(seed, None)), Ok(()), "seed {seed} without {bug:?}");
+    }
 }
 
 #[test]

@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use dqlite::base::{Entry, EntryKind, Index, NodeId, Payload, Prng, Role, Term, Time};
 use dqlite::codec::client::{FrameReader, PROTOCOL_VERSION};
+use dqlite::codec::command::commits_parts;
 use dqlite::codec::membership::{Configuration, Server};
 use dqlite::codec::peer::{InstallSnapshot, Message};
 use dqlite::consensus::{self, Reads};
 use dqlite::disk::{Disk, SimulatedDisk};
 use dqlite::engine::jobs::SqlRequest;
+use dqlite::engine::proposer::StagedRead;
 use dqlite::engine::{ConnectionId, Timeouts};
 use dqlite::format::metadata::Metadata;
 use dqlite::format::names;
@@ -21,7 +23,7 @@ use dqlite::format::segment::{Before, SEGMENT_HEADER, encode_batch};
 use dqlite::node::clients::pages::PagesAccess;
 use dqlite::node::effect::{SnapshotForm, SnapshotJob};
 use dqlite::node::snapshots::policy::SnapshotPolicy;
-use dqlite::node::{Core, CoreConfig, CoreSettings, DamageEvent, Effect};
+use dqlite::node::{Core, CoreConfig, CoreSettings, DamageEvent, Effect, PartSizes};
 use dqlite::pages::{Database, MemoryBudget, Page};
 use dqlite::runtime::load::{LoadedNode, StartOptions, load};
 use dqlite::runtime::log_writer::{DiskDone, DiskWork, LogWriter, WorkOutcome};
@@ -100,6 +102,9 @@ pub struct Node {
     /// Databases of a snapshot that is being installed.
     placing: Vec<Arc<Database>>,
     pub closed: Vec<ConnectionId>,
+    staged_reads: VecDeque<StagedRead>,
+    /// How many transactions in parts this node has written to its log with their commit.
+    pub commits_of_parts: usize,
 }
 
 impl Node {
@@ -107,6 +112,12 @@ impl Node {
     pub fn start(disk: &SimulatedDisk, prng: &mut Prng) -> Result<Self, String> {
         let reads = if prng.below(4) == 0 { Reads::Quorum } else { Reads::Lease };
         Self::start_as(ID, Time(0), disk, prng, |config| config.consensus.reads = reads)
+    }
+
+    /// Like [`Self::start`], with most transactions in parts.
+    pub fn start_with_parts(disk: &SimulatedDisk, prng: &mut Prng) -> Result<Self, String> {
+        let parts = tiny_parts(prng);
+        Self::start_as(ID, Time(0), disk, prng, |config| config.settings.parts = parts)
     }
 
     /// Starts on the content of the disk, with random settings but those that `change` sets.
@@ -201,6 +212,8 @@ impl Node {
             intake: None,
             placing: Vec::new(),
             closed: Vec::new(),
+            staged_reads: VecDeque::new(),
+            commits_of_parts: 0,
         };
         node.collect();
         Ok(node)
@@ -231,6 +244,8 @@ impl Node {
                     self.interrupted.insert(conn);
                 }
                 Effect::Persist { ticket, truncate_from, entries, metadata } => {
+                    let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Command);
+                    self.commits_of_parts += commands.filter(|entry| commits_parts(&entry.payload)).count();
                     self.work.push_back(DiskWork::Persist { ticket, truncate_from, entries, metadata });
                 }
                 Effect::Snapshot(job) => {
@@ -262,6 +277,7 @@ impl Node {
                     let read = pages.into_iter().map(read).collect();
                     self.core.handle_pages_read(conn, (db, version.seq()), read, self.now);
                 }
+                Effect::ReadStaged(read) => self.staged_reads.push_back(read),
                 Effect::Repair(order) => self.repair(order.damaged.into_iter().map(DamageEvent::Repaired)),
                 Effect::Verify { .. } | Effect::Digest { .. } | Effect::StoreOutvoted(_) => {
                     unreachable!("no client verifies")
@@ -338,6 +354,7 @@ impl Node {
 
     pub fn has_disk_work(&self) -> bool {
         self.intake.as_ref().is_some_and(is_complete)
+            || !self.staged_reads.is_empty()
             || !self.work.is_empty()
             || !self.done.is_empty()
             || !self.snapshots.is_empty()
@@ -406,8 +423,11 @@ impl Node {
         self.preparation = Some(preparation);
     }
 
-    /// The event loop reads a report of the log writer.
+    /// The event loop takes staged pages that were read, and a report of the log writer.
     pub fn deliver(&mut self) {
+        if let Some(read) = self.staged_reads.pop_front() {
+            self.core.handle_staged_read(read.run(), self.now);
+        }
         match self.done.pop_front() {
             Some(DiskDone::Persisted { ticket }) => self.core.handle_persisted(ticket, self.now),
             Some(DiskDone::Failed { ticket, lacks, text }) => {
@@ -537,6 +557,12 @@ fn memory(prng: &mut Prng) -> MemorySetting {
         1 => MemorySetting::Unlimited,
         _ => MemorySetting::Budget(MemoryBudget { bytes: 16 * 4096, table_above: prng.below(2) * 12 * 4096 }),
     }
+}
+
+/// Sizes at which most transactions are staged. Without a memory budget, some of those stay in one entry.
+pub fn tiny_parts(prng: &mut Prng) -> PartSizes {
+    let unbudgeted_above = [0, 0, 3 * 4096][usize::try_from(prng.below(3)).unwrap()];
+    PartSizes { staged_above: prng.below(3) * 4096, unbudgeted_above, part: 4096 }
 }
 
 fn is_complete((head, _, taken): &(InstallSnapshot, SnapshotForm, Vec<u8>)) -> bool {

@@ -182,9 +182,9 @@ fn write_pages(database: &Database, numbers: std::ops::RangeInclusive<u32>) -> V
     let pinned = database.pin(View::Head);
     let mut first = pinned.held(PageNo(1)).unwrap().as_slice().to_vec();
     first[200] = first[200].wrapping_add(1);
-    let mut changes = Changes { n_pages: pinned.n_pages().max(*numbers.end()), ..Changes::default() };
-    changes.pages.insert(PageNo(1), Page::from_slice(&first));
-    changes.pages.extend(numbers.map(|no| (PageNo(no), Page::zeroed(4096))));
+    let mut changes = Changes::new(Default::default(), pinned.n_pages().max(*numbers.end()));
+    changes.insert(PageNo(1), Page::from_slice(&first));
+    numbers.for_each(|no| changes.insert(PageNo(no), Page::zeroed(4096)));
     database.reserve(WriterId(1), &pinned).unwrap();
     let seq = database.publish(WriterId(1), pinned, changes).seq();
     database.release(WriterId(1));

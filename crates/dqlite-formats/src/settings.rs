@@ -49,6 +49,8 @@ table! {
     SQL_WORKERS = number(1, 64).default(2).variable("LIBDQLITE_SQL_WORKERS");
     /// For tests, in place of [`MEMORY_MIB`]: the pages of the cache. All snapshots then have page tables.
     TEST_CACHE_PAGES = number(8, 1 << 16).variable("LIBDQLITE_TEST_CACHE_PAGES");
+    /// For tests: a transaction with more pages than this enters the log in parts of that size.
+    TEST_PART_PAGES = number(1, 1 << 16).variable("LIBDQLITE_TEST_PART_PAGES");
     EXACT_SNAPSHOTS = switch().variable("LIBDQLITE_EXACT_SNAPSHOTS");
     LOCAL_ACCESS = switch().default(1).variable("LIBDQLITE_LOCAL_ACCESS");
     SERVER_REFRESH_MS = number(1, DAY_MS).unit(Unit::Milliseconds).default(30_000)

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::Failure;
 use crate::base::PageNo;
-use crate::codec::command::{Command, Frames};
+use crate::codec::command::{Command, Frames, Step};
 use crate::pages::{PAGE_NO_MAX, page1};
 use crate::sqlite::threads;
 
@@ -85,7 +85,7 @@ impl Output {
         match Command::decode(command).map_err(|error| Failure::Source(error.to_string()))? {
             Command::Open { .. } | Command::Checkpoint { .. } => {}
             Command::Undo { .. } => self.state.unfinished.clear(),
-            Command::Frames(Frames { pages, is_commit: false, .. }) => {
+            Command::Frames(Frames { pages, step: Step::Unfinished, .. }) => {
                 self.state.unfinished.extend(pages.into_iter().map(|(no, image)| (no, image.to_vec())));
             }
             Command::Frames(Frames { filename, page_size, pages, .. }) => {

@@ -20,7 +20,7 @@ fn frames_have_the_bytes_that_c_writes() {
     assert_eq!(bytes.len(), head.len() + 1024);
     let expected = Frames {
         filename: b"t",
-        is_commit: true,
+        step: super::Step::Whole,
         page_size: 512,
         pages: vec![(PageNo(1), &[b'a'; 512]), (PageNo(2), &[b'b'; 512])],
     };
@@ -32,7 +32,7 @@ type Pages = Vec<(PageNo, Vec<u8>)>;
 /// The pages of a payload, found by its parts and by its bytes.
 fn both_ways(payload: &Payload) -> (Option<Pages>, Option<Pages>) {
     let shared = shared_frames(payload).map(|frames| {
-        assert_eq!((frames.filename, frames.is_commit), (&b"t"[..], true));
+        assert_eq!((frames.filename, &frames.step), (&b"t"[..], &super::Step::Whole));
         frames.pages.iter().map(|(number, page)| (*number, page.to_vec())).collect()
     });
     let bytes = payload.contiguous();
@@ -83,7 +83,8 @@ fn whatever_the_bytes_and_the_parts_are_both_ways_to_read_them_agree() {
         for payload in [payload, Payload::from_parts(pieces)] {
             let command = payload.contiguous();
             let sound = Command::decode(&command);
-            if !matches!(&sound, Ok(Command::Frames(frames)) if frames.filename == b"t" && frames.is_commit) {
+            if !matches!(&sound, Ok(Command::Frames(frames)) if frames.filename == b"t" && frames.step == super::Step::Whole)
+            {
                 assert!(sound.is_ok() || shared_frames(&payload).is_none(), "{sound:?}");
                 continue;
             }
@@ -153,4 +154,33 @@ fn no_bytes_at_all_make_decoding_panic() {
             assert!(frames.pages.iter().all(|(_, page)| page.len() == frames.page_size as usize));
         }
     }
+}
+
+#[test]
+fn parts_and_their_commit_have_the_recorded_bytes() {
+    use super::{Step, encode_step};
+    use crate::base::Index;
+    let words = |words: &[u64]| words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>();
+    let name = u64::from(b't');
+    let one_page = 512 << 32 | 1;
+    for (step, head) in [
+        (Step::Part { first: None, count: 3 }, words(&[0x0501, name, 0, 3, one_page, 2])),
+        (Step::Part { first: Some(Index(9)), count: 3 }, words(&[0x0501, name, 9, 3, one_page, 2])),
+        (
+            Step::Commit { parts: vec![Index(9), Index(11)], count: 3 },
+            words(&[0x0601, name, 2, 1 << 32 | 3, one_page, 2, 9, 11]),
+        ),
+    ] {
+        let payload = encode_step(&step, b"t", 512, vec![(PageNo(2), vec![7; 512].into())]);
+        let bytes = [head, vec![7; 512]].concat();
+        assert_eq!(*payload.contiguous(), *bytes);
+        assert_eq!(shared_frames(&split(EntryKind::Command, &bytes)).unwrap().step, step);
+        let pages = vec![(PageNo(2), &[7; 512][..])];
+        assert_eq!(
+            Command::decode(&bytes),
+            Ok(Command::Frames(Frames { filename: b"t", step, page_size: 512, pages }))
+        );
+    }
+    let endless = words(&[0x0601, name, u64::MAX, 1 << 32 | 3, 512 << 32]);
+    assert!(Command::decode(&endless).is_err());
 }

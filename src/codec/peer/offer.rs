@@ -14,6 +14,9 @@ const OFFER: &[u8; 8] = b"peer-v3\0";
 /// The answer to an offer.
 pub const OFFER_ACCEPTED: &[u8] = &[2];
 
+/// The answer to a node that takes transactions in parts itself: it may send such entries on this connection.
+pub const OFFER_ACCEPTED_WITH_PARTS: &[u8] = &[3];
+
 /// Adds the offer to an encoded CONNECT request. The request must already have a cluster identity, or the offer would
 /// be read as one.
 pub fn with_offer(connect: Vec<u8>) -> Vec<u8> {

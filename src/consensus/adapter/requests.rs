@@ -4,7 +4,7 @@ use super::Consensus;
 use crate::base::{EntryKind, Index, NodeId, Payload, Role, Term, Time, limits};
 use crate::codec::membership::{Configuration, Server};
 use crate::codec::moves::Moves;
-use crate::codec::peer::ReadLeaseRequest;
+use crate::codec::peer::{ReadLeaseRequest, TakesParts};
 use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::log_view::barrier;
 use crate::consensus::membership::{self, ChangeError, Placed, voters_changed};
@@ -36,8 +36,18 @@ impl Consensus {
         self.replica.append(kind, payload)
     }
 
-    /// The bytes of pages that one transaction may change. For the only voter, this can exceed the size of a message.
-    pub fn transaction_max(&self) -> u64 {
+    /// A peer has connected, and has said which transactions it takes in parts.
+    pub fn handle_takes_parts(&mut self, id: NodeId, takes: TakesParts) {
+        self.replica.handle_takes_parts(id, takes);
+    }
+
+    /// The follower that takes the fewest transactions in parts, if that is known of any.
+    pub fn least_part_taker(&self) -> Option<(TakesParts, NodeId)> {
+        self.replica.part_takers().least(self.configuration(), self.changes.promoted())
+    }
+
+    /// The bytes of pages that one entry may have. For the only voter, this can exceed the size of a message.
+    pub fn entry_bytes_max(&self) -> u64 {
         if self.is_only_voter() {
             limits::TRANSACTION_BYTES_MAX
         } else {
@@ -334,6 +344,12 @@ impl Consensus {
             self.follower.answer_read_probe(replica, leader, READ_PROBES_FROM, tag.word(), durable)
         });
         self.send(request);
+    }
+
+    /// Ends this node's term as the leader, which discards the parts of a transaction on all nodes.
+    pub fn end_term(&mut self) {
+        self.release_lease();
+        self.step_down();
     }
 
     fn release_lease(&mut self) {

@@ -5,6 +5,7 @@ use raft::{Progress, ProgressState};
 
 use super::Leadership;
 use crate::base::{Entry, Index, LogReadError, NodeId, Term, Time, limits};
+use crate::codec::command::needs_parts;
 use crate::codec::peer::{AppendEntries, Message, TimeoutNow};
 use crate::consensus::inbound::READ_PROBES_FROM;
 use crate::consensus::log_view::{LogView, Wanted};
@@ -33,6 +34,7 @@ impl Leadership {
             MessageType::MsgAppend => self.translate_append(replica, message, now),
             MessageType::MsgHeartbeat => Ok(self.heartbeat(replica, to).map(Message::AppendEntries)),
             MessageType::MsgSnapshot => {
+                replica.require_snapshot(to, Index(0));
                 let fence = self.snapshot_fence(replica, to).map(Message::AppendEntries);
                 outgoing.extend(fence.map(|message| OutboundMessage { to, message }));
                 Ok(self.snapshot_head(replica, to).map(Message::InstallSnapshot))
@@ -89,7 +91,7 @@ impl Leadership {
 
     fn translate_append(
         &mut self,
-        replica: &RaftReplica,
+        replica: &mut RaftReplica,
         message: &RaftMessage,
         now: Time,
     ) -> Result<Option<Message>, Lost> {
@@ -105,6 +107,14 @@ impl Leadership {
                 Some(entry) if entry.term.0 == wanted.term => entries.push(entry),
                 _ => return Err(Lost),
             }
+        }
+        if replica.part_takers().refuses(to)
+            && !replica.has_bug(SeededBug::PartsForAll)
+            && let Some(part) = entries.iter().rfind(|entry| needs_parts(entry))
+        {
+            // No snapshot lies between a part and its commit.
+            replica.require_snapshot(to, part.index);
+            return Err(Lost);
         }
         let end = entries.last().map_or(prev_index, |entry| entry.index);
         if end < self.first && !self.known.takes_partial(to) && !replica.has_bug(SeededBug::ShortAppends) {

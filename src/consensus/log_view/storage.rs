@@ -56,7 +56,11 @@ impl Storage for LogView {
         Ok(self.last())
     }
 
-    fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
+    fn snapshot(&self, covering: u64, to: u64) -> raft::Result<Snapshot> {
+        if covering > self.snapshot_meta().map_or(0, |meta| meta.index.0) {
+            self.supply.uncovered.set(self.supply.uncovered.get().max(Some(covering)));
+            return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
+        }
         let (meta, conf_state) = match &self.snapshot {
             Some(snapshot) if !self.pauses(NodeId(to)) => snapshot,
             _ => return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable)),

@@ -41,8 +41,8 @@ fn a_promotion_ends_with_the_leadership() {
 
 #[test]
 fn only_a_sole_voter_takes_transactions_that_fit_no_message() {
-    assert_eq!(Node::bootstrap().consensus.transaction_max(), limits::TRANSACTION_BYTES_MAX);
-    assert_eq!(leader().consensus.transaction_max(), limits::REPLICATED_TRANSACTION_BYTES_MAX);
+    assert_eq!(Node::bootstrap().consensus.entry_bytes_max(), limits::TRANSACTION_BYTES_MAX);
+    assert_eq!(leader().consensus.entry_bytes_max(), limits::REPLICATED_TRANSACTION_BYTES_MAX);
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn with_pages(name: &[u8], n_pages: u32) -> Arc<Database> {
     database.reserve(who, &pinned).unwrap();
     let page = Page::from_slice(&vec![u8::try_from(n_pages).unwrap(); 4096]);
     let pages = (2..=n_pages).map(|no| (PageNo(no), page.clone())).collect();
-    let written = database.publish(who, pinned, Changes { pages, n_pages });
+    let written = database.publish(who, pinned, Changes::new(pages, n_pages));
     database.commit_to(written.seq());
     database.release(who);
     database
@@ -74,7 +74,7 @@ fn a_commit_in_a_database_that_was_deleted_since_is_not_called_lost() {
     let database = Arc::clone(&databases.get(db).unwrap().database);
     let pinned = database.pin(View::Head);
     database.reserve(who, &pinned).unwrap();
-    let written = database.publish_as(id, who, pinned, Changes { n_pages: 2, ..Changes::default() });
+    let written = database.publish_as(id, who, pinned, Changes::new(Default::default(), 2));
     databases.commit_entry(db, Index(5), written.seq()).unwrap();
     let deleted = database.publish_delete(who, database.pin(View::Head));
     databases.commit_entry(db, Index(6), deleted.seq()).unwrap();
@@ -164,7 +164,7 @@ fn the_total_size_follows_commits_snapshots_and_deletions() {
 fn a_new_limit_for_transactions_applies_to_open_databases_and_later_ones() {
     let mut databases = databases();
     let before = databases.open(b"before");
-    databases.limit_transactions(9000);
+    databases.limit_transactions(9000, crate::base::NodeId(2));
     let after = databases.open(b"after");
     assert_eq!([before, after].map(|db| databases.get(db).unwrap().database.transaction_max()), [9000; 2]);
 }
@@ -180,7 +180,7 @@ fn only_a_large_discarded_transaction_is_left_for_another_thread_to_free() {
         database.reserve(WriterId(1), &pinned).unwrap();
         let page = Page::from_slice(&[7; 4096]);
         let pages = (2..=n_pages).map(|no| (PageNo(no), page.clone())).collect();
-        database.publish(WriterId(1), pinned, Changes { pages, n_pages });
+        database.publish(WriterId(1), pinned, Changes::new(pages, n_pages));
         databases.discard_speculative();
         assert_eq!(databases.take_garbage().len(), expected, "{n_pages} pages");
     }

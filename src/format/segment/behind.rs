@@ -10,7 +10,7 @@ use super::{BatchHead, Mark, SEGMENT_HEADER, decode_head};
 use crate::base::crc::checksum;
 use crate::base::limits::BATCH_ENTRIES_MAX;
 use crate::base::{EntryKind, Reader, SLOT_BYTES, Term, page_pool};
-use crate::codec::command::Command;
+use crate::codec::command::{Command, Step};
 use crate::codec::membership::Configuration;
 
 /// A power failure leaves each sector in its old or in its new state.
@@ -236,7 +236,7 @@ fn first_database(head: &BatchHead, data: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader::new(data);
     head.entries.iter().find_map(|(_, kind, len)| {
         match (kind, Command::decode(reader.take("", *len).ok()?)) {
-            (EntryKind::Command, Ok(Command::Frames(frames))) if frames.is_commit => {
+            (EntryKind::Command, Ok(Command::Frames(frames))) if frames.step == Step::Whole => {
                 Some(frames.filename.to_vec())
             }
             _ => None,

@@ -20,6 +20,7 @@ use crate::codec::client::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
 use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::effect::LogRead;
+use crate::node::snapshots::retention::Followed;
 use crate::pages::{Page, PageError};
 use stream::Stream;
 use times::CommitTimes;
@@ -51,8 +52,8 @@ impl Streams {
         self.by_client.values().filter_map(|stream| stream.due_at(self.times.last_index())).min()
     }
 
-    pub fn next_entries(&self) -> impl Iterator<Item = Index> {
-        self.by_client.values().map(Stream::next_entry)
+    pub fn followed(&self) -> impl Iterator<Item = Followed> {
+        self.by_client.values().map(|stream| stream.followed(self.advanced_at))
     }
 
     /// Whether this entry has been given a commit time, and the node has recently checked that it is current.
@@ -86,7 +87,7 @@ impl Streams {
                 check_position(after, node).map_err(|failure| unless_stale(failure, node))?;
                 Stream::resuming(conn, after, request, node.now)
             }
-            None if node.replica.is_within_transaction() => {
+            None if node.replica.has_unfinished_frames() => {
                 return Err(not_leader("the log ends within a transaction"));
             }
             None => Stream::copying(conn, request, node),

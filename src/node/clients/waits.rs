@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::context::Context;
 use crate::base::{Entry, EntryKind, Time};
 use crate::codec::client::{Cell, Failure, RowsWriter};
-use crate::codec::command::frames_filename;
+use crate::codec::command::{frames_filename, is_part};
 use crate::engine::wait::WAIT_MS_MAX;
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::session::Reply;
@@ -74,7 +74,7 @@ impl Waits {
     }
 
     pub fn handle_applied(&mut self, entry: &Entry, databases: &Databases) {
-        if self.by_database.is_empty() || entry.kind != EntryKind::Command {
+        if self.by_database.is_empty() || entry.kind != EntryKind::Command || is_part(&entry.payload) {
             return;
         }
         let db = entry.payload.parts().next().and_then(frames_filename).and_then(|name| databases.find(name));

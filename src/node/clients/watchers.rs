@@ -10,6 +10,7 @@ use crate::codec::client::{Failure, failure};
 use crate::engine::wait::WaitPragma;
 use crate::engine::{ConnectionId, Databases};
 use crate::node::effect::LogRead;
+use crate::node::snapshots::retention::Followed;
 use crate::session::{Reply, Sql};
 
 /// Maximum number of waits that are answered before other clients are served again.
@@ -26,8 +27,8 @@ impl Clients {
     }
 
     /// The entry that each stream needs next.
-    pub fn followed_entries(&self) -> impl Iterator<Item = Index> {
-        self.streams.next_entries()
+    pub fn followed_entries(&self) -> impl Iterator<Item = Followed> {
+        self.streams.followed()
     }
 
     pub fn handle_applied(&mut self, entry: &Entry, databases: &Databases) {

@@ -13,7 +13,7 @@ use crate::base::limits::{ADDRESS_BYTES_MAX, PEER_INBOUND_PER_ID_MAX, STRANGER_I
 use crate::base::{NodeId, Term, Time};
 use crate::codec::identity::{ClusterIdentity, Relation};
 use crate::codec::membership::Configuration;
-use crate::codec::peer::{Incoming, Message, PeerReader};
+use crate::codec::peer::{Incoming, Message, PeerReader, TakesParts};
 use crate::consensus::SeededBug;
 use crate::engine::ConnectionId;
 use crate::node::effect::{Effect, Outbox};
@@ -42,6 +42,7 @@ pub(in crate::node) struct Opening {
     pub receiver: Option<NodeId>,
     /// The server offers this library's extensions.
     pub has_offer: bool,
+    pub takes_parts: TakesParts,
 }
 
 /// What has arrived on a connection.
@@ -109,7 +110,7 @@ impl Peers {
         node: NodeStatus<'_>,
         outbox: &mut Outbox,
     ) -> bool {
-        let Opening { id, address, identity, receiver, has_offer } = opening;
+        let Opening { id, address, identity, receiver, has_offer, takes_parts } = opening;
         let own = node.config.id();
         let receiver = if node.consensus.has_bug(SeededBug::UncheckedReceiver) { None } else { receiver };
         // Admission comes first: its reasons for a refusal say more.
@@ -141,7 +142,7 @@ impl Peers {
         };
         self.inbound.insert(conn, inbound);
         if has_offer {
-            outbox.push(Effect::AcceptOffer { conn });
+            outbox.push(Effect::AcceptOffer { conn, with_parts: takes_parts != TakesParts::Never });
         }
         self.limit_inbound(id, spared, node, outbox);
         true

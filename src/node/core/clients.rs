@@ -244,15 +244,17 @@ impl Core {
                 self.membership.metadata_mut().reweigh(weight);
                 self.reply(conn, Reply::Empty, now);
             }
-            SessionEvent::PeerUpgrade { id, address, identity, receiver, has_offer, rest } => {
+            SessionEvent::PeerUpgrade { id, address, identity, receiver, has_offer, takes_parts, rest } => {
                 let spared = self.intake.conn();
                 let is_accepted = self.with_peers(now, |peers, node, outbox| {
-                    let opening = Opening { id, address, identity, receiver, has_offer };
+                    let opening = Opening { id, address, identity, receiver, has_offer, takes_parts };
                     peers.handle_opened(conn, opening, spared, node, outbox)
                 });
                 if is_accepted {
                     self.outbox.note(now, Event::PeerConnected, [id.0, 0]);
                     self.consensus.handle_peer_connected(id);
+                    self.consensus.handle_takes_parts(id, takes_parts);
+                    self.limit_transactions();
                     self.outbox.push(Effect::PeerConnected { id });
                     self.handle_peer_bytes(conn, &rest, now);
                 }
@@ -269,7 +271,8 @@ impl Core {
     pub(super) fn run_queues(&mut self, now: Time) {
         while let Some((db, effect)) = self.databases.poll_effect() {
             self.with_clients(now, |clients, node| clients.handle_queue_effect(db, effect, node));
-            if matches!(effect, QueueEffect::Stalled(_)) {
+            // Writers may wait long behind a large transaction, which a handover would lose.
+            if matches!(effect, QueueEffect::Stalled(_)) && !self.replica.has_large_transaction() {
                 self.backpressure.hand_over("writers have waited too long", &mut self.consensus, now);
             }
         }

@@ -7,7 +7,7 @@ use super::Core;
 use crate::base::health::{Health, Problem, ProblemKind};
 use crate::base::{EntryKind, FlightRecorder, Index, NodeId, Role, Term, Time};
 use crate::codec::client::verify::{TaskState, VerifyResponse};
-use crate::codec::command::frames_filename;
+use crate::codec::command::{frames_filename, is_part};
 use crate::codec::identity::ClusterIdentity;
 use crate::codec::membership::Server;
 use crate::consensus::SeededBug;
@@ -87,10 +87,15 @@ impl Core {
         }
     }
 
+    /// How far the transaction in parts has come, if the applied entries end within one.
+    pub fn parts_progress(&self) -> Option<crate::engine::apply::PartsProgress> {
+        self.replica.parts_progress()
+    }
+
     /// Calls `note` if this log entry may change a database, with the name if that is known.
     pub fn find_change(&self, index: Index, note: impl FnOnce(Option<&[u8]>)) {
         match self.consensus.cached_entry(index) {
-            Some(entry) if entry.kind == EntryKind::Command => {
+            Some(entry) if entry.kind == EntryKind::Command && !is_part(&entry.payload) => {
                 note(entry.payload.parts().next().and_then(frames_filename))
             }
             Some(_) => {}

@@ -8,8 +8,9 @@ use crate::base::{
     Time,
 };
 use crate::codec::client::{Failure, failure};
-use crate::codec::peer::Message;
+use crate::codec::peer::{Message, TakesParts};
 use crate::consensus::PersistFailure;
+use crate::engine::proposer::StagedResult;
 use crate::node::clients::{Clients, Closed};
 use crate::node::cluster::peers::Peers;
 use crate::node::effect::{Effect, SnapshotForm};
@@ -73,6 +74,7 @@ impl Core {
 
     /// The log writer has freed the requested space, and reports the disk usage.
     pub fn handle_file_usage(&mut self, files: FileUsage, now: Time) {
+        self.page_store().iter().for_each(|store| store.note_obsolete_bytes(files.obsolete));
         self.snapshots.handle_file_usage(files, &self.replica, self.databases.size(), now);
         let followed = self.clients.followed_entries();
         self.snapshots.shorten_log(files, &mut self.consensus, followed, self.databases.size(), now);
@@ -83,6 +85,17 @@ impl Core {
         self.follow_disk_space();
         self.resume_replay(now);
         self.run_until_idle(now);
+    }
+
+    /// Handles the result of [`Effect::ReadStaged`].
+    pub fn handle_staged_read(&mut self, read: StagedResult, now: Time) {
+        self.replica.handle_staged_read(read, &mut self.consensus);
+        self.run_until_idle(now);
+    }
+
+    /// Which transactions this node takes in parts.
+    pub fn takes_parts(&self) -> TakesParts {
+        TakesParts::of_this_library(self.page_store().is_some())
     }
 
     /// Lets the store evict pages of all databases.

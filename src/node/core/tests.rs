@@ -239,6 +239,7 @@ impl World {
                     let read = pages.iter().filter_map(read).collect();
                     self.core.handle_pages_read(conn, of, Ok(read), self.now);
                 }
+                Effect::ReadStaged(read) => self.core.handle_staged_read(read.run(), self.now),
                 Effect::ReadLog { .. }
                 | Effect::ReadEntries { .. }
                 | Effect::TakeSnapshot(..)
@@ -382,10 +383,10 @@ impl World {
             }
             Ok(()) => {
                 database.check_commit(who, u64::from(PAGE)).unwrap();
-                let mut changes = Changes { n_pages: pinned.n_pages(), ..Changes::default() };
+                let mut changes = Changes::new(Default::default(), pinned.n_pages());
                 let mut page = pinned.held(PageNo(1)).unwrap().as_slice().to_vec();
                 page[200] = page[200].wrapping_add(1);
-                changes.pages.insert(PageNo(1), Page::from_slice(&page));
+                changes.insert(PageNo(1), Page::from_slice(&page));
                 let version = database.publish(who, pinned, changes);
                 database.release(who);
                 let published = Some(version.seq());

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::policy::{SnapshotPolicy, SnapshotSchedule};
-use super::retention::{Compaction, KeepLog, Retention};
+use super::retention::{Compaction, Followed, KeepLog, Retention};
 use crate::base::{Entry, Event, FileUsage, Index, SnapshotFailure, SpaceRequest, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::Consensus;
@@ -37,6 +37,8 @@ pub(in crate::node) struct Snapshotter {
     lacks_applied: bool,
     /// The node stops, and begins no snapshot any more.
     stops: bool,
+    /// A seeded bug.
+    ignores_transactions: bool,
     counts: Snapshots,
 }
 
@@ -55,8 +57,14 @@ impl Snapshotter {
             waiting: None,
             lacks_applied: false,
             stops: false,
+            ignores_transactions: false,
             counts: Snapshots::default(),
         }
+    }
+
+    /// Enables a seeded bug if `ignores` is set: a snapshot may begin within a transaction.
+    pub fn ignoring_transactions(self, ignores: bool) -> Self {
+        Self { ignores_transactions: ignores, ..self }
     }
 
     pub fn set_budget(&mut self, budget: MemoryBudget) {
@@ -103,7 +111,7 @@ impl Snapshotter {
     /// Whether a snapshot may begin. It may not within a transaction: a node that starts from such a snapshot
     /// would apply the transaction's end without its beginning.
     fn may_begin(&self, replica: &DataReplica) -> bool {
-        !self.stops && !self.lacks_applied && !replica.is_within_transaction()
+        !self.stops && !self.lacks_applied && (self.ignores_transactions || !replica.is_within_transaction())
     }
 
     pub fn handle_applied(&mut self, entry: &Entry, now: Time) {
@@ -137,7 +145,7 @@ impl Snapshotter {
         &mut self,
         files: FileUsage,
         consensus: &mut Consensus,
-        followed: impl Iterator<Item = Index>,
+        followed: impl Iterator<Item = Followed>,
         data: DataSize,
         now: Time,
     ) {
@@ -151,8 +159,11 @@ impl Snapshotter {
         let end = meta.index.next().0;
         let before = consensus.first_index();
         let retained = Index(end.saturating_sub(self.retained(meta.index, consensus, data)));
-        let first_kept =
-            if self.space.is_ample(data) { followed.fold(retained, Index::min) } else { retained };
+        let first_kept = if self.space.is_ample(data) {
+            followed.map(|it| it.next).fold(retained, Index::min)
+        } else {
+            retained
+        };
         consensus.compact(meta, first_kept);
         if consensus.first_index() > before {
             self.shortened = Some(end.saturating_sub(consensus.first_index().0));
@@ -237,15 +248,19 @@ impl Snapshotter {
 
     /// Number of log entries that must stay before the snapshot that is being written. `followed` has the
     /// next entry of each FOLLOW client. Those since the last snapshot stay while disk space is ample:
-    /// otherwise a transaction that causes a snapshot would be deleted before anybody could read it.
+    /// otherwise a transaction that causes a snapshot would be deleted before anybody could read it. Sending one
+    /// in parts can take longer than several snapshots, so its entries stay too.
     pub fn choose_trailing(
         &mut self,
         consensus: &Consensus,
-        followed: impl Iterator<Item = Index>,
+        followed: impl Iterator<Item = Followed>,
         data: DataSize,
     ) -> u64 {
         let followed = if self.space.is_ample(data) {
-            followed.filter(|next| *next > self.schedule.covered()).min()
+            followed
+                .filter(|it| it.is_within_parts || it.next > self.schedule.covered())
+                .map(|it| it.next)
+                .min()
         } else {
             None
         };

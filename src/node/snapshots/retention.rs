@@ -38,6 +38,15 @@ pub struct KeepLog {
     pub time: Duration,
 }
 
+/// What a FOLLOW client still needs of the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Followed {
+    /// The first such entry.
+    pub next: Index,
+    /// That entry is a part of a transaction which the client has reached, and the client keeps reading.
+    pub is_within_parts: bool,
+}
+
 /// A snapshot that begins.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Compaction {

@@ -42,7 +42,8 @@ impl ChangeMasks {
         }
         // Pages that are truncated may come back as zeros, without being written.
         let is_cut = transaction.n_pages < base.n_pages;
-        if (last, last.next()) != (base.seq, seq) || is_cut || pages.len() > COMPARED_PAGES_MAX {
+        let is_large = pages.len() > COMPARED_PAGES_MAX || transaction.staged.is_some();
+        if (last, last.next()) != (base.seq, seq) || is_cut || is_large {
             self.masks.clear();
             self.covered = Some((seq, seq));
             return;
@@ -115,7 +116,7 @@ mod tests {
             image[at] = image[at].wrapping_add(1);
             (PageNo(no), Page::from_slice(&image))
         });
-        let changes = Changes { pages: changed.collect(), n_pages };
+        let changes = Changes::new(changed.collect(), n_pages);
         database.reserve(who, &head).unwrap();
         let version = database.publish(who, head, changes);
         database.release(who);

@@ -37,8 +37,7 @@ impl Database {
             pages: vec![(PageNo(1), page1::marker(pinned.first()))],
             n_pages: 1,
             deletes: true,
-            prepared: None,
-            id: None,
+            ..Finished::default()
         })
     }
 
@@ -70,7 +69,7 @@ impl Database {
         if finished.pages.len() > GROUP_PAGES_MAX {
             finished.prepared = Some(finished.pages.clone());
         }
-        let large = finished.pages.len() > IN_PLACE_PAGES_MAX;
+        let large = finished.pages.len() > IN_PLACE_PAGES_MAX || finished.staged.is_some();
         // Holding both versions also keeps the replaced pages from being freed under the mutex.
         let kept = large.then(|| (self.repinned(&pinned), Arc::clone(&pinned)));
         let built = kept.as_ref().map(|(base, _)| advanced(base, &finished));
@@ -85,11 +84,11 @@ impl Database {
 }
 
 /// Converts the pages that SQLite wrote over `pinned` into the form that is stored and replicated.
-fn finish(pinned: &Version, changes: Changes) -> Finished {
-    let Changes { mut pages, n_pages } = changes;
-    let n_pages = n_pages.max(1);
-    let _above_the_end = pages.split_off(&PageNo(n_pages.saturating_add(1)));
-    pages.remove(&pending_page(pinned.page_size));
+fn finish(pinned: &Version, mut changes: Changes) -> Finished {
+    changes.truncate(changes.n_pages.max(1));
+    changes.remove(pending_page(pinned.page_size));
+    changes.stage_rest();
+    let Changes { mut pages, staged, n_pages } = changes;
     let written = pages.remove(&PageNo(1));
     let first = pinned.first();
     let stored = match &written {
@@ -100,7 +99,7 @@ fn finish(pinned: &Version, changes: Changes) -> Finished {
         None => None,
     };
     let pages = stored.map(|page| (PageNo(1), page)).into_iter().chain(pages).collect();
-    Finished { pages, n_pages, deletes: false, prepared: None, id: None }
+    Finished { pages, staged: staged.filter(|staged| staged.count() > 0), n_pages, ..Finished::default() }
 }
 
 #[cfg(test)]

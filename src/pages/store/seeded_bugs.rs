@@ -16,6 +16,8 @@ pub(super) enum SeededBug {
     NotRetained,
     /// A sweep lists the databases first, and misses one whose import ends right afterwards.
     EarlyDatabases,
+    /// A sweep misses staged pages.
+    UnsweptStaging,
 }
 
 impl PageStore {

@@ -171,6 +171,10 @@ impl PageStore {
         self.interlude();
         let reserved = space.begin_sweep();
         let mut named = SlotSet::from_iter([0]);
+        // Staged pages come before the databases too: they are released only after a database has taken them.
+        for staged in self.staged().iter().filter(|_| !self.has_bug(SeededBug::UnsweptStaging)) {
+            staged.tree().addresses(None, &mut |address| named.insert(address.slot()));
+        }
         let before = std::mem::replace(&mut *lock(&self.guard), SlotGuard::new(&self.file));
         self.interlude();
 
@@ -201,7 +205,9 @@ impl PageStore {
 
     fn evict_committed(self: &Arc<Self>, space: &mut FreeSpace) -> io::Result<usize> {
         let databases = self.databases();
+        let staged = self.staged();
         let sizes = databases.iter().map(|database| database.pin(View::Committed).n_pages() as usize);
+        let sizes = sizes.chain(staged.iter().map(|staged| staged.count()));
         // Nothing is evicted while all databases fit in the unused part of the cache's budget.
         if sizes.sum::<usize>() + self.cache.len() <= cache_pages(self.budget) {
             return Ok(0);
@@ -212,6 +218,12 @@ impl PageStore {
             // Page 1 stays as a rule: each transaction reads it.
             let after = PageNo(if are_many && database.is_idle() { 0 } else { 1 });
             count += self.evict_after(database, after, space)?;
+        }
+        for staged in &staged {
+            // Pages that arrive meanwhile are left for the next call.
+            for _ in 0..staged.tree().count_held().div_ceil(PAGES_PER_WRITE) {
+                count += self.evict_staged(staged, space)?;
+            }
         }
         Ok(count)
     }

@@ -13,8 +13,8 @@ use super::{Caching, Import, PageStore, RetainedSlots};
 use crate::base::{PageAddress, PageNo, Prng, SLOT_BYTES, VersionSeq, lock};
 use crate::disk::SimulatedDisk;
 use crate::pages::{
-    Changes, CommitDenied, Database, MemoryBudget, Page, StoredPage, Version, View, WriteLockError, WriterId,
-    page1,
+    Changes, CommitDenied, Database, MemoryBudget, Page, StagedPages, StoredPage, Version, View,
+    WriteLockError, WriterId, page1,
 };
 use crate::storage::page_file::{PageFile, PageFileOptions};
 
@@ -60,7 +60,7 @@ fn publish(db: &Database, n_pages: u32, pages: &BTreeMap<u32, u64>) -> Arc<Versi
 fn finish(db: &Database, pinned: Arc<Version>, n_pages: u32, pages: &BTreeMap<u32, u64>) -> Arc<Version> {
     let images = pages.iter().map(|(no, value)| (PageNo(*no), image(*no, *value)));
     let pages = std::iter::once((PageNo(1), first(&pinned, n_pages))).chain(images).collect();
-    let version = db.publish(WriterId(1), pinned, Changes { pages, n_pages });
+    let version = db.publish(WriterId(1), pinned, Changes::new(pages, n_pages));
     db.release(WriterId(1));
     version
 }
@@ -88,6 +88,8 @@ struct World {
     tables: VecDeque<(RetainedSlots, BTreeMap<u32, PageAddress>, Content)>,
     /// A leader's snapshot; the import has ended once the database is attached.
     intake: Option<(Option<Import>, Arc<Database>, Content)>,
+    /// The large transaction that is being staged, in a world that has such transactions.
+    large: Option<(Arc<StagedPages>, Content)>,
 }
 
 impl World {
@@ -146,7 +148,40 @@ impl World {
         }
     }
 
+    /// Stages more pages, or ends the large transaction: as its writer, as a follower, or by a rollback.
+    fn step_large(&mut self, (staged, mut pages): (Arc<StagedPages>, Content)) {
+        if self.below(6) > 0 || pages.is_empty() {
+            let (more, ..) = self.transaction();
+            let images = more.iter().map(|(no, value)| (PageNo(*no), image(*no, *value)));
+            self.db.stage_pages(&staged, images.collect()).unwrap();
+            pages.extend(more);
+            self.large = Some((staged, pages));
+            return;
+        }
+        self.large = Some((self.db.stage(), Content::new()));
+        let mut content = self.newest().clone();
+        content.extend(pages);
+        let n_pages = *content.keys().last().unwrap();
+        let pinned = self.db.pin(View::Head);
+        let first = (PageNo(1), first(&pinned, n_pages));
+        if self.below(4) == 0 {
+            return;
+        }
+        if self.speculative.is_empty() && self.below(2) == 0 {
+            drop(self.db.apply_staged(Some(staged), vec![first]).unwrap());
+            self.committed = content;
+        } else {
+            self.db.reserve(WriterId(1), &pinned).unwrap();
+            let changes = Changes { pages: [first].into(), staged: Some(staged), n_pages };
+            self.speculative.push_back((self.db.publish(WriterId(1), pinned, changes).seq(), content));
+            self.db.release(WriterId(1));
+        }
+    }
+
     fn step(&mut self) {
+        if let Some(large) = self.large.take() {
+            self.step_large(large);
+        }
         if self.below(8) == 0 {
             self.step_intake();
             self.pinned.get_or_insert_with(|| (self.db.pin(View::Committed), self.committed.clone()));
@@ -245,12 +280,17 @@ fn write_snapshot(world: &RefCell<World>, store: &Arc<PageStore>) {
 
 /// Random steps, also in the middle of spills. Returns how many pages were written, and the slots for them.
 fn run(seed: u64, bug: Option<SeededBug>) -> Result<(usize, usize), String> {
+    run_with(seed, bug, false)
+}
+
+fn run_with(seed: u64, bug: Option<SeededBug>, has_large: bool) -> Result<(usize, usize), String> {
     let mut store = MemoryFile::default().store(64);
     store.seeded_bug = bug;
     let store = Arc::new(store);
     let db = database();
     store.attach(&db);
     let world = Rc::new(RefCell::new(World {
+        large: has_large.then(|| (db.stage(), Content::new())),
         db,
         prng: Prng::new(seed),
         value: 0,
@@ -309,6 +349,13 @@ fn every_version_reads_its_own_pages_though_slots_are_written_again() {
         slots += end;
     }
     assert!(written > slots + slots / 2, "{written} pages in {slots} slots");
+}
+
+#[test]
+fn staged_pages_keep_their_slots_until_a_version_has_them() {
+    dqlite_seeds::Seeds::named("STAGING", 4).try_run(|seed| run_with(seed, None, true));
+    let bug = SeededBug::UnsweptStaging;
+    dqlite_seeds::search(bug, 0, 0..40, |seed| run_with(seed, Some(bug), true).is_err());
 }
 
 #[test]

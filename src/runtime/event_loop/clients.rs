@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 use mio::{Registry, Token};
 
-use super::evicted_pages::PagesWanted;
+use super::evicted_pages::PageRead;
 use super::run::FIRST_CONNECTION;
 use super::stats::SpaceRequests;
 use super::{EventLoop, Phase};
@@ -66,7 +66,7 @@ pub struct Sockets {
     pub(super) accept_again: Option<Time>,
     pub(super) space_requests: SpaceRequests,
     /// Requests of dumps for evicted pages; the thread behind it starts with the first one.
-    pub(super) page_reader: Option<Sender<PagesWanted>>,
+    pub(super) page_reader: Option<Sender<PageRead>>,
     /// Like `page_reader`, for requests of change streams for old log entries.
     pub(super) log_reader: Option<Sender<(ConnectionId, LogRead)>>,
     /// While another thread steps the loop: the sockets whose replies it sends afterwards.

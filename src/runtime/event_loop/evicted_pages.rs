@@ -1,4 +1,4 @@
-//! Evicted pages: reads for dumps on a thread of their own.
+//! Evicted pages: reads for dumps and large transactions, on a thread of their own.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use crossbeam_channel::{Sender, unbounded};
 
 use super::{EventLoop, LoopHandle, Message};
 use crate::base::{PageNo, Time};
+use crate::engine::proposer::{StagedRead, StagedResult};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::pages::{Page, PageError, Version};
 use crate::runtime::os::threads;
@@ -21,44 +22,68 @@ pub(super) struct PagesWanted {
     pub(super) pages: Vec<PageNo>,
 }
 
+/// Work for the thread that reads pages.
+#[derive(Debug)]
+pub(super) enum PageRead {
+    Dump(PagesWanted),
+    Staged(StagedRead),
+}
+
 impl EventLoop {
     /// The page file, for another thread.
     pub(super) fn page_file(&self) -> Option<Arc<PageFile>> {
         self.page_file.as_ref().map(|handle| Arc::clone(&handle.0))
     }
 
-    /// Reads pages for a dump. The thread starts with the first request, and keeps running.
+    /// Reads pages for a dump.
     pub(super) fn read_pages(&mut self, wanted: PagesWanted, now: Time) {
         let conn = wanted.conn;
         let of = (wanted.db, wanted.version.seq());
-        let reader = match self.sockets.page_reader.take() {
-            Some(reader) => Ok(reader),
-            None => start(self.handle.clone()),
-        };
-        let sent = reader.and_then(|reader| {
-            let sent = reader.send(wanted).map_err(|_| "the thread that reads pages is gone".to_owned());
-            sent.map(|()| self.sockets.page_reader = Some(reader))
-        });
-        if let Err(text) = sent {
+        if let Err(text) = self.send_to_reader(PageRead::Dump(wanted)) {
             log::warn!("dump of client {}: {text}", conn.0);
             self.core.handle_pages_read(conn, of, Err(PageError(text)), now);
         }
     }
+
+    pub(super) fn read_staged(&mut self, read: StagedRead, now: Time) {
+        let of = read.of();
+        if let Err(text) = self.send_to_reader(PageRead::Staged(read)) {
+            self.core.handle_staged_read(StagedResult { of, pages: Err(PageError(text)) }, now);
+        }
+    }
+
+    /// The thread starts with the first request, and keeps running.
+    fn send_to_reader(&mut self, read: PageRead) -> Result<(), String> {
+        let reader = self.sockets.page_reader.take().map_or_else(|| start(self.handle.clone()), Ok)?;
+        reader.send(read).map_err(|_| "the thread that reads pages is gone".to_owned())?;
+        self.sockets.page_reader = Some(reader);
+        Ok(())
+    }
 }
 
-fn start(handle: LoopHandle) -> Result<Sender<PagesWanted>, String> {
-    let (sender, wanted) = unbounded::<PagesWanted>();
-    let serve = move || {
-        for PagesWanted { conn, db, version, pages } in wanted {
-            let read = catch_unwind(AssertUnwindSafe(|| read(&version, &pages)));
-            let result = read.unwrap_or_else(|_| Err(PageError("the thread panicked".to_owned())));
-            let of = (db, version.seq());
-            // Drop the version before the event loop continues, or the loop would have to copy the tree nodes
-            // that it shares.
-            drop(version);
-            handle.deliver(Message::PagesRead { conn, of, result });
+impl PageRead {
+    /// The version is dropped before the event loop continues, or the loop would have to copy the tree nodes that it
+    /// shares.
+    fn run(self) -> Message {
+        let panicked = |_| PageError("the thread panicked".to_owned());
+        match self {
+            Self::Dump(PagesWanted { conn, db, version, pages }) => {
+                let result =
+                    catch_unwind(AssertUnwindSafe(|| read(&version, &pages))).map_err(panicked).flatten();
+                Message::PagesRead { conn, of: (db, version.seq()), result }
+            }
+            Self::Staged(read) => {
+                let of = read.of();
+                let pages = catch_unwind(AssertUnwindSafe(|| read.run().pages)).map_err(panicked).flatten();
+                Message::StagedRead(StagedResult { of, pages })
+            }
         }
-    };
+    }
+}
+
+fn start(handle: LoopHandle) -> Result<Sender<PageRead>, String> {
+    let (sender, wanted) = unbounded::<PageRead>();
+    let serve = move || wanted.into_iter().for_each(|read| handle.deliver(read.run()));
     let started = threads::start("dqlite-dump", serve);
     started.map(|_| sender).map_err(|error| format!("no thread to read pages: {error}"))
 }

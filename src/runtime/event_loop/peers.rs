@@ -27,11 +27,12 @@ impl EventLoop {
     }
 
     /// Answers a peer's offer of extensions.
-    pub(super) fn accept_offer(&mut self, conn: ConnectionId) {
+    pub(super) fn accept_offer(&mut self, conn: ConnectionId, with_parts: bool) {
         if let Some(connection) = self.sockets.connections.get_mut(&conn) {
             // A new socket's buffer always takes one byte. Without the byte, the peer sends what the C
             // library would.
-            let _outcome = connection.write(peer::OFFER_ACCEPTED);
+            let answer = if with_parts { peer::OFFER_ACCEPTED_WITH_PARTS } else { peer::OFFER_ACCEPTED };
+            let _outcome = connection.write(answer);
         }
     }
 

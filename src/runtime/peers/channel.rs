@@ -23,6 +23,9 @@
 //! An append gets page deltas only when it is next to be written: until then it may be dropped, or move to another
 //! connection.
 //!
+//! An append with parts of a transaction is lost unless the peer has accepted those on the present connection: it may
+//! have restarted on another library.
+//!
 //! A message that was written may still be lost: only consensus knows what arrived.
 
 use std::collections::VecDeque;
@@ -35,6 +38,7 @@ use crate::base::limits::{
     PEER_QUEUE_BYTES_MAX, PEER_QUEUE_MESSAGES_MAX,
 };
 use crate::base::{Chunk, Part, Payload, Term, Time};
+use crate::codec::command::needs_parts;
 use crate::codec::peer::{AppendEntries, DeltaEncoder, EncodeError, Message, encode, encode_head};
 
 #[cfg(test)]
@@ -61,6 +65,8 @@ pub struct EncodedMessage {
     append: bool,
     /// Whether this is a TimeoutNow, which must not be delivered late: that would depose a leader.
     is_timeout_now: bool,
+    /// Whether this is an append with entries of a transaction in parts.
+    has_parts: bool,
     /// The append itself, if a peer that takes page deltas would get it in that form.
     for_deltas: Option<AppendEntries>,
 }
@@ -75,6 +81,7 @@ impl EncodedMessage {
             term: Term(0),
             append: false,
             is_timeout_now: false,
+            has_parts: false,
             for_deltas: None,
         }
     }
@@ -89,6 +96,7 @@ impl EncodedMessage {
             let for_deltas = DeltaEncoder::suits(append).then(|| append.clone());
             return Ok(Self {
                 term: append.term,
+                has_parts: append.entries.iter().any(needs_parts),
                 for_deltas,
                 ..Self::append(encode_head(append)?, payloads)
             });
@@ -141,6 +149,7 @@ enum State {
         since: Time,
         /// Present once the peer has accepted the offer of extensions.
         deltas: Option<DeltaEncoder>,
+        takes_parts: bool,
     },
 }
 
@@ -223,6 +232,9 @@ impl Channel {
         if full && message.append && self.waiting.min(message.bytes) > HEARTBEATS_BYTES {
             return self.lose(&message);
         }
+        if message.has_parts && !matches!(self.state, State::Open { takes_parts: true, .. }) {
+            return self.lose(&message);
+        }
         self.waiting = self.waiting.saturating_add(message.bytes);
         self.queue.push_back(message);
         if self.queue.len() > PEER_QUEUE_MESSAGES_MAX {
@@ -259,8 +271,11 @@ impl Channel {
     pub fn handle_connected(&mut self, attempt: u64, now: Time) -> bool {
         let wanted = attempt == self.attempt && matches!(self.state, State::Dialing);
         if wanted {
-            self.state = State::Open { proven: false, since: now, deltas: None };
+            self.state = State::Open { proven: false, since: now, deltas: None, takes_parts: false };
             self.unreachable_since = None;
+            while let Some(at) = self.queue.iter().position(|message| message.has_parts) {
+                self.drop_at(at);
+            }
         }
         wanted
     }
@@ -269,6 +284,14 @@ impl Channel {
     pub fn handle_offer_accepted(&mut self) {
         if let State::Open { deltas, .. } = &mut self.state {
             deltas.get_or_insert_default();
+        }
+    }
+
+    /// The peer has accepted the offer, and takes transactions in parts on this connection.
+    pub fn handle_parts_accepted(&mut self) {
+        self.handle_offer_accepted();
+        if let State::Open { takes_parts, .. } = &mut self.state {
+            *takes_parts = true;
         }
     }
 

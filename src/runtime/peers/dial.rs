@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::base::limits::{PEER_DIALS_MAX, STRANGER_DIALS_MAX};
 use crate::base::{NodeId, lock};
 use crate::codec::identity::{self, ClusterIdentity};
-use crate::codec::peer::{encode_connect, with_offer, with_receiver};
+use crate::codec::peer::{TakesParts, encode_connect, with_offer, with_receiver};
 use crate::platform;
 use crate::runtime::net::connector::Connector;
 use crate::runtime::net::dial_order::DialPurpose;
@@ -32,15 +32,16 @@ pub struct Dials {
     identity: Arc<Mutex<Option<ClusterIdentity>>>,
     /// Whether the opening bytes offer this library's extensions after the identity.
     offers: bool,
+    takes_parts: TakesParts,
     calls: Calls,
     spare: SpareThreads,
 }
 
 impl Dials {
     /// Dials of the node with this id and address.
-    pub fn new(connector: Connector, id: NodeId, address: &str) -> Self {
+    pub fn new(connector: Connector, id: NodeId, address: &str, takes_parts: TakesParts) -> Self {
         let (identity, calls, spare) = Default::default();
-        Self { connector, own: (id, address.into()), identity, offers: true, calls, spare }
+        Self { connector, own: (id, address.into()), identity, offers: true, takes_parts, calls, spare }
     }
 
     /// Adds spare threads, so that dials still work at the thread limit: an election needs new connections.
@@ -115,7 +116,7 @@ impl Dials {
         let (word, plain) = encode_connect(*id, address);
         let known = self.identity().map(|identity| identity::encode_connect(&identity, *id, address));
         let offers = self.offers && known.is_some();
-        let connect = with_receiver(known.unwrap_or(plain), to);
+        let connect = self.takes_parts.added_to(with_receiver(known.unwrap_or(plain), to));
         let connect = if offers { with_offer(connect) } else { connect };
         // Use two writes, as the C library does.
         write_without_sigpipe(&mut stream, &word)?;
@@ -168,7 +169,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(60);
 
     fn dials(connector: Connector) -> Dials {
-        Dials::new(connector, NodeId(1), "127.0.0.1:21301")
+        Dials::new(connector, NodeId(1), "127.0.0.1:21301", super::TakesParts::Never)
     }
 
     /// As captured from a C node with this id and address, plus two words for the receiver.

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::pages::SnapshotPages;
-use crate::base::{EntryKind, Index, SLOT_BYTES};
+use crate::base::{Index, SLOT_BYTES};
 use crate::disk::Disk;
-use crate::engine::apply::Applier;
+use crate::engine::apply::{Applier, Known};
 use crate::engine::{Databases, Timeouts};
 use crate::format::recovery::Listing;
 use crate::pages::{Database, PageStore};
@@ -42,12 +42,8 @@ pub fn replay<D: Disk>(
         if cancelled.load(Ordering::Relaxed) {
             return Err("it is not needed any more".to_owned());
         }
-        if entry.kind == EntryKind::Command {
-            applier
-                .apply(&mut databases, entry.index, &entry.payload)
-                .map_err(|failure| failure.to_string())?;
-            drop(databases.take_garbage());
-        }
+        applier.apply(&mut databases, &entry, Known::Nothing).map_err(|failure| failure.to_string())?;
+        drop(databases.take_garbage());
         let spilled = store.filter(|store| store.is_behind() || store.is_full()).map(PageStore::spill);
         spilled.transpose().map(drop).map_err(|error| format!("page file: {error}"))
     });

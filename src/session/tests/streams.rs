@@ -17,12 +17,27 @@ fn play(chunks: &[&[u8]]) -> (Vec<SessionEvent>, Vec<u8>) {
         session.handle_bytes(chunk);
         loop {
             let event = session.poll_event(true);
-            if let Some(SessionEvent::PeerUpgrade { id, address, identity, receiver, has_offer, mut rest }) =
-                event
+            if let Some(SessionEvent::PeerUpgrade {
+                id,
+                address,
+                identity,
+                receiver,
+                has_offer,
+                takes_parts,
+                mut rest,
+            }) = event
             {
                 // From here on all bytes belong to the peer protocol.
                 chunks.for_each(|chunk| rest.extend_from_slice(chunk));
-                events.push(SessionEvent::PeerUpgrade { id, address, identity, receiver, has_offer, rest });
+                events.push(SessionEvent::PeerUpgrade {
+                    id,
+                    address,
+                    identity,
+                    receiver,
+                    has_offer,
+                    takes_parts,
+                    rest,
+                });
                 return (events, written);
             }
             if let Some(event) = &event {

@@ -93,9 +93,13 @@ const SCHEMA: &str = "CREATE TABLE t(a INTEGER PRIMARY KEY, b UNIQUE, c); \
 
 /// `evict`: whether pages are evicted to a file after each unit, and read from there.
 fn compare(seed: u64, units: u64, fetch: bool, evict: bool) {
+    compare_on(&database(), seed, units, fetch, evict);
+}
+
+fn compare_on(db: &std::sync::Arc<crate::pages::Database>, seed: u64, units: u64, fetch: bool, evict: bool) {
     let directory = tempfile::tempdir().unwrap();
     let plain = Sql::plain(&directory.path().join("plain"));
-    let db = database();
+    let db = std::sync::Arc::clone(db);
     let follower = database();
     let store = evict.then(|| evicting(&db));
     let connections = [(); 3].map(|()| Sql::open(&db, fetch));
@@ -155,6 +159,15 @@ fn random_sql_gives_the_same_as_stock_sqlite() {
 fn random_sql_gives_the_same_where_pages_are_evicted() {
     compare(4, 300, false, true);
     compare(5, 300, true, true);
+}
+
+#[test]
+fn random_sql_gives_the_same_where_write_sets_are_staged() {
+    for (seed, pages, evict) in [(6, 0, true), (7, 3, true), (8, 9, true), (9, 2, false)] {
+        let db = database();
+        db.set_staged_above(pages * u64::from(db.page_size()));
+        compare_on(&db, seed, 200, seed != 8, evict);
+    }
 }
 
 /// Random SQL with speculative versions discarded at random: afterwards each connection sees the state of the

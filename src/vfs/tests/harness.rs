@@ -248,7 +248,11 @@ pub fn commit(db: &Database, follower: &Database) -> Option<Group> {
 
 pub fn replay(group: &Group, into: &Database) {
     let pages: Vec<_> = group.pages.iter().map(|(no, page)| (*no, page.as_slice())).collect();
-    if !pages.is_empty() {
+    if let Some(staged) = &group.staged {
+        let parts = into.stage();
+        into.stage_pages(&parts, staged.read_after(PageNo(0), usize::MAX).unwrap()).unwrap();
+        into.apply_staged(Some(parts), group.pages.clone()).unwrap();
+    } else if !pages.is_empty() {
         into.apply(&pages).unwrap();
     }
 }

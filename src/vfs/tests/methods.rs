@@ -123,8 +123,6 @@ fn a_write_is_private_until_the_commit_point_and_gone_after_a_rollback() {
 #[test]
 fn a_page_beyond_sqlites_numbers_does_not_fit_and_the_lock_page_is_not_stored() {
     let db = database();
-    // The pages below the lock page count, although they are not written.
-    db.limit_transactions(2 << 30);
     let mut file = File::main(&db, 1);
     file.begin();
     assert_eq!(file.write(i64::MAX - 9, &[1; 4]), ffi::SQLITE_FULL);

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 
 use dqlite::base::NodeId;
-use dqlite::codec::peer::{InstallSnapshot, Message, encode, encode_connect, with_receiver};
+use dqlite::codec::command::needs_parts;
+use dqlite::codec::peer::{InstallSnapshot, Message, TakesParts, encode, encode_connect, with_receiver};
 use dqlite::consensus::Probed;
 use dqlite::engine::ConnectionId;
 use dqlite::runtime::snapshot::send::TransferJob;
@@ -54,6 +55,14 @@ impl Cluster {
                 if let (Message::AppendEntries(append), Kind::Released) = (&mut message, self.places[to].kind)
                 {
                     append.tag = None;
+                    // As in a real channel.
+                    if append.entries.iter().any(needs_parts) {
+                        let id = self.places[to].id;
+                        let node = self.places[from].node.as_mut().unwrap();
+                        node.core.handle_send_failed(id, node.now);
+                        node.collect();
+                        continue;
+                    }
                 }
                 let mut bytes = Vec::new();
                 encode(&message, &mut bytes).unwrap();
@@ -146,11 +155,13 @@ impl Cluster {
         }
         let conn = ConnectionId(self.next_connection());
         let id = self.places[from].id;
+        let sender = self.places[from].node.as_ref().filter(|_| self.places[from].kind != Kind::Released);
+        let takes_parts = sender.map_or(TakesParts::Never, |node| node.core.takes_parts());
         let node = self.places[to].node.as_mut()?;
         let (word, request) = encode_connect(id, &address(id));
         node.core.handle_connected(conn);
         node.receive(conn, &word);
-        node.receive(conn, &with_receiver(request, meant));
+        node.receive(conn, &takes_parts.added_to(with_receiver(request, meant)));
         Some(conn).filter(|conn| !node.closed.contains(conn))
     }
 

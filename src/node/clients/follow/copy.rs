@@ -9,7 +9,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::entry::OutgoingEntry;
 use super::stream::{BATCH_BYTES, Selection};
 use crate::base::{PageNo, VersionSeq};
 use crate::codec::client::follow::{IMAGE_BYTES_MAX, Record};
@@ -66,10 +65,10 @@ impl InitialCopy {
         }
     }
 
-    /// Notes the pages of an entry that is about to be sent, so that they are no longer blanked as free.
-    pub fn handle_entry(&mut self, entry: &OutgoingEntry) {
-        if let Some((name, free)) = &mut self.free {
-            entry.pages_of(name).for_each(|no| free.note_written(PageNo(no)));
+    /// Notes a page of an entry that is about to be sent, so that it is no longer blanked as free.
+    pub fn handle_written(&mut self, database: &[u8], no: PageNo) {
+        if let Some((_, free)) = self.free.as_mut().filter(|(name, _)| name == database) {
+            free.note_written(no);
         }
     }
 

@@ -1,15 +1,17 @@
-//! One log entry as records: its database, and its pages in ascending order, as the applier would take them.
+//! One log entry as records: its database, and its pages in ascending order, as the applier would take them. The entry
+//! that commits a transaction in parts stands for all their pages.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::log_reader::{CHUNK_BYTES, EntryBytes, LogReader, Wanted};
 use super::stream::{BATCH_BYTES, Selection};
 use super::{compacted, too_old};
 use crate::base::crc::page_checksum;
-use crate::base::{EntryKind, Index, limits};
+use crate::base::{EntryKind, Index, PageNo, limits};
 use crate::codec::client::Failure;
 use crate::codec::client::follow::{IMAGE_BYTES_MAX, Record};
-use crate::codec::command::{FramesLayout, frames_filename};
+use crate::codec::command::{FramesLayout, Step, frames_filename};
 use crate::node::clients::context::Context;
 use crate::pages::page1;
 
@@ -62,70 +64,149 @@ fn fingerprint_of(bytes: &EntryBytes, length: usize) -> u32 {
     page_checksum(&start).max(1)
 }
 
+/// What an entry means for a stream.
+pub(super) enum Opened {
+    Nothing,
+    /// It is a part of a transaction on a selected database, which began with the entry `first`.
+    Part {
+        first: Index,
+    },
+    Transaction(OutgoingEntry),
+}
+
 /// An entry whose records are being sent. This holds only the offsets of its page images.
 pub(super) struct OutgoingEntry {
-    index: Index,
     fingerprint: u32,
-    /// The database, until its record is sent.
-    name: Option<Vec<u8>>,
+    name: Vec<u8>,
+    /// Whether the database's record is sent.
+    has_begun: bool,
     page_size: usize,
+    /// The entry that has `pages`: this one, and then each of its parts.
+    index: Index,
     /// The numbers of the pages in ascending order, each with the offset of its image in the entry.
     pages: Vec<(u32, usize)>,
-    sent: usize,
+    /// How many of them are sent; `None` before they are announced to the caller.
+    sent: Option<usize>,
+    /// The parts that are not sent completely.
+    parts: VecDeque<Index>,
+}
+
+/// The start of an entry, with the whole head if it is a command with pages. Also returns the entry's length.
+fn head<'a>(
+    index: Index,
+    log: &'a mut LogReader,
+    node: &mut Context<'_>,
+) -> Result<Loaded<Option<(&'a EntryBytes, usize)>>, Failure> {
+    let Some(length) = command_length(index, node)? else { return Ok(Loaded::Ready(None)) };
+    // Read enough for the list of page numbers, which has 8 bytes for each page of at least 512 bytes.
+    let mut end = length.min(CHUNK_BYTES.max(length / 64 + FINGERPRINT_BYTES));
+    match log.get(Wanted { index, bytes: 0..end, read_to: end }, node)? {
+        None => return Ok(Loaded::Reading),
+        // Its list of parts can be most of the entry.
+        Some(bytes) if bytes.commits_parts() => end = length,
+        Some(_) => {}
+    }
+    let bytes = log.get(Wanted { index, bytes: 0..end, read_to: end }, node)?;
+    Ok(bytes.map_or(Loaded::Reading, |bytes| Loaded::Ready(Some((bytes, length)))))
+}
+
+/// The pages of a command in ascending order, each with the offset of its image.
+fn ascending(layout: &FramesLayout<'_>) -> Vec<(u32, usize)> {
+    let offsets = (0..layout.numbers.len()).map(|place| layout.pages_at + place * layout.page_size);
+    // If a page occurs twice, the last image counts.
+    let mut pages: Vec<(u32, usize)> = layout.numbers.iter().map(|no| no.0).zip(offsets).rev().collect();
+    pages.sort_by_key(|(no, _)| *no);
+    pages.dedup_by_key(|(no, _)| *no);
+    pages
 }
 
 impl OutgoingEntry {
-    /// Reads the entry's header. The result is `None` if the entry changes no selected database.
+    /// Reads the entry's header.
     pub fn open(
         index: Index,
         selection: &Selection,
         log: &mut LogReader,
         node: &mut Context<'_>,
-    ) -> Result<Loaded<Option<Self>>, Failure> {
-        let Some(length) = command_length(index, node)? else { return Ok(Loaded::Ready(None)) };
-        // Read enough for the list of page numbers, which has 8 bytes for each page of at least 512 bytes.
-        let end = length.min(CHUNK_BYTES.max(length / 64 + FINGERPRINT_BYTES));
-        let Some(bytes) = log.get(Wanted { index, bytes: 0..end, read_to: end }, node)? else {
-            return Ok(Loaded::Reading);
+    ) -> Result<Loaded<Opened>, Failure> {
+        let (bytes, length) = match head(index, log, node)? {
+            Loaded::Reading => return Ok(Loaded::Reading),
+            Loaded::Ready(None) => return Ok(Loaded::Ready(Opened::Nothing)),
+            Loaded::Ready(Some(found)) => found,
         };
         let head = bytes.parts().next().unwrap_or_default();
         if frames_filename(head).is_none() {
-            return Ok(Loaded::Ready(None));
+            return Ok(Loaded::Ready(Opened::Nothing));
         }
-        let layout = FramesLayout::of(head, length).filter(|layout| layout.is_commit);
+        let layout = FramesLayout::of(head, length).filter(|layout| layout.step != Step::Unfinished);
         let layout = layout.ok_or_else(|| too_old(&format!("entry {index} is not a whole transaction")))?;
-        if !selection.contains(layout.filename) {
-            return Ok(Loaded::Ready(None));
-        }
-        let offsets = (0..layout.numbers.len()).map(|place| layout.pages_at + place * layout.page_size);
-        // If a page occurs twice, the last image counts.
-        let mut pages: Vec<(u32, usize)> = layout.numbers.iter().map(|no| no.0).zip(offsets).rev().collect();
-        pages.sort_by_key(|(no, _)| *no);
-        pages.dedup_by_key(|(no, _)| *no);
-        let name = Some(layout.filename.to_vec());
-        let page_size = layout.page_size;
-        let fingerprint = fingerprint_of(bytes, length);
-        Ok(Loaded::Ready(Some(Self { index, fingerprint, name, page_size, pages, sent: 0 })))
+        let parts = match &layout.step {
+            _ if !selection.contains(layout.filename) => return Ok(Loaded::Ready(Opened::Nothing)),
+            Step::Part { first, .. } => {
+                return Ok(Loaded::Ready(Opened::Part { first: first.unwrap_or(index) }));
+            }
+            Step::Commit { parts, .. } => VecDeque::from(parts.clone()),
+            Step::Whole | Step::Unfinished => VecDeque::new(),
+        };
+        // Fail before any record of the transaction is sent.
+        parts.front().map(|first| command_length(*first, node)).transpose()?;
+        Ok(Loaded::Ready(Opened::Transaction(Self {
+            fingerprint: fingerprint_of(bytes, length),
+            name: layout.filename.to_vec(),
+            has_begun: false,
+            page_size: layout.page_size,
+            index,
+            pages: ascending(&layout),
+            sent: None,
+            parts,
+        })))
     }
 
     pub fn fingerprint(&self) -> u32 {
         self.fingerprint
     }
 
-    /// The pages that the entry writes in this database. Call this before any record is sent.
-    pub fn pages_of(&self, name: &[u8]) -> impl Iterator<Item = u32> {
-        let pages = if self.name.as_deref() == Some(name) { self.pages.as_slice() } else { &[] };
-        pages.iter().map(|(no, _)| *no)
+    /// The first part that is still needed.
+    pub fn next_part(&self) -> Option<Index> {
+        self.parts.front().copied()
     }
 
-    /// Appends records until the batch is full or a read is needed. Returns whether that was all of the entry.
+    /// Appends records until the batch is full or a read is needed. Returns whether that was all of the entry. `note`
+    /// gets the database and number of each page before it is sent.
     pub fn write(
+        &mut self,
+        out: &mut Vec<u8>,
+        note: &mut impl FnMut(&[u8], PageNo),
+        log: &mut LogReader,
+        node: &mut Context<'_>,
+    ) -> Result<bool, Failure> {
+        loop {
+            if self.sent.is_none() {
+                self.pages.iter().for_each(|(no, _)| note(&self.name, PageNo(*no)));
+            }
+            if !self.write_images(out, log, node)? {
+                return Ok(false);
+            }
+            if self.next_part() == Some(self.index) {
+                self.parts.pop_front();
+            }
+            let Some(part) = self.next_part() else { return Ok(true) };
+            let Loaded::Ready(found) = head(part, log, node)? else { return Ok(false) };
+            let layout = found.and_then(|(bytes, length)| FramesLayout::of(bytes.parts().next()?, length));
+            let layout = layout.filter(|it| matches!(it.step, Step::Part { .. }) && it.filename == self.name);
+            self.pages = ascending(&layout.ok_or_else(|| too_old(&format!("entry {part} is not a part")))?);
+            self.index = part;
+            self.sent = None;
+        }
+    }
+
+    /// Like [`Self::write`], for the images of one entry.
+    fn write_images(
         &mut self,
         out: &mut Vec<u8>,
         log: &mut LogReader,
         node: &mut Context<'_>,
     ) -> Result<bool, Failure> {
-        while let Some(&(no, offset)) = self.pages.get(self.sent) {
+        while let Some(&(no, offset)) = self.pages.get(*self.sent.get_or_insert(0)) {
             if out.len() >= BATCH_BYTES {
                 return Ok(false);
             }
@@ -133,15 +214,20 @@ impl OutgoingEntry {
             let wanted = Wanted { index: self.index, bytes: range.clone(), read_to: self.end_of_run() };
             let Some(bytes) = log.get(wanted, node)? else { return Ok(false) };
             let image = bytes.page(&range).ok_or_else(|| too_old(&format!("entry {} is cut", self.index)))?;
-            match self.name.take() {
-                Some(name) => self.write_database(&name, (no == 1).then_some(image), out),
-                None => self.write_pages(bytes, out),
+            if self.has_begun {
+                self.write_pages(bytes, out);
+            } else {
+                self.write_database((no == 1).then_some(image), out);
             }
         }
-        if let Some(name) = self.name.take() {
-            self.write_database(&name, None, out);
+        if !self.has_begun {
+            self.write_database(None, out);
         }
         Ok(true)
+    }
+
+    fn unsent(&self) -> impl Iterator<Item = &(u32, usize)> {
+        self.pages.iter().skip(self.sent.unwrap_or(0))
     }
 
     fn range(&self, offset: usize) -> Range<usize> {
@@ -150,7 +236,7 @@ impl OutgoingEntry {
 
     /// The end of the next images that follow each other in the entry, within one chunk.
     fn end_of_run(&self) -> usize {
-        let offsets = self.pages.iter().skip(self.sent).take(CHUNK_BYTES / self.page_size).map(|(_, at)| *at);
+        let offsets = self.unsent().take(CHUNK_BYTES / self.page_size).map(|(_, at)| *at);
         let mut end = None;
         for offset in offsets {
             if end.is_some_and(|end| end != offset) {
@@ -163,7 +249,9 @@ impl OutgoingEntry {
 
     /// Appends the database's record. Its size, or its deletion, is known only if the entry has page 1, which
     /// is `first`.
-    fn write_database(&mut self, name: &[u8], first: Option<&[u8]>, out: &mut Vec<u8>) {
+    fn write_database(&mut self, first: Option<&[u8]>, out: &mut Vec<u8>) {
+        self.has_begun = true;
+        let name = self.name.as_slice();
         if first.is_some_and(page1::is_marker) {
             self.pages.clear();
             return Record::Deleted { name }.encode(out);
@@ -176,11 +264,11 @@ impl OutgoingEntry {
 
     /// Appends one record with the next pages that `bytes` has.
     fn write_pages(&mut self, bytes: &EntryBytes, out: &mut Vec<u8>) {
-        let next = self.pages.iter().skip(self.sent).take(IMAGE_BYTES_MAX / self.page_size);
+        let next = self.unsent().take(IMAGE_BYTES_MAX / self.page_size);
         let pages: Vec<_> =
             next.map_while(|(no, offset)| Some((*no, bytes.page(&self.range(*offset))?))).collect();
         Record::encode_pages_head(out, pages.iter().map(|(no, _)| *no), self.page_size);
         pages.iter().for_each(|(_, image)| out.extend_from_slice(image));
-        self.sent += pages.len();
+        self.sent = Some(self.sent.unwrap_or(0) + pages.len());
     }
 }

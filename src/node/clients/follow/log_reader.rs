@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::{compacted, not_leader, too_old};
 use crate::base::{Entry, Index, LogReadError, Payload};
 use crate::codec::client::Failure;
-use crate::codec::command::shared_frames;
+use crate::codec::command::{commits_parts, shared_frames};
 use crate::engine::ConnectionId;
 use crate::node::clients::context::Context;
 use crate::node::effect::{Effect, LogRead};
@@ -42,6 +42,10 @@ impl EntryBytes {
 
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         self.payload.parts()
+    }
+
+    pub fn commits_parts(&self) -> bool {
+        self.start == 0 && commits_parts(&self.payload)
     }
 
     /// The page image at this range of the entry.

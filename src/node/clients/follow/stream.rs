@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::copy::InitialCopy;
-use super::entry::{Loaded, OutgoingEntry, fingerprint};
+use super::entry::{Loaded, Opened, OutgoingEntry, fingerprint};
 use super::log_reader::LogReader;
 use super::times::CommitTimes;
 use super::{check_current, check_history, check_position, compacted, other_history, own_history};
-use crate::base::{Entry, Index, LogReadError, PageNo, Time, VersionSeq};
+use crate::base::{Entry, Index, LogReadError, PageNo, Term, Time, VersionSeq, limits};
 use crate::codec::client::follow::{HEARTBEAT_MS, Record, Subscription};
 use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::clients::context::Context;
 use crate::node::effect::LogRead;
+use crate::node::snapshots::retention::Followed;
 use crate::pages::{Page, PageError};
 
 /// A batch ends with the record that takes it to this size.
@@ -61,6 +62,8 @@ pub(super) struct Stream {
     position: Position,
     /// The entry after the position, if a part of it is sent.
     entry: Option<OutgoingEntry>,
+    /// The first part of a transaction that the stream has reached. The parts are sent with their commit.
+    first_part: Option<(Index, Term)>,
     log: LogReader,
     pace: Duration,
     /// The earliest time for the next batch.
@@ -78,6 +81,7 @@ impl Stream {
             phase: Phase::Resuming,
             position,
             entry: None,
+            first_part: None,
             log: LogReader::new(conn),
             pace: Duration::from_millis(request.pace_ms),
             paused_until: now,
@@ -109,7 +113,16 @@ impl Stream {
         self.selection.is_all()
     }
 
-    pub fn next_entry(&self) -> Index {
+    pub fn followed(&self, now: Time) -> Followed {
+        let in_parts =
+            self.entry.as_ref().map_or(self.first_part.map(|(index, _)| index), OutgoingEntry::next_part);
+        Followed {
+            next: in_parts.unwrap_or_else(|| self.next_entry()),
+            is_within_parts: in_parts.is_some() && now.since(self.sent_at) < limits::DUMP_IDLE_MAX,
+        }
+    }
+
+    fn next_entry(&self) -> Index {
         Index(self.position.index).next()
     }
 
@@ -269,16 +282,22 @@ impl Stream {
             if self.entry.is_none() {
                 match OutgoingEntry::open(index, &self.selection, &mut self.log, node)? {
                     Loaded::Reading => break,
-                    Loaded::Ready(entry) => self.entry = entry,
+                    Loaded::Ready(Opened::Nothing) => {}
+                    Loaded::Ready(Opened::Part { first }) => self.first_part = Some((first, term)),
+                    Loaded::Ready(Opened::Transaction(entry)) => {
+                        self.first_part.take_if(|_| entry.next_part().is_some());
+                        self.entry = Some(entry);
+                    }
                 }
-                if let Phase::Copying(copy) = &mut self.phase
-                    && let Some(entry) = &self.entry
-                {
-                    copy.handle_entry(entry);
-                }
+                self.first_part.take_if(|(_, began)| *began != term);
             }
+            let mut note = |database: &[u8], no| {
+                if let Phase::Copying(copy) = &mut self.phase {
+                    copy.handle_written(database, no);
+                }
+            };
             if let Some(entry) = &mut self.entry
-                && !entry.write(out, &mut self.log, node)?
+                && !entry.write(out, &mut note, &mut self.log, node)?
             {
                 break;
             }

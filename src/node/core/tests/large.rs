@@ -23,7 +23,7 @@ fn rewrite(world: &mut World, n_pages: u32) {
     let mut pages: std::collections::BTreeMap<PageNo, Page> =
         (2..=n_pages).map(|no| (PageNo(no), Page::from_slice(&no.to_le_bytes().repeat(1024)))).collect();
     pages.insert(PageNo(1), Page::from_slice(&first));
-    let version = database.publish(who, pinned, Changes { pages, n_pages });
+    let version = database.publish(who, pinned, Changes::new(pages, n_pages));
     database.release(who);
     let outcome = Outcome { reply: Some(result(1)), published: Some(version.seq()), ..Outcome::default() };
     world.core.handle_sql_ran(conn, Progress::Done(outcome), world.now);

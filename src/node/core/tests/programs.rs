@@ -18,7 +18,7 @@ fn write_all(database: &Database) {
     let page = |no| (PageNo(no), Page::from_slice(&[first[200]; PAGE as usize]));
     let pages = (2..=PAGES).map(page).chain([(PageNo(1), Page::from_slice(&first))]).collect();
     database.reserve(who, &pinned).unwrap();
-    let seq = database.publish(who, pinned, Changes { pages, n_pages: PAGES }).seq();
+    let seq = database.publish(who, pinned, Changes::new(pages, PAGES)).seq();
     database.release(who);
     database.commit_to(seq);
 }

@@ -11,7 +11,7 @@ fn write(database: &Database, pages: BTreeMap<PageNo, Page>) {
     let who = WriterId(99);
     let pinned = database.pin(View::Head);
     database.reserve(who, &pinned).unwrap();
-    let seq = database.publish(who, pinned, Changes { pages, n_pages: PAGES }).seq();
+    let seq = database.publish(who, pinned, Changes::new(pages, PAGES)).seq();
     database.release(who);
     database.commit_to(seq);
 }

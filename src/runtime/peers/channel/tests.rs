@@ -455,3 +455,26 @@ fn a_new_connection_carries_the_bytes_of_the_c_library_until_its_own_offer_is_ac
     encode(&page_append(2, 2), &mut plain).unwrap();
     assert_eq!(written(&mut channel, 1000), plain);
 }
+
+#[test]
+fn parts_are_sent_only_on_a_connection_that_has_accepted_them() {
+    let parts = || EncodedMessage { has_parts: true, ..append(b"part", &[]) };
+    let mut channel = open();
+    assert_eq!(written(&mut channel, 100), b"first");
+    for accept in [|_: &mut Channel| {}, Channel::handle_offer_accepted] {
+        accept(&mut channel);
+        channel.send(HOME, parts());
+        assert_eq!((drain(&mut channel), channel.has_output()), (vec![Action::Lost], false));
+    }
+    channel.handle_parts_accepted();
+    channel.send(HOME, parts());
+    assert_eq!(written(&mut channel, 100), b"part");
+
+    // The peer restarts on another library while a part waits.
+    channel.send(HOME, parts());
+    send(&mut channel, b"other");
+    channel.handle_broken(Time(0).after(LIFETIME_MIN));
+    assert_eq!(drain(&mut channel), [Action::HangUp, dial(2)]);
+    assert!(channel.handle_connected(2, Time(0).after(LIFETIME_MIN)));
+    assert_eq!((written(&mut channel, 100), drain(&mut channel)), (b"other".to_vec(), vec![Action::Lost]));
+}

@@ -229,7 +229,7 @@ fn pages_that_are_erased_beyond_the_limit_are_restored_reused_and_committed_as_i
             numbers(200)
         );
         commit(&database, &mut conn, &fill);
-        database.limit_transactions(1 << 20);
+        database.limit_transactions(1 << 20, crate::base::NodeId(2));
         commit(&database, &mut conn, script);
         plain.execute_batch(&format!("{fill}; {script}")).unwrap();
         for (conn, sql) in [(&mut conn, content), (&mut open(&database, 2), content), (&mut open(&database, 3), "PRAGMA integrity_check")] {

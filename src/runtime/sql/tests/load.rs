@@ -37,7 +37,7 @@ fn an_open_connection_sees_the_loaded_schema_although_the_cookies_are_equal() {
 #[test]
 fn what_cannot_be_loaded_is_refused_and_changes_nothing() {
     let (database, mut conn) = with_table();
-    database.limit_transactions(1 << 20);
+    database.limit_transactions(1 << 20, crate::base::NodeId(2));
     let good = file("CREATE TABLE t(a); INSERT INTO t VALUES(1)");
     let head = database.head_seq();
     let changed = |at: usize, byte: u8| {

@@ -38,7 +38,7 @@ fn a_program_cannot_claim_pages_that_it_does_not_send() {
         file.commit([1; 16], n_pages, &[PageNo(1)], &first)
     };
     assert_eq!(claim(1027), Err(CommitError::Denied(CommitDenied::Unwritten { found: 1025, max: 1024 })));
-    database.limit_transactions(1 << 20);
+    database.limit_transactions(1 << 20, crate::base::NodeId(2));
     assert!(matches!(claim(1026), Err(CommitError::Denied(CommitDenied::TooLarge { .. }))));
     assert_eq!(database.pin(View::Head).n_pages(), 2);
 }

@@ -473,18 +473,17 @@ fn an_index_that_is_too_large_is_refused_while_its_entries_are_sorted() {
     // The last row fails, after all others were sorted.
     let index = "CREATE INDEX i ON t(b, CASE a WHEN 3000 THEN abs(a - 9223372036854775807 - 1 - a) END)";
     assert_eq!(refused(&mut conn, index), (1, "integer overflow".to_owned()));
-    database.limit_transactions(4 << 20);
+    database.limit_transactions(4 << 20, crate::base::NodeId(2));
     let (code, text) = refused(&mut conn, index);
-    assert!(code == 13 && text.starts_with("transaction too large: at most 4194304 bytes"), "{code} {text}");
+    assert!(
+        code == 13 && text.starts_with("transaction too large: expected at most 4194304 bytes"),
+        "{code} {text}"
+    );
     assert_eq!(database.lock_holder(), None);
     exec(&mut conn, "CREATE INDEX i ON t(b) WHERE a < 500");
     // What the text advises.
-    exec(&mut conn, "CREATE TABLE new(a INTEGER PRIMARY KEY, b); CREATE INDEX by_b ON new(b)");
-    assert_eq!(refused(&mut conn, "INSERT INTO new SELECT * FROM t").0, 13);
-    let part =
-        "INSERT INTO new SELECT * FROM t WHERE a > (SELECT ifnull(max(a), 0) FROM new) ORDER BY a LIMIT 300";
-    exec(&mut conn, &[part; 10].join(";"));
-    exec(&mut conn, "BEGIN; DROP TABLE t; ALTER TABLE new RENAME TO t; COMMIT");
+    database.limit_transactions(u64::MAX, crate::base::NodeId(0));
+    exec(&mut conn, "CREATE INDEX by_b ON t(b)");
     database.commit_to(database.head_seq());
     assert_eq!(query(&mut conn, "SELECT count(b) FROM t INDEXED BY by_b")[0][0].1, Value::Integer(3000));
 }
@@ -494,9 +493,8 @@ fn a_vacuum_that_is_too_large_is_refused_before_the_database_is_copied() {
     let (database, mut conn) = with_table();
     let rows = "WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 3000) SELECT zeroblob(3000) FROM s";
     exec(&mut conn, &format!("INSERT INTO t(b) {rows}"));
-    database.limit_transactions(4 << 20);
-    // The copy is checked at each whole MiB. Pages of the database would be refused just beyond the limit.
-    let early = "transaction too large: at most 4194304 bytes of changed pages expected, found 5242880;";
+    database.limit_transactions(4 << 20, crate::base::NodeId(2));
+    let early = "transaction too large: expected at most 4194304 bytes of changed pages, found more than that: member 2 ";
     for sql in ["VACUUM", "/* weekly */ vacuum main"] {
         let (code, text) = refused(&mut conn, sql);
         assert!(code == 13 && text.starts_with(early), "{code} {text}");
