@@ -25,7 +25,7 @@ mod write_set;
 #[cfg(test)]
 mod tests;
 
-pub use client_file::{ClientFile, CommitError};
+pub use client_file::{ClientFile, CommitError, add_images};
 pub use control::{Control, Staged, set_read_hook, set_yield_hook, while_staging, with_binding};
 pub use read_ahead::allow_read_ahead;
 pub use read_set::ReadSet;

@@ -163,8 +163,8 @@ impl Chain {
         self.transaction_max = (bytes, member);
     }
 
-    pub(super) fn transaction_max(&self) -> u64 {
-        self.transaction_max.0
+    pub(super) fn transaction_max(&self) -> (u64, NodeId) {
+        self.transaction_max
     }
 
     pub(super) fn release(&mut self, who: WriterId) {

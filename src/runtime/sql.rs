@@ -59,6 +59,8 @@ pub struct SqlConn {
     /// The [`Database::schema_epoch`] of the schema that SQLite has.
     schema_epoch: u64,
     schema_changes: SchemaChanges,
+    /// The beginning of a file that is loaded in several requests.
+    loading: Option<Box<load::Loading>>,
     job: Option<Job>,
     /// The statement that began the client's transaction. It is kept until the client ends the transaction.
     opener: Option<Boundary>,
@@ -156,6 +158,7 @@ impl SqlConn {
             kept: BTreeMap::new(),
             schema_epoch,
             schema_changes: SchemaChanges::default(),
+            loading: None,
             job: None,
             opener: None,
             began: Began::No,

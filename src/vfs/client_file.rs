@@ -6,7 +6,7 @@
 //!
 //! The connection's pin keeps the version, and the node may release it between requests that need no write lock.
 
-use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::control::Control;
@@ -41,12 +41,14 @@ pub struct ClientFile {
     control: Arc<Control>,
     /// The version of the current transaction, or of the last one.
     seq: Option<VersionSeq>,
+    /// The pages for the next commit of the write transaction.
+    changes: Changes,
 }
 
 impl ClientFile {
     /// A file without a transaction. `who` identifies it as a writer.
     pub fn new(database: Arc<Database>, who: WriterId) -> Self {
-        Self { control: Control::new(database, who), seq: None }
+        Self { control: Control::new(database, who), seq: None, changes: Changes::default() }
     }
 
     /// State that the connection's owner reads, as for a connection with SQLite.
@@ -113,6 +115,28 @@ impl ClientFile {
         Ok(())
     }
 
+    /// Adds pages to the next commit.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub fn stage(&mut self, pages: &[PageNo], images: &[u8]) -> Result<(), CommitError> {
+        let staged = self.locked_version().and_then(|pin| {
+            check_numbers(&pin, 2..=PAGE_NO_MAX, pages, images).map_err(CommitError::Invalid)?;
+            self.add(pages, images)
+        });
+        staged.inspect_err(|_| self.end())
+    }
+
+    /// Commits changes whose page 1 and page numbers the caller has checked, and releases the write lock.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub fn commit_changes(&mut self, id: CommitId, changes: Changes) -> Result<(), CommitError> {
+        let published = self.publish_changes(id, changes);
+        self.end();
+        published
+    }
+
     /// Replaces pages and releases the write lock. The new version is the current one afterwards.
     ///
     /// # Errors
@@ -168,23 +192,36 @@ impl ClientFile {
         images: &[u8],
     ) -> Result<(), CommitError> {
         let pin = self.locked_version()?;
-        let size = pin.page_size() as usize;
-        check_numbers(&pin, n_pages, pages, images).map_err(CommitError::Invalid)?;
+        check_commit(&pin, n_pages, pages, images).map_err(CommitError::Invalid)?;
+        drop(pin);
+        if let Some(no) = self.changes.numbers().find(|no| no.0 > n_pages) {
+            return Err(CommitError::Invalid(format!("expected staged pages up to {n_pages}, found {no}")));
+        }
+        self.add(pages, images)?;
+        self.changes.n_pages = n_pages;
+        let changes = std::mem::take(&mut self.changes);
+        self.publish_changes(id, changes)
+    }
+
+    fn add(&mut self, pages: &[PageNo], images: &[u8]) -> Result<(), CommitError> {
+        let database = self.control.database();
+        // A transaction that cannot be committed fails before its pages are copied.
+        let bytes = images.len() as u64 + self.changes.count() as u64 * u64::from(database.page_size());
+        database.check_commit(self.control.who(), bytes).map_err(CommitError::Denied)?;
+        add_images(&mut self.changes, database, pages.iter().copied(), images)
+    }
+
+    fn publish_changes(&mut self, id: CommitId, mut changes: Changes) -> Result<(), CommitError> {
+        let pin = self.locked_version()?;
         let database = Arc::clone(self.control.database());
         if database.is_lost(id) {
             return Err(CommitError::Lost);
         }
-        commit_bytes(&pin, n_pages, pages.iter().copied())
+        changes
+            .spill()
+            .and_then(|()| commit_bytes(&pin, changes.n_pages, changes.numbers()))
             .and_then(|bytes| database.check_commit(self.control.who(), bytes))
             .map_err(CommitError::Denied)?;
-        let bytes = images.len().saturating_add(pages.len().saturating_mul(COMMIT_BYTES_PER_PAGE));
-        if !memory::has_room(bytes) {
-            return Err(CommitError::NoMemory);
-        }
-        let images = images.chunks_exact(size).map(Page::from_slice);
-        let changes: BTreeMap<PageNo, Page> = pages.iter().copied().zip(images).collect();
-        let mut changes = Changes::new(changes, n_pages);
-        changes.limit_memory(&database).map_err(CommitError::Denied)?;
         // The store reuses the nodes of a version without other users.
         self.control.pin().keep(None);
         let version = database.publish_as(id, self.control.who(), pin, changes);
@@ -195,6 +232,7 @@ impl ClientFile {
 
     /// Ends the transaction. The version stays: SQLite may keep reading it.
     pub fn end(&mut self) {
+        self.changes = Changes::default();
         if self.control.holds_lock() {
             self.control.note_lock(false);
             self.control.database().release(self.control.who());
@@ -232,28 +270,59 @@ impl Drop for ClientFile {
     }
 }
 
-/// Checks that the pages are consistent with each other and with the base version. Damage inside a page is not found
-/// here.
-fn check_numbers(pin: &Version, n_pages: u32, pages: &[PageNo], images: &[u8]) -> Result<(), String> {
+/// Copies the images of these pages into `changes`.
+///
+/// # Errors
+/// There is no memory or disk space for them.
+pub fn add_images(
+    changes: &mut Changes,
+    database: &Database,
+    numbers: impl Iterator<Item = PageNo>,
+    images: &[u8],
+) -> Result<(), CommitError> {
+    let images = images.chunks_exact(database.page_size() as usize);
+    if !memory::has_room(images.len().saturating_mul(database.page_size() as usize + COMMIT_BYTES_PER_PAGE)) {
+        return Err(CommitError::NoMemory);
+    }
+    numbers.zip(images).try_for_each(|(no, image)| {
+        changes.insert(no, Page::from_slice(image));
+        changes.limit_memory(database).map_err(CommitError::Denied)
+    })
+}
+
+/// Checks that there is an image for each page, and that the numbers ascend within `range`.
+fn check_numbers(
+    pin: &Version,
+    range: RangeInclusive<u32>,
+    pages: &[PageNo],
+    images: &[u8],
+) -> Result<(), String> {
     let size = pin.page_size() as usize;
     if images.len() != pages.len().saturating_mul(size) {
         return Err(format!("{} pages of {size} bytes expected, found {} bytes", pages.len(), images.len()));
     }
-    if n_pages == 0 || n_pages > PAGE_NO_MAX {
-        return Err(format!("a database of 1 to {PAGE_NO_MAX} pages expected, found {n_pages}"));
-    }
-    let wrong = |no: &&PageNo| no.0 == 0 || no.0 > n_pages || **no == pending_page(pin.page_size());
+    let wrong = |no: &&PageNo| !range.contains(&no.0) || **no == pending_page(pin.page_size());
     if let Some(no) = pages.iter().find(wrong) {
+        let (first, last) = range.into_inner();
         return Err(format!(
-            "a page number from 1 to {n_pages}, not of the lock page, expected, found {}",
-            no.0
+            "expected a page number from {first} to {last}, not of the lock page, found {no}"
         ));
     }
     if !pages.is_sorted_by(|a, b| a < b) {
         return Err("ascending page numbers expected".to_owned());
     }
+    Ok(())
+}
+
+/// Checks that the pages are consistent with each other and with the base version. Damage inside a page is not found
+/// here.
+fn check_commit(pin: &Version, n_pages: u32, pages: &[PageNo], images: &[u8]) -> Result<(), String> {
+    if n_pages == 0 || n_pages > PAGE_NO_MAX {
+        return Err(format!("a database of 1 to {PAGE_NO_MAX} pages expected, found {n_pages}"));
+    }
+    check_numbers(pin, 1..=n_pages, pages, images)?;
     match pages.first() {
-        Some(PageNo(1)) => page1::check_written(images.part(..size), n_pages),
+        Some(PageNo(1)) => page1::check_written(images.part(..pin.page_size() as usize), n_pages),
         _ if n_pages != pin.n_pages() => Err("page 1 expected, since the page count has changed".to_owned()),
         _ => Ok(()),
     }
@@ -342,6 +411,30 @@ mod tests {
             assert_eq!((database.lock_holder(), database.head_seq()), (None, VersionSeq(0)));
         }
         assert_eq!(a.commit([1; 16], 1, &[], &[]), Err(CommitError::NoWriteLock));
+    }
+
+    #[test]
+    fn staged_pages_belong_to_the_next_commit_of_their_transaction_alone() {
+        let (database, mut a, _b) = open();
+        database.set_staged_above(0);
+        assert_eq!(a.stage(&[PageNo(2)], &[1; SIZE]), Err(CommitError::NoWriteLock));
+        for is_rolled_back in [true, false] {
+            a.write().unwrap();
+            a.stage(&[PageNo(2), PageNo(3)], &[2 + u8::from(is_rolled_back); 2 * SIZE]).unwrap();
+            if is_rolled_back {
+                a.stage(&[PageNo(9)], &[3; SIZE]).unwrap();
+                let short = a.commit([1; 16], 3, &[PageNo(1)], &images(3, &[]));
+                assert!(
+                    matches!(short, Err(CommitError::Invalid(text)) if text.contains("up to 3, found 9"))
+                );
+            }
+        }
+        a.commit([1; 16], 3, &[PageNo(1), PageNo(3)], &images(3, &[7])).unwrap();
+        let head = database.pin(View::Head);
+        assert_eq!([2, 3].map(|no| head.held(PageNo(no)).unwrap().as_slice()[0]), [2, 7]);
+        a.write().unwrap();
+        assert!(matches!(a.stage(&[PageNo(1)], &images(3, &[])), Err(CommitError::Invalid(_))));
+        assert_eq!(database.lock_holder(), None);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use dqlite_formats::protocol::load::{LoadRequest, OFFERED};
-use dqlite_formats::protocol::pages::PagesRequest;
+use dqlite_formats::protocol::pages::{PageNo, PagesRequest, STAGE_OFFERED};
 use dqlite_formats::protocol::{Request, extension};
 
 use crate::codec::answer;
@@ -16,6 +16,9 @@ pub use dqlite_formats::protocol::load::{HAS_TABLES, TOO_LARGE};
 /// Bytes that are read and sent at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// Bytes of one request. Each costs a round trip, and the server holds it in memory.
+const PART_BYTES: u64 = 4 << 20;
+
 /// A file to load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
@@ -26,33 +29,65 @@ pub struct Load {
 }
 
 impl Load {
-    fn request(self, id: CommitId) -> LoadRequest {
-        LoadRequest { id, replace: self.replace, bytes: self.bytes, file: None }
+    fn request(self, id: CommitId, offset: Option<u64>) -> LoadRequest {
+        LoadRequest { id, replace: self.replace, bytes: self.bytes, offset, file: None }
     }
 }
 
 impl Connection {
     /// Whether the server supports [`Self::check_load`] and [`Self::load`]. Call them only if it does.
     pub fn offers_load(&mut self) -> Result<bool, Error> {
+        self.offers(OFFERED)
+    }
+
+    /// Whether the server supports [`Self::stage_pages`], and takes a file in several requests.
+    pub fn offers_stage(&mut self) -> Result<bool, Error> {
+        self.offers(STAGE_OFFERED)
+    }
+
+    fn offers(&mut self, bit: u64) -> Result<bool, Error> {
         let answer = self.ask(Request::Client { id: extension::ASK }.encode(), answer::WELCOME)?;
-        Ok(extension::decode_offers(&answer.body).is_ok_and(|offers| offers & OFFERED != 0))
+        Ok(extension::decode_offers(&answer.body).is_ok_and(|offers| offers & bit != 0))
+    }
+
+    /// Adds these page images, which must be in ascending order and without page 1, to the next commit. That commit may
+    /// replace them. If this fails, the write transaction has ended.
+    pub fn stage_pages(&mut self, pages: &[u32], images: Vec<u8>) -> Result<(), Error> {
+        let pages = pages.iter().copied().map(PageNo).collect();
+        self.ask(PagesRequest::Stage { pages, images }.encode_message(), answer::EMPTY).map(drop)
     }
 
     /// A dry run, which fails if [`Self::load`] would refuse a valid file. The result has the arguments for
     /// [`Self::commit_outcome`].
     pub fn check_load(&mut self, load: Load) -> Result<PageSet, Error> {
-        self.ask_pages(PagesRequest::Load(load.request([0; 16])).encode_message())
+        let offset = self.offers_stage()?.then_some(0);
+        self.ask_pages(PagesRequest::Load(load.request([0; 16], offset)).encode_message())
     }
 
     /// Sends the file, after [`Self::check_load`], and returns once a majority has stored it. If the file cannot be
     /// read, the server discards what it got.
     pub fn load(mut self, id: CommitId, load: Load, file: &mut dyn Read) -> Result<(), Error> {
-        let head = load.request(id).encode_head();
+        if !self.offers_stage()? {
+            return self.send_part(&load.request(id, None), load.bytes, file);
+        }
+        let mut offset = 0;
+        loop {
+            let bytes = PART_BYTES.min(load.bytes - offset);
+            self.send_part(&load.request(id, Some(offset)), bytes, file)?;
+            offset += bytes;
+            if offset == load.bytes {
+                return Ok(());
+            }
+        }
+    }
+
+    fn send_part(&mut self, request: &LoadRequest, bytes: u64, file: &mut dyn Read) -> Result<(), Error> {
+        let head = request.encode_head(bytes);
         self.send_bytes(
             &head.ok_or_else(|| Error::Invalid("whole pages below 32 GiB expected".to_owned()))?,
         )?;
         let mut chunk = vec![0; CHUNK_BYTES];
-        let mut left = load.bytes;
+        let mut left = bytes;
         while left > 0 {
             chunk.truncate(usize::try_from(left).unwrap_or(CHUNK_BYTES));
             let unreadable = |error: io::Error| Error::Invalid(format!("cannot read the file: {error}"));

@@ -166,7 +166,7 @@ fn a_new_limit_for_transactions_applies_to_open_databases_and_later_ones() {
     let before = databases.open(b"before");
     databases.limit_transactions(9000, crate::base::NodeId(2));
     let after = databases.open(b"after");
-    assert_eq!([before, after].map(|db| databases.get(db).unwrap().database.transaction_max()), [9000; 2]);
+    assert_eq!([before, after].map(|db| databases.get(db).unwrap().database.transaction_max().0), [9000; 2]);
 }
 
 #[test]

@@ -157,9 +157,10 @@ impl Confirmation {
         node: &mut Context<'_>,
     ) {
         self.reply = match sql {
-            Sql::Finalize { .. } | Sql::Pages(PagesRequest::Read { .. } | PagesRequest::Commit { .. }) => {
-                Wait::Nothing
-            }
+            Sql::Finalize { .. }
+            | Sql::Pages(
+                PagesRequest::Read { .. } | PagesRequest::Stage { .. } | PagesRequest::Commit { .. },
+            ) => Wait::Nothing,
             Sql::Pages(
                 PagesRequest::Begin { .. }
                 | PagesRequest::End

@@ -103,6 +103,7 @@ impl Program {
             PagesRequest::Begin { releases, .. } => *releases,
             PagesRequest::Load(_) => false,
             PagesRequest::Read { .. }
+            | PagesRequest::Stage { .. }
             | PagesRequest::Commit { .. }
             | PagesRequest::End
             | PagesRequest::Outcome { .. } => self.last.is_some_and(|last| last.releases),
@@ -111,7 +112,9 @@ impl Program {
             PagesRequest::Begin { access, deltas, .. } => {
                 *deltas && *access == Access::Write { provisional: true }
             }
-            PagesRequest::Read { .. } | PagesRequest::Commit { .. } => self.autocommits,
+            PagesRequest::Read { .. } | PagesRequest::Stage { .. } | PagesRequest::Commit { .. } => {
+                self.autocommits
+            }
             PagesRequest::End | PagesRequest::Outcome { .. } | PagesRequest::Load(_) => false,
         };
         let is_late_reader = match request {
@@ -183,8 +186,8 @@ fn is_of_other_log(entry: u64, leader: Option<Leadership>, node: &Context<'_>) -
 fn writes(request: &PagesRequest) -> bool {
     match request {
         PagesRequest::Begin { access, .. } => *access != Access::Read,
-        PagesRequest::Commit { .. } => true,
-        PagesRequest::Load(load) => load.file.is_some(),
+        PagesRequest::Stage { .. } | PagesRequest::Commit { .. } => true,
+        PagesRequest::Load(load) => load.is_last(),
         PagesRequest::Read { .. } | PagesRequest::End | PagesRequest::Outcome { .. } => false,
     }
 }
@@ -193,7 +196,9 @@ fn writes(request: &PagesRequest) -> bool {
 pub(super) fn class(request: &PagesRequest) -> StatementClass {
     let writes = matches!(request, PagesRequest::Begin { .. } | PagesRequest::Load(_)) && writes(request);
     let copied = match request {
-        PagesRequest::Commit { images, .. } => images.len(),
+        PagesRequest::Stage { images, .. } | PagesRequest::Commit { images, .. } => images.len(),
+        // The last part is followed by a check of all.
+        PagesRequest::Load(load) if load.is_last() => usize::try_from(load.bytes).unwrap_or(usize::MAX),
         PagesRequest::Load(load) => load.file.as_ref().map_or(0, Vec::len),
         PagesRequest::Begin { .. }
         | PagesRequest::Read { .. }
@@ -214,7 +219,7 @@ pub(super) fn label(request: &PagesRequest) -> &'static str {
         PagesRequest::Begin { access: Access::Read, .. } => "(dqlite-run: begin read)",
         PagesRequest::Begin { .. } => "(dqlite-run: begin write)",
         PagesRequest::Read { .. } => "(dqlite-run: read pages)",
-        PagesRequest::Commit { .. } => "(dqlite-run: commit)",
+        PagesRequest::Stage { .. } | PagesRequest::Commit { .. } => "(dqlite-run: commit)",
         PagesRequest::End => "(dqlite-run: end)",
         PagesRequest::Outcome { .. } => "(outcome of a commit)",
         PagesRequest::Load(_) => "(dqlite-node load)",

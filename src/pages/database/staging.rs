@@ -14,7 +14,7 @@ impl Database {
     }
 
     /// The limit of [`Self::limit_transactions`].
-    pub fn transaction_max(&self) -> u64 {
+    pub fn transaction_max(&self) -> (u64, NodeId) {
         self.chain().transaction_max()
     }
 

@@ -64,12 +64,17 @@ impl SqlConn {
             }
             PagesRequest::Load(load) => {
                 let writes = Access::Write { provisional: false };
-                if let Err(error) = begin(file, if load.file.is_some() { writes } else { Access::Read }) {
+                if let Err(error) = begin(file, if load.is_last() { writes } else { Access::Read }) {
                     return without_lock(error, PagesRequest::Load(load));
                 }
-                load::load(file, load, self.defensive)
+                load::load(file, &mut self.loading, load, self.defensive)
             }
             PagesRequest::Read { pages } => read(file, &pages),
+            PagesRequest::Stage { pages, images } => file
+                .stage(&pages, &images)
+                .map_err(commit_failure)
+                .inspect(|()| self.work.pages_written += pages.len() as u64)
+                .map(|()| Reply::Empty),
             PagesRequest::Commit { n_pages: 0, pages, keeps_lock: false, .. } if pages.is_empty() => {
                 file.delete().map_err(commit_failure).and_then(|()| read(file, &[]))
             }

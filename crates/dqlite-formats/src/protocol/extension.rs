@@ -26,6 +26,7 @@ pub fn encode_welcome() -> Vec<u8> {
             | crate::protocol::verify::OFFERED
             | crate::protocol::activity::OFFERED
             | crate::protocol::pages::FLUSH_OFFERED
+            | crate::protocol::pages::STAGE_OFFERED
             | crate::protocol::open::SWITCH_OFFERED,
     );
     finish(message, response::WELCOME, 0).unwrap_or_default()

@@ -19,6 +19,10 @@ pub const REPLACE: u64 = 1;
 /// Flag: no pages follow. The server only reports whether it would accept a file of this size now.
 pub const DRY_RUN: u64 = 2;
 
+/// Flag: the file comes in several requests, and a word with the offset of this one's pages precedes them. The request
+/// with the last page commits the file. The others have the response of a dry run.
+pub const IN_PARTS: u64 = 4;
+
 /// The failure code for a file that exceeds one transaction: `SQLITE_TOOBIG`.
 pub const TOO_LARGE: u64 = 18;
 
@@ -33,11 +37,19 @@ pub struct LoadRequest {
     pub replace: bool,
     /// The length of the file.
     pub bytes: u64,
-    /// All pages, in order. `None` in a dry run.
+    /// The offset of `file`, if the file comes in several requests.
+    pub offset: Option<u64>,
+    /// Pages, in order. `None` in a dry run.
     pub file: Option<Vec<u8>>,
 }
 
 impl LoadRequest {
+    /// Whether the request has the end of the file, and so commits it.
+    pub fn is_last(&self) -> bool {
+        let end = |file: &Vec<u8>| self.offset.unwrap_or(0).saturating_add(file.len() as u64);
+        self.file.as_ref().map(end) == Some(self.bytes)
+    }
+
     /// Decodes the body of a message of type [`LOAD`].
     pub fn decode(body: &[u8]) -> Result<Self, Failure> {
         let mut r = Reader::new(body);
@@ -45,17 +57,18 @@ impl LoadRequest {
             Ok((r.take("commit id", 16)?.try_into().unwrap_or_default(), r.u64("flags")?, r.u64("bytes")?))
         };
         let (id, flags, bytes) = head().map_err(invalid)?;
-        if flags & !(REPLACE | DRY_RUN) != 0 {
-            return Err(invalid(format_args!("flags: 0 to 3 expected, found {flags}")));
+        if flags & !(REPLACE | DRY_RUN | IN_PARTS) != 0 {
+            return Err(invalid(format_args!("expected flags from 0 to 7, found {flags}")));
         }
+        let offset = (flags & IN_PARTS != 0).then(|| r.u64("offset")).transpose().map_err(invalid)?;
         let is_dry = flags & DRY_RUN != 0;
         let found = r.rest().len() as u64;
-        let expected = if is_dry { 0 } else { bytes };
-        if found != expected {
-            return Err(invalid(format_args!("{expected} bytes of pages expected, found {found}")));
+        let rest = if is_dry { 0 } else { bytes.saturating_sub(offset.unwrap_or(0)) };
+        if found > rest || (found < rest && offset.is_none()) {
+            return Err(invalid(format_args!("expected {rest} bytes of pages, found {found}")));
         }
         let file = if is_dry { None } else { Some(memory::concat(&[r.rest()]).ok_or(NO_MEMORY)?) };
-        Ok(Self { id, replace: flags & REPLACE != 0, bytes, file })
+        Ok(Self { id, replace: flags & REPLACE != 0, bytes, offset, file })
     }
 
     /// Appends the body of a message with this request.
@@ -64,20 +77,25 @@ impl LoadRequest {
         w.bytes(self.file.as_deref().unwrap_or_default());
     }
 
-    /// The message up to the pages, for a client that streams them instead of giving `file`. `None` unless the pages
+    /// The message up to `bytes` of pages, for a client that streams them instead of giving `file`. `None` unless those
     /// are whole words below 32 GiB.
-    pub fn encode_head(&self) -> Option<Vec<u8>> {
-        if !self.bytes.is_multiple_of(8) {
+    pub fn encode_head(&self, bytes: u64) -> Option<Vec<u8>> {
+        if !bytes.is_multiple_of(8) {
             return None;
         }
         let mut w = begin();
         self.encode_fields(&mut w, false);
-        finish_head(w, LOAD, 0, self.bytes)
+        finish_head(w, LOAD, 0, bytes)
     }
 
     fn encode_fields(&self, w: &mut Writer, is_dry: bool) {
-        let flags = if self.replace { REPLACE } else { 0 } | if is_dry { DRY_RUN } else { 0 };
-        w.bytes(&self.id).u64(flags).u64(self.bytes);
+        let flags = [(self.replace, REPLACE), (is_dry, DRY_RUN), (self.offset.is_some(), IN_PARTS)];
+        w.bytes(&self.id)
+            .u64(flags.iter().map(|(is_set, flag)| u64::from(*is_set) * flag).sum())
+            .u64(self.bytes);
+        if let Some(offset) = self.offset {
+            w.u64(offset);
+        }
     }
 }
 
@@ -86,11 +104,11 @@ pub fn invalid(text: impl std::fmt::Display) -> Failure {
     Failure::new(REQUEST_TYPE.code, format!("load: {text}"))
 }
 
-/// The failure for a file of `found` bytes where `max` are allowed.
-pub fn too_large(found: u64, max: u64) -> Failure {
+/// The failure for a file of `found` bytes where `max` are allowed, for this reason.
+pub fn too_large(found: u64, max: u64, reason: &str) -> Failure {
     let found = found.div_ceil(1 << 20);
     let max = max >> 20;
-    Failure::new(TOO_LARGE, format!("one transaction takes at most {max} MiB, found {found} MiB"))
+    Failure::new(TOO_LARGE, format!("expected a file of at most {max} MiB, found {found} MiB: {reason}"))
 }
 
 /// The failure for a database that has tables, and is not to be replaced.
@@ -105,7 +123,7 @@ mod tests {
     #[test]
     fn a_request_is_read_back_and_never_from_other_lengths_or_flags() {
         for (replace, file) in [(true, None), (false, Some(vec![7; 16]))] {
-            let request = LoadRequest { id: [3; 16], replace, bytes: 16, file };
+            let request = LoadRequest { id: [3; 16], replace, bytes: 16, offset: None, file };
             let mut w = Writer::new();
             request.encode(&mut w);
             let mut body = w.into_bytes();
@@ -114,8 +132,21 @@ mod tests {
                 LoadRequest::decode(&body[..length]).unwrap_err();
             }
             LoadRequest::decode(&[&body[..], &[0; 8]].concat()).unwrap_err();
-            body[16] |= 4;
+            body[16] |= 8;
             LoadRequest::decode(&body).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn a_part_may_end_before_the_file_but_not_after_it() {
+        for (offset, is_last) in [(0, Some(false)), (16, Some(true)), (24, None), (u64::MAX, None)] {
+            let file = Some(vec![7; 16]);
+            let request = LoadRequest { id: [3; 16], replace: false, bytes: 32, offset: Some(offset), file };
+            let mut w = Writer::new();
+            request.encode(&mut w);
+            let found = LoadRequest::decode(&w.into_bytes()).ok();
+            assert_eq!(found.as_ref().map(LoadRequest::is_last), is_last);
+            assert!(found.is_none_or(|found| found == request));
         }
     }
 }

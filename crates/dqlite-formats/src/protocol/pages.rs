@@ -1,7 +1,7 @@
 //! Requests and responses of clients that run SQLite themselves, on pages of this node.
 //!
-//! A transaction is `begin`, any number of `read` and `flush`, and at most one `commit` or `end`. The response to
-//! all but `end` and `outcome` is a [`PageSet`]. Afterwards the client may send `release`, which has no response.
+//! A transaction is `begin`, any number of `read`, `stage` and `flush`, and at most one `commit` or `end`. The response
+//! to all but `stage`, `end` and `outcome` is a [`PageSet`]. Afterwards the client may send `release`, which has no response.
 //!
 //! New fields go at the end of a message, where earlier releases ignore them.
 
@@ -24,6 +24,10 @@ pub const END: u64 = 3;
 pub const OUTCOME: u64 = 4;
 pub const RELEASE: u64 = 5;
 pub const FLUSH: u64 = 6;
+pub const STAGE: u64 = 7;
+
+/// The bit of the welcome's second word that offers [`STAGE`], and a load in several requests.
+pub const STAGE_OFFERED: u64 = 256;
 
 /// The bit of the welcome's second word that offers [`FLUSH`], a commit that keeps the write lock.
 pub const FLUSH_OFFERED: u64 = 64;
@@ -138,6 +142,8 @@ pub enum PagesRequest {
     },
     /// Sends pages of the version that the transaction began with.
     Read { pages: Vec<PageNo> },
+    /// Adds pages to the next commit or flush, which may replace them. Page 1 must come with that request.
+    Stage { pages: Vec<PageNo>, images: Vec<u8> },
     /// Replaces pages, and ends the write. The response comes when a majority has stored the transaction.
     Commit {
         id: CommitId,
@@ -169,7 +175,11 @@ impl PagesRequest {
     pub fn continues_transaction(&self) -> bool {
         matches!(
             self,
-            Self::Read { .. } | Self::Commit { .. } | Self::End | Self::Begin { access: Access::Upgrade, .. }
+            Self::Read { .. }
+                | Self::Stage { .. }
+                | Self::Commit { .. }
+                | Self::End
+                | Self::Begin { access: Access::Upgrade, .. }
         )
     }
 }
@@ -194,7 +204,7 @@ impl fmt::Display for PagesError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Body(error) => error.fmt(f),
-            Self::Operation(found) => write!(f, "operation: 0 to 6 expected, found {found}"),
+            Self::Operation(found) => write!(f, "operation: 0 to 7 expected, found {found}"),
             Self::Flags(found) => write!(f, "flags: 0, 1, 3 or 4 expected, found {found}"),
             Self::NoMemory => f.write_str("out of memory"),
         }
@@ -226,16 +236,13 @@ impl PagesRequest {
             operation @ (COMMIT | FLUSH) => {
                 let id = decode_id(&mut r)?;
                 let n_pages = r.u32("page count")?;
-                let count = r.u32("pages")?;
-                // Each page has at least 512 bytes, so this reserves little beyond what has arrived.
-                if u64::from(count) * 512 > r.rest().len() as u64 {
-                    let max = r.rest().len() as u64 / 512;
-                    let found = u64::from(count);
-                    return Err(DecodeError::Range { field: "pages", max, found }.into());
-                }
-                let pages = decode_numbers(&mut r, count as usize)?;
-                let images = memory::concat(&[r.rest()]).ok_or(PagesError::NoMemory)?;
+                let (pages, images) = decode_images(&mut r)?;
                 Self::Commit { id, n_pages, pages, images, keeps_lock: operation == FLUSH }
+            }
+            STAGE => {
+                r.u32("unused")?;
+                let (pages, images) = decode_images(&mut r)?;
+                Self::Stage { pages, images }
             }
             END => Self::End,
             OUTCOME => {
@@ -275,6 +282,10 @@ impl PagesRequest {
                 encode_commit_head(w, id, *n_pages, pages, *keeps_lock);
                 w.bytes(images);
             }
+            Self::Stage { pages, images } => {
+                encode_numbers(w.u64(STAGE).u32(0).u32(count(pages)), pages);
+                w.bytes(images);
+            }
             Self::Load(load) => load.encode(w),
             Self::End => {
                 w.u64(END);
@@ -306,6 +317,18 @@ pub fn encode_commit_start<'a>(
 fn encode_commit_head(w: &mut Writer, id: &CommitId, n_pages: u32, pages: &[PageNo], keeps_lock: bool) {
     let operation = if keeps_lock { FLUSH } else { COMMIT };
     encode_numbers(w.u64(operation).bytes(id).u32(n_pages).u32(count(pages)), pages);
+}
+
+/// A count, the numbers of so many pages, and their images, which end the message.
+fn decode_images(r: &mut Reader<'_>) -> Result<(Vec<PageNo>, Vec<u8>), PagesError> {
+    let count = r.u32("pages")?;
+    // Each page has at least 512 bytes, so this reserves little beyond what has arrived.
+    if u64::from(count) * 512 > r.rest().len() as u64 {
+        let max = r.rest().len() as u64 / 512;
+        return Err(DecodeError::Range { field: "pages", max, found: count.into() }.into());
+    }
+    let pages = decode_numbers(r, count as usize)?;
+    Ok((pages, memory::concat(&[r.rest()]).ok_or(PagesError::NoMemory)?))
 }
 
 fn decode_id(r: &mut Reader<'_>) -> Result<CommitId, DecodeError> {

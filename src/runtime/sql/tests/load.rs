@@ -12,7 +12,7 @@ fn file(sql: &str) -> Vec<u8> {
 }
 
 fn request(replace: bool, file: &[u8]) -> LoadRequest {
-    LoadRequest { id: [1; 16], replace, bytes: file.len() as u64, file: Some(file.to_vec()) }
+    LoadRequest { id: [1; 16], replace, bytes: file.len() as u64, offset: None, file: Some(file.to_vec()) }
 }
 
 /// The text of the failure, if there is one.
@@ -32,6 +32,27 @@ fn an_open_connection_sees_the_loaded_schema_although_the_cookies_are_equal() {
     dqlite_formats::btree::header::set_schema_cookie(&mut new, database.pin(View::Head).schema_cookie());
     assert_eq!(load(&mut open(&database, 2), request(true, &new)), None);
     exec(&mut other, "INSERT INTO t(only) VALUES(1); INSERT INTO first VALUES(1)");
+}
+
+#[test]
+fn a_file_in_parts_takes_the_write_lock_only_with_its_last_one() {
+    let (database, mut other) = with_table();
+    database.set_staged_above(4096);
+    let new = file("CREATE TABLE new(a); INSERT INTO new VALUES(zeroblob(20000))");
+    let mut conn = open(&database, 2);
+    let part = |at: usize| LoadRequest {
+        offset: Some(at as u64),
+        file: Some(new[at..new.len().min(at + 8192)].to_vec()),
+        ..request(true, &new)
+    };
+    assert_eq!(load(&mut conn, part(0)), None);
+    assert!(load(&mut conn, part(16384)).unwrap().contains("expected the offset 8192"));
+    assert!(load(&mut conn, part(8192)).unwrap().contains("expected the offset 0"));
+    for at in (0..new.len()).step_by(8192) {
+        exec(&mut other, "INSERT INTO t(b) VALUES(1)");
+        assert_eq!(load(&mut conn, part(at)), None);
+    }
+    exec(&mut other, "INSERT INTO new SELECT a FROM new");
 }
 
 #[test]
