@@ -194,7 +194,7 @@ fn extensions_are_offered_to_a_client_that_asks_and_unknown_to_all_others() {
     let usual = client.answer(Request::Client { id: 7 });
     assert_eq!(usual.len(), 16);
     let offer = client.answer(Request::Client { id: extension::ASK });
-    assert_eq!((&offer[8..16], &offer[16..]), (&usual[8..16], &251u64.to_le_bytes()[..]));
+    assert_eq!((&offer[8..16], &offer[16..]), (&usual[8..16], &507u64.to_le_bytes()[..]));
     let parts = SessionEvent::DumpParts { name: b"a".to_vec() };
     for (request, event) in
         [(Request::Report, SessionEvent::Report(0)), (Request::DumpParts { filename: b"a" }, parts)]
