@@ -70,6 +70,10 @@ pub(super) struct Lane {
 }
 
 impl Lane {
+    pub(super) const SHORT_WRITES: Self =
+        Self { side: Side::Writes, level: Level::FIRST, is_usually_short: true };
+    pub(super) const SHORT_READS: Self = Self { side: Side::Reads, ..Self::SHORT_WRITES };
+
     /// The lane in which work arrives. Only what this run has used can keep it from the first level.
     pub(super) fn first(estimate: Estimate) -> Self {
         if estimate.used > FIRST_SLICE {

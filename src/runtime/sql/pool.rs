@@ -4,19 +4,21 @@
 //! All threads keep the priority of the program: with a lower one, reads would starve beside the program's busy threads,
 //! and sandboxes forbid the system call.
 
+mod seat;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::num::NonZero;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use dqlite_os::threads::{Allowance, Demand, allowance};
 
 use super::cost::Expected;
-use super::lane::{Estimate, FIRST_SLICE, Side};
-use super::scheduler::{CHECK_INTERVAL, Config, Effect, Overrun, Scheduler, ThreadId};
+use super::lane::{Estimate, Side};
+use super::scheduler::{CHECK_INTERVAL, Config, Effect, Scheduler, ThreadId};
 use super::slice;
 use super::work::{SqlDone, SqlWork, execute};
 use super::yielding::{self, WriteActivity};
@@ -28,6 +30,7 @@ use crate::platform::ThreadProbe;
 use crate::runtime::os::clock::Clock;
 use crate::runtime::os::threads;
 use crate::{sqlite, vfs};
+pub use seat::Seat;
 
 /// How long an additional thread stays without work.
 const IDLE: Duration = Duration::from_secs(5);
@@ -102,15 +105,6 @@ struct Meter {
     began: AtomicU64,
     /// The thread waits here while its statement is paused.
     resumed: Condvar,
-}
-
-/// A running statement's link to the scheduler.
-pub struct Seat {
-    shared: Arc<Shared>,
-    /// A guest gets its ID at the end of its first slice.
-    thread: Option<ThreadId>,
-    /// Set for a guest: a statement that has begun on a thread of the event loop.
-    guest: Option<(ConnectionId, Estimate)>,
 }
 
 impl SqlPool {
@@ -213,7 +207,8 @@ impl SqlPool {
         let is_asleep = |thread| {
             if takes_turns { Some(false) } else { threads.get(&thread)?.meter.probe.get()?.is_asleep() }
         };
-        scheduler.handle_check(used, is_asleep, now);
+        scheduler.handle_time(now);
+        scheduler.handle_check(used, is_asleep);
         if now.since(state.limits_read_at) >= LIMITS_INTERVAL && state.scheduler.is_limited() {
             state = self.shared.read_limits(state).0;
         }
@@ -228,63 +223,6 @@ impl Drop for SqlPool {
         let mut state = self.shared.lock();
         state.is_closed = true;
         std::mem::take(&mut state.threads).values().for_each(|thread| thread.meter.resumed.notify_one());
-    }
-}
-
-impl Seat {
-    /// Runs a guest's work on this thread.
-    pub fn execute(self, work: SqlWork) -> SqlDone {
-        let side = self.guest.map_or(Side::Writes, |(_, estimate)| estimate.side);
-        let (done, seat, _) = slice::run(self, side, FIRST_SLICE, || execute(work));
-        if let Some(Self { shared, thread: Some(thread), .. }) = seat {
-            let mut state = shared.lock();
-            state.threads.remove(&thread);
-            state.scheduler.handle_finished(thread, done.whole_cost());
-            shared.dispatch_aside(state);
-        }
-        done
-    }
-
-    pub(super) fn is_guest(&self) -> bool {
-        self.guest.is_some()
-    }
-
-    pub(super) fn now(&self) -> Time {
-        self.shared.clock.now()
-    }
-
-    pub(super) fn handle_disk_wait(&self, waits: bool) {
-        let Some(thread) = self.thread else { return };
-        let mut state = self.shared.lock();
-        state.scheduler.handle_disk_wait(thread, waits);
-        if waits {
-            self.shared.dispatch_aside(state);
-        }
-    }
-
-    /// The statement has `used` its slice up. Returns the next slice once it is the statement's turn, or `None` if it must stop.
-    pub(super) fn wait_for_slice(&mut self, side: Side, used: Duration, may_stop: bool) -> Option<Duration> {
-        let shared = &self.shared;
-        let mut state = shared.lock();
-        // An interrupt that comes after this check finds the statement in the queue.
-        if state.is_closed || sqlite::is_step_interrupted() {
-            return Some(Duration::MAX);
-        }
-        let thread = match (self.thread, self.guest) {
-            (None, Some((conn, estimate))) => *self.thread.insert(state.add_guest(conn, estimate)),
-            (thread, _) => thread?,
-        };
-        if state.scheduler.handle_overrun(thread, side, used, may_stop) == Overrun::Stop {
-            return None;
-        }
-        let meter = state.threads.get(&thread).map(|thread| Arc::clone(&thread.meter));
-        shared.dispatch_aside(state);
-        let slice = sqlite::threads::while_waiting(|| {
-            let is_paused = |state: &mut State| !state.is_closed && state.scheduler.slice(thread).is_none();
-            let state = meter?.resumed.wait_while(shared.lock(), is_paused);
-            state.unwrap_or_else(PoisonError::into_inner).scheduler.slice(thread)
-        });
-        slice.or(Some(Duration::MAX))
     }
 }
 

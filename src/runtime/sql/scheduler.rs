@@ -188,7 +188,7 @@ impl<W> Scheduler<W> {
 
     /// If the client's statement waits, it will end as soon as it runs.
     pub fn handle_interrupt(&mut self, conn: ConnectionId) {
-        self.queues.move_to(Lane::first(Estimate::TRIVIAL), conn);
+        self.queues.move_to(Lane::SHORT_WRITES, conn);
     }
 
     /// A thread has started, or could not.
@@ -271,22 +271,23 @@ impl<W> Scheduler<W> {
         ends
     }
 
-    /// Ends the [`PATIENCE`] of waiting reads, and finds the statements that cannot report for themselves.
+    /// Gives a first slice to the waiting reads whose [`PATIENCE`] has ended. Call it with each [`Self::handle_check`].
+    pub fn handle_time(&mut self, now: Time) {
+        for (conn, _) in self.untried.iter().filter(|(_, due)| **due <= now) {
+            self.queues.move_to(Lane::SHORT_READS, *conn);
+        }
+        self.untried.retain(|_, due| *due > now);
+    }
+
+    /// Finds the statements that cannot report for themselves.
     ///
-    /// `used` returns the processor time of a thread's statement, or `None`
-    /// if the thread has yet to begin it. `is_asleep` returns whether a thread waits for something other than a processor, if the
-    /// system tells. It is costly.
+    /// `used` returns the processor time of a thread's statement, or `None` if the thread has yet to begin it. `is_asleep` returns
+    /// whether a thread waits for something other than a processor, if the system tells. It is costly.
     pub fn handle_check(
         &mut self,
         used: impl Fn(ThreadId) -> Option<Duration>,
         is_asleep: impl Fn(ThreadId) -> Option<bool>,
-        now: Time,
     ) {
-        for (conn, _) in self.untried.iter().filter(|(_, due)| **due <= now) {
-            self.queues.move_to(Lane::first(Estimate { side: Side::Reads, ..Estimate::TRIVIAL }), *conn);
-        }
-        self.untried.retain(|_, due| *due > now);
-
         let mut silent = Vec::new();
         for (thread, running) in &mut self.running {
             if matches!(running.activity, Activity::Paused | Activity::Overdue) {

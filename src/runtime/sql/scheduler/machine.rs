@@ -261,11 +261,8 @@ impl Machine {
         if self.scheduler.has_waiting() {
             let seen =
                 BTreeMap::from_iter(self.runs.iter().map(|(it, run)| (*it, (run.used, self.is_asleep(run)))));
-            self.scheduler.handle_check(
-                |it| Some(seen[&it].0),
-                |it| self.tells_sleep.then_some(seen[&it].1),
-                self.now,
-            );
+            self.scheduler.handle_time(self.now);
+            self.scheduler.handle_check(|it| Some(seen[&it].0), |it| self.tells_sleep.then_some(seen[&it].1));
             self.dispatch();
         }
         self.idle_since

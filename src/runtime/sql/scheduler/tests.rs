@@ -342,7 +342,7 @@ fn a_statement_counts_as_blocked_while_it_wakes_only_briefly_for_each_row() {
     while scheduler.poll_effect().is_some() {}
     let lane = Lane::first(Estimate::TRIVIAL);
     for (micros, has_place) in [(40, true), (80, true), (1_000, false)] {
-        scheduler.handle_check(|_| Some(Duration::from_micros(micros)), |_| Some(true), Time(0));
+        scheduler.handle_check(|_| Some(Duration::from_micros(micros)), |_| Some(true));
         assert_eq!(scheduler.has_place(lane), has_place, "{micros}");
     }
 }
