@@ -15,7 +15,6 @@
 soak.applications = tests/system/programs/real
 soak.bindings     = tests/system/bindings -m soak --program='$(DIST)/dqlite-node' --numprocesses=1 -rP --size=writes=1000 --size=rounds=3
 soak.cluster      = tests/system/interop/mixed -m soak $(if $(ROWS),-k '$(or $(ROW_NAMES),row_none)')
-soak.earlier-tls  = tests/system/tls -m soak
 soak.file-systems = tests/system/limits
 soak.histories    = tests/system/histories -m soak $(SERIAL) --size=episodes=$(EPISODES)
 soak.hosts        = tests/system/hosts
@@ -36,7 +35,7 @@ ROW_NAMES = $(shell echo '$(ROWS)' | tr , '\n' | awk -F- '{ for (n = $$1 + 0; n 
 soak-machines soak-operator: SEEDS := 20
 # Each run has another seed.
 soak-cluster soak-histories soak-sessions soak-programs: SEED = $$(date +%s)
-# For the builds of earlier releases.
+# For the build of the last release.
 soak-histories soak-once: export PROFILE := $(PROFILE)
 # Words for tools/deps.
 soak-applications: SOAK_TOOLS := applications

@@ -23,7 +23,7 @@ from selections import stale_filters
 STAGES = {"check", "shipped", "soak"}
 RELEASES = {int(number): commit for number, commit in re.findall(r"^\| \[(\d+)\].* `(\w+)` \|$", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.M)}
 RELEASES["last"] = RELEASES[max(RELEASES)]
-SQLITE_RELEASES = {"oldest": "3.34.0", "newest": "3.53.4"}
+SQLITE_RELEASES = {"oldest": "3.34.0", "newest": "3.54.1"}
 LOG_LINES = 40
 COLLECTED, FOLDER, FAILED = pytest.StashKey(), pytest.StashKey(), pytest.StashKey()
 
@@ -198,25 +198,15 @@ def earlier_release(online):
     return build
 
 
-@pytest.fixture
-def earlier_python_package(earlier_release, folder):
-    """Takes a key of RELEASES, and returns a folder for PYTHONPATH with that release's package."""
-
-    def install(number):
-        library = earlier_release(number) / "libdqliteembed.so"
-        site = folder / f"release-{number}"
-        site.mkdir()
-        sources = subprocess.check_output(["git", "archive", f"{RELEASES[number]}:bindings/python"], cwd=ROOT)
-        subprocess.run(["tar", "--extract"], input=sources, cwd=site, check=True)
-        shutil.copy(library, site / "dqlite_embed")
-        return site
-
-    return install
+@pytest.fixture(scope="session")
+def last_site(earlier_release):
+    """A folder for PYTHONPATH with the last release's package."""
+    return earlier_release("last", "python") / "python"
 
 
 @pytest.fixture(scope="session")
-def release_2(earlier_release):
-    return earlier_release(2)
+def last_library(earlier_release, build_folder):
+    return Library(str(earlier_release("last")), build_folder)
 
 
 @pytest.fixture(scope="session")

@@ -242,9 +242,8 @@ def test_what_root_confirms_belongs_to_the_user_of_the_archive(fleet, archive, h
 
 @pytest.mark.soak
 @pytest.mark.lasts(20)
-@pytest.mark.parametrize("release", [4, 5, 6])
-def test_earlier_releases_read_what_successive_containers_write(fleet, cluster, archive, earlier_release, release):
-    built = earlier_release(release)
+def test_the_last_release_reads_what_successive_containers_write(fleet, cluster, archive, earlier_release):
+    built = earlier_release("last")
     earlier = NodeProgram([built / "dqlite-node"], {**cluster.program.environment, "LD_LIBRARY_PATH": str(built)}, cluster.folder)
 
     def export(*options):
@@ -264,16 +263,14 @@ def test_earlier_releases_read_what_successive_containers_write(fleet, cluster, 
     assert export() == [[1], [2], [3]]
     timeline, rival = archive.export()[0].split("-")[0], fleet.start()
 
-    # After a downgrade, a restored node continues its timeline. Release 4 does not know all saved options.
-    (last.directory / "dqlite-node.toml").unlink()
+    # After a downgrade, a restored node continues its timeline.
     with earlier.serve(last.directory, last.address, *fleet.hosted):
         until("a commit", lambda: earlier.run("sql", "--servers", last.address, "app", "REPLACE INTO t VALUES(4)").returncode == 0)
         archive.wait_for_rows([[1], [2], [3], [4]])
     fleet.write(rival, 5)
     fleet.problem(rival, "dqlite-node confirm")
     assert export("--timeline", timeline) == [[1], [2], [3], [4]]
-    if release == 6:
-        assert "owner: unclear" in earlier.run("history", fleet.location).stderr
+    assert "owner: unclear" in earlier.run("history", fleet.location).stderr
     fleet.confirm(rival)
     assert export() == [[1], [2], [3], [5]]
     earlier.require("restore", "--new", "by-earlier", "--address", free_address(), "--from", fleet.location)

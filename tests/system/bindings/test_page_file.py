@@ -218,25 +218,22 @@ def test_a_worker_that_cannot_open_the_file_reads_through_the_node(worker):
     worker(program)
 
 
-@pytest.fixture(params=[6, 7])
-def earlier_site(request, earlier_python_package):
-    return earlier_python_package(request.param)
-
-
 @pytest.mark.soak
-def test_an_earlier_release_works_as_the_node_and_as_the_worker(worker, earlier_site):
+def test_the_last_release_works_as_the_node_and_as_the_worker(worker, last_site):
     program = """
         prefix = ["env", f"PYTHONPATH={sys.argv[1]}"]
         host = start_host("", *prefix)
         assert host("dqlite_embed.__file__").startswith(sys.argv[1])
-        host("rows.write(node.database('app'), 1)")
         db = connect(Node("d", attach_only=True).database("app"))
-        assert not any(reads_by_address(db, 1) for _ in range(3)) and page_file_descriptors() == 0
+        for value in 1, 2:
+            host(f"rows.write(node.database('app'), {value})")
+            until(lambda: reads_by_address(db, value))
         host.exit()
         host, earlier = start_host(), start_host("", *prefix)
-        for value in 2, 3:
+        earlier("(db := rows.connect(node.database('app')))")
+        for value in 3, 4:
             earlier(f"rows.write(node.database('app'), {value})")
             until(lambda: reads_by_address(db, value))
-            earlier(f"rows.check(rows.connect(node.database('app')), {value})")
+            until(lambda: earlier(f"rows.reads_by_address(db, {value})"))
     """
-    worker(program, arguments=[str(earlier_site)])
+    worker(program, arguments=[str(last_site)])

@@ -433,9 +433,9 @@ def test_each_result_is_true_while_nodes_with_tls_are_killed(scenario):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("has_old_node", [False, True], ids=["new_node", "old_node"])
-def test_turns_are_shared_with_release_8(scenario, earlier_release, has_old_node):
+def test_turns_are_shared_with_the_last_release(scenario, last_site, has_old_node):
     program = f"""
-        old = ["env", "PYTHONPATH={earlier_release(8, "python") / "python"}"]
+        old = ["env", "PYTHONPATH={last_site}"]
         leader = agent(*old * {has_old_node})
         leader("(node := Node('b')).wait_until_ready(120)")
         at_leader(*SCHEMA, WIDE)
@@ -447,24 +447,20 @@ def test_turns_are_shared_with_release_8(scenario, earlier_release, has_old_node
 
 @pytest.mark.soak
 @pytest.mark.parametrize("earlier", ["node", "leader"])
-@pytest.mark.parametrize("release", [6, 7])
-def test_releases_are_mixed(scenario, earlier_release, release, earlier):
+def test_releases_are_mixed(scenario, last_site, earlier):
     program = f"""
-        old, has_old_node = ["env", "PYTHONPATH={earlier_release(release, "python") / "python"}"], {earlier == "node"}
+        old, has_old_node = ["env", "PYTHONPATH={last_site}"], {earlier == "node"}
         leader, follower = agent(*old * (not has_old_node)), agent(*old * has_old_node)
         leader(f"(node := Node('a', address={{sys.argv[1]!r}}, voters=1, standbys=1)).wait_until_ready(120)")
         at_leader(*SCHEMA)
         follower(f"(node := Node('b', address={{sys.argv[2]!r}}, join={{sys.argv[1]!r}}, voters=1, standbys=1)).wait_until_ready(120)")
-        new, earlier = [worker("b") for _ in range(3)], agent(*old)
-        earlier("w.connect('b', is_release_6=True)" if {release} == 6 else "w.connect('b')")
+        new, earlier = [worker("b") for _ in range(3)], worker("b", *old)
         for _ in range(2):
             append([*new, earlier], 10)
         assert at_leader("SELECT count(*) FROM t") == [320]
-        if has_old_node:
-            assert not any(it("w.counts()")[0] for it in new)
-        else:
-            enter_turn(*new[:2])
-            assert new[0]("w.sql(w.APPEND, 'COMMIT', 'SELECT max(n) FROM t')") == [320]
+        for number, (process, other) in enumerate([(new[0], earlier), (earlier, new[0])], 320):
+            enter_turn(process, other)
+            assert process("w.sql(w.APPEND, 'COMMIT', 'SELECT max(n) FROM t')") == [number]
         follower.kill(), leader.kill()
     """
     scenario(program)

@@ -194,23 +194,18 @@ def test_a_writer_goes_on_beside_its_frozen_node(python):
     python(AT_A_FOLLOWER + program, free_address(), free_address(), FILL)
 
 
-@pytest.fixture
-def site_of_release_6(earlier_python_package):
-    return earlier_python_package(6)
-
-
 @pytest.mark.soak
-def test_processes_of_releases_6_and_7_share_a_directory_and_take_it_over_in_turn(python, site_of_release_6):
+def test_processes_of_this_release_and_the_last_share_a_directory_and_take_it_over_in_turn(python, last_site):
     program = """
         def start(release):
-            agent = Agent(*["env", f"PYTHONPATH={sys.argv[1]}"] * (release == 6))
-            assert agent("dqlite_embed.__file__").startswith(sys.argv[1]) == (release == 6)
+            agent = Agent(*["env", f"PYTHONPATH={sys.argv[1]}"] * (release == "last"))
+            assert agent("dqlite_embed.__file__").startswith(sys.argv[1]) == (release == "last")
             agent("(node := Node('d')).wait_until_ready(120), (db := sqlite3.connect(node.database('app'), 120, isolation_level=None))")
             return agent
 
-        processes, rows = [start(6)], 0
+        processes, rows = [start("last")], 0
         processes[0]("db.execute('CREATE TABLE t (n)')")
-        for release, end in (7, Agent.exit), (6, Agent.kill), (7, Agent.kill), (6, Agent.exit), (7, Agent.exit):
+        for release, end in ("this", Agent.exit), ("last", Agent.kill), ("this", Agent.kill), ("last", Agent.exit), ("this", Agent.exit):
             processes.append(start(release))
             for writer in 3 * processes:
                 writer("db.execute('INSERT INTO t VALUES (1)')")
@@ -220,4 +215,4 @@ def test_processes_of_releases_6_and_7_share_a_directory_and_take_it_over_in_tur
             assert processes[0]("db.execute('SELECT count(*) FROM t').fetchall()") == [(rows,)]
         assert processes[0]("run(node.database('app'), 'PRAGMA integrity_check')") == ["ok"]
     """
-    python(program, str(site_of_release_6))
+    python(program, str(last_site))

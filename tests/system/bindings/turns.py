@@ -32,10 +32,10 @@ def worker(directory, *prefix, **options):
     return process
 
 
-def connect(directory, is_release_6=False, **options):
+def connect(directory, **options):
     global node, db
-    node = Node(directory) if is_release_6 else Node(directory, attach_only=True)
-    path = node.database("app", **{} if is_release_6 else {"provisional": True, **options})
+    node = Node(directory, attach_only=True)
+    path = node.database("app", **{"provisional": True, **options})
     db = sqlite3.connect(path, 120, isolation_level=None, check_same_thread=False)
 
 

@@ -104,21 +104,21 @@ def test_histories_of_turns_through_cuts_and_lost_commits(examples, server, fold
 
 
 @pytest.mark.soak
-def test_histories_of_turns_under_a_leader_of_release_7(examples, server, folder, seed, earlier_release, short_idle_timeout):
-    environment = server.environment | {"PYTHONPATH": str(earlier_release(7, "python") / "python")}
+def test_histories_of_turns_under_a_leader_of_the_last_release(examples, server, folder, seed, last_site, short_idle_timeout):
+    environment = server.environment | {"PYTHONPATH": str(last_site)}
     host = "import sys, dqlite_embed; node = dqlite_embed.Node(sys.argv[1], reads='local'); node.wait_until_ready(120); print('serving', flush=True); input()"
     with closing(TurnWorkers(examples / "history_writer", server, folder, seed, threads=3)) as workers:
         workers.start(workers.processes)
         _, guest, other, _ = workers.processes
 
         def under_old_leader(fault):
-            """The guest's workers attach to the old node, which has no turns. The guest takes over when that is killed."""
+            """The guest's workers attach to the old node. The guest takes over when that is killed."""
             guest.stop()
             with Process([sys.executable, "-c", host, folder / "data1"], environment, folder / "old.log") as old:
                 old.wait_for("serving")
                 workers.start([guest])
                 server.require("transfer", "--servers", ",".join(workers.peers), workers.peers[1])
-                workers.wait_for_turns(0, 2)
+                workers.wait_for_turns(0, 1, 2)
                 assert workers.at_leader() == [guest]
                 fault(old)
                 workers.wait_for_turns(0, 2)

@@ -17,8 +17,8 @@ SHORT = {
     "quorum": "--seconds 3 --delay 4 --reads quorum",
 }
 LONG = {"no_delay": "", "lease": "--delay 10", "quorum": "--delay 4 --reads quorum", "mixed": "--delay 2 --reads mixed"}
-# The C library, the last release without leases, and the last release.
-OTHERS = ["sid", 2, "last"]
+# The C library, and the last release.
+OTHERS = ["sid", "last"]
 
 
 @pytest.fixture

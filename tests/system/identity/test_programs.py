@@ -22,11 +22,9 @@ assert library.dqlite_node_recover(node, infos, len(members)) == 0
 """
 
 
-@pytest.fixture(scope="session", params=["sid", *(pytest.param(name, marks=pytest.mark.soak) for name in ("trixie", "bookworm", "release_2"))])
+@pytest.fixture(scope="session", params=["sid", *(pytest.param(name, marks=pytest.mark.soak) for name in ("trixie", "bookworm"))])
 def other(request, debian, build_folder):
     """A library without identities."""
-    if request.param == "release_2":
-        return Library(str(request.getfixturevalue("release_2")), build_folder)
     debian(request.param)
     return Library(request.param, build_folder)
 

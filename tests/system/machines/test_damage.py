@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
-from harness import Failure, Library, Missing, until
+from harness import Failure, Missing, until
 
 # Random letters stand literally in a compressed file.
 RIGHT = bytes(random.Random(1).choices(b"bcdefghijklmnopqrstuvwxy", k=60))
@@ -195,11 +195,11 @@ def damage_unnoticed(cluster, nodes):
 
 
 @pytest.mark.parametrize("wrong", ["minority", "majority", pytest.param("majority-beside-last-release", marks=pytest.mark.soak)])
-def test_a_vote_overwrites_nothing_and_the_operator_loads_the_right_copy(cluster, grow, earlier_release, wrong):
+def test_a_vote_overwrites_nothing_and_the_operator_loads_the_right_copy(cluster, grow, request, wrong):
     single, *others = grow(3, WHOLE_LOG, is_verified=False)
     if wrong.endswith("release"):
         single.stop()
-        cluster.start(single, host=Library(str(earlier_release(6)), cluster.folder))
+        cluster.start(single, host=request.getfixturevalue("last_library"))
     damaged, sound = ([single], others[0]) if wrong == "minority" else (others, single)
     damage_unnoticed(cluster, damaged)
     # The second run would wait for a repair.

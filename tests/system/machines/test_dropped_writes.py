@@ -8,7 +8,7 @@ import subprocess
 from contextlib import closing
 
 import pytest
-from harness import Library, until
+from harness import until
 from machines.test_recoveries import wait_for, words_on, write
 
 OPTIONS = "latency=60"
@@ -28,16 +28,6 @@ words = [word for (number, _, role), address in zip(members, addresses) for word
 assert library.dqlite_node_create(ctypes.c_uint64(1), b"1", sys.argv[1].encode(), ctypes.byref(node)) == 0
 assert library.dqlite_node_recover_ext(node, (ctypes.c_uint64 * len(words))(*words), len(members)) == 0
 """
-
-
-@pytest.fixture(scope="session")
-def release_7(earlier_release, build_folder):
-    return Library(str(earlier_release(7)), build_folder)
-
-
-@pytest.fixture(scope="session")
-def release_10(earlier_release, build_folder):
-    return Library(str(earlier_release(10)), build_folder)
 
 
 @pytest.fixture
@@ -104,7 +94,7 @@ def cut_off_and_recover(cluster, one, two, writes, missed=1):
         pytest.param("c_host", [], {}, id="entries"),
         pytest.param("c_host", [SNAPSHOTS], {}, id="snapshot"),
         pytest.param("c_host", [SNAPSHOTS], BUDGET, id="page-file"),
-        *(pytest.param(host, options, {}, marks=SOAK) for host in ("c_library", "release_7") for options in ([], [SNAPSHOTS]) if (host, options) != ("c_library", [SNAPSHOTS])),
+        *(pytest.param(host, options, {}, marks=SOAK) for host in ("c_library", "last_library") for options in ([], [SNAPSHOTS]) if (host, options) != ("c_library", [SNAPSHOTS])),
     ],
     indirect=["other"],
 )
@@ -124,7 +114,7 @@ def test_a_returning_member_keeps_the_writes_that_the_recovered_one_lacks(cluste
     assert reports(cluster, two) == []
 
 
-@pytest.mark.parametrize("other", ["c_library", pytest.param("release_7", marks=SOAK)], indirect=True)
+@pytest.mark.parametrize("other", ["c_library", pytest.param("last_library", marks=SOAK)], indirect=True)
 def test_other_libraries_start_beside_a_copy_and_leave_it_alone(cluster, c_host, other):
     one, two, _ = grow(cluster, c_host, c_host, c_host)
     cut_off_and_recover(cluster, one, two, 1)
@@ -139,7 +129,7 @@ def test_other_libraries_start_beside_a_copy_and_leave_it_alone(cluster, c_host,
     assert follow_remedy(cluster, until("a report of the copy", lambda: reports(cluster, two))[0]) == {"old", "majority"}
 
 
-@pytest.mark.parametrize("other", ["c_host", pytest.param("release_7", marks=SOAK)], indirect=True)
+@pytest.mark.parametrize("other", ["c_host", pytest.param("last_library", marks=SOAK)], indirect=True)
 def test_a_member_that_is_rolled_back_to_a_longer_log_from_before_the_recovery_catches_up(cluster, c_host, other):
     one, two, _ = grow(cluster, other, c_host, c_host)
     cut_off_and_recover(cluster, one, two, 1, missed=30)
@@ -226,7 +216,7 @@ def test_a_recovery_of_the_newest_log_and_later_failovers_keep_nothing(cluster, 
     assert not any("a recovery" in node.output() for node in nodes)
 
 
-@pytest.mark.parametrize("other", ["c_host", *(pytest.param(it, marks=SOAK) for it in ("c_library", "release_7"))], indirect=True)
+@pytest.mark.parametrize("other", ["c_host", *(pytest.param(it, marks=SOAK) for it in ("c_library", "last_library"))], indirect=True)
 def test_a_lost_member_that_is_listed_as_a_spare_is_not_elected(cluster, c_host, other):
     one, two, three = grow(cluster, c_host, c_host, other)
     (four,) = grow(cluster, other, role="stand-by")
@@ -308,7 +298,7 @@ def test_a_voter_that_has_missed_the_edit_and_a_write_elects_the_recovered_one(c
         pytest.param("c_host", [], {}, id="entries"),
         pytest.param("c_host", [SNAPSHOTS], {}, id="snapshot"),
         pytest.param("c_host", [SNAPSHOTS], BUDGET, id="page-file"),
-        *(pytest.param(host, options, {}, marks=SOAK) for host in ("c_library", "release_10") for options in ([], [SNAPSHOTS])),
+        *(pytest.param(host, options, {}, marks=SOAK) for host in ("c_library", "last_library") for options in ([], [SNAPSHOTS])),
     ],
     indirect=["other"],
 )

@@ -3,7 +3,7 @@
 from contextlib import closing, suppress
 
 import pytest
-from harness import Client, Failure, Library, until
+from harness import Client, Failure, until
 from harness.probes import dump
 from identity.identities import common_identity
 from identity.test_programs import recover
@@ -12,11 +12,6 @@ OPTIONS = "latency=60"
 LOG = {"LIBDQLITE_TRACE": "3"}
 DESCRIBE, FAILURE, METADATA = 18, 0, 10
 SOAK = [pytest.mark.soak, pytest.mark.lasts(20)]
-
-
-@pytest.fixture(scope="session")
-def release_6(earlier_release, build_folder):
-    return Library(str(earlier_release(6)), build_folder)
 
 
 def mixes(*pairs):
@@ -56,7 +51,7 @@ def restart(cluster, node, times):
         cluster.query("SELECT count(*) FROM sqlite_master", among=[node])
 
 
-@mixes("release_6 c_host", "c_library c_host")
+@mixes("last_library c_host", "c_library c_host")
 def test_members_that_saw_later_elections_follow_the_recovered_one(cluster, hosts):
     """As LXD and Incus go on after a loss of quorum."""
     one, two, three = grow(cluster, hosts[1], hosts[0], hosts[0])
@@ -75,7 +70,7 @@ def test_members_that_saw_later_elections_follow_the_recovered_one(cluster, host
     assert [words_on(cluster, node) for node in cluster] == [{"old", "new"}] * 3
 
 
-@mixes("c_host release_6", "c_host c_library", "c_library c_host")
+@mixes("c_host last_library", "c_host c_library", "c_library c_host")
 def test_a_recovery_on_every_member_keeps_one_whose_last_entry_differs(cluster, hosts):
     """As Incus changes addresses."""
     one, two, three = nodes = grow(cluster, hosts[1], hosts[0], hosts[1])
@@ -120,7 +115,7 @@ def test_a_recovered_clone_does_not_depose_its_original(cluster, c_host):
 
 
 @pytest.mark.lasts(15)
-@mixes("c_host release_6")
+@mixes("c_host last_library")
 def test_a_stand_by_follows_its_only_voter_back_two_restarts(cluster, hosts):
     (voter,), (stand_by,) = grow(cluster, hosts[1]), grow(cluster, hosts[0], role="stand-by")
     write(cluster, "old")
@@ -136,7 +131,7 @@ def test_a_stand_by_follows_its_only_voter_back_two_restarts(cluster, hosts):
     assert len(stand_by.call("cluster", format=1)["servers"]) == 2
 
 
-@mixes("c_host release_6", "c_host c_library")
+@mixes("c_host last_library", "c_host c_library")
 def test_an_emptied_first_node_may_restart_before_it_is_added_again(cluster, hosts):
     one, *others = grow(cluster, hosts[0], hosts[1], hosts[1])
     write(cluster, "old")

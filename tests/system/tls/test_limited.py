@@ -7,10 +7,8 @@ import ssl
 import threading
 import time
 from contextlib import suppress
-from pathlib import Path
 
-import pytest
-from harness import ROOT, Failure, GoApp, NodeProgram, free_address, until
+from harness import ROOT, Failure, GoApp, free_address, until
 from harness.tools import wire_client
 from harness.waiting import TIMEOUT
 from tls.certificates import NAME, expect, files
@@ -195,19 +193,3 @@ def test_debians_shell_works_and_its_node_refuses(tls, cluster, debian):
     if tls.admits(demo, "writer", "ca"):
         raise Failure("go-dqlite accepts a client certificate")
     expect(tls.sql(demo, files("writer"), READ, ok=False), "go-dqlite and older nodes refuse")
-
-
-@pytest.mark.soak
-def test_an_earlier_release_refuses(tls, program_path, release_2):
-    certify(tls)
-    tls.tool("certificate", "b")
-    old = {"LD_LIBRARY_PATH": str(release_2)}
-    tls.join("listed.crt", "writer.crt")
-    for name, authority in (("signed", None), ("listed", "listed")):
-        node = tls.node(name, *files("1", authority), host=NodeProgram([release_2 / "dqlite-node"], old, tls.folder))
-        if tls.admits(node, "writer", "ca") or not tls.admits(node, "2", "ca"):
-            raise Failure(f"{name}: only the certificate of a machine must be accepted")
-    # That library could not enforce the limits. The server contains its own, whichever is installed.
-    node = tls.node("library", *files("1"), host=NodeProgram([program_path], old, tls.folder))
-    assert str(release_2) not in Path(f"/proc/{node.pid}/maps").read_text()
-    assert tls.admits(node, "writer", "ca")

@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from harness import Client, Library, retry, until
+from harness import Client, retry, until
 
 # Random letters stand literally in a compressed file.
 VALUE = bytes(random.Random(1).choices(b"bcdefghijklmnopqrstuvwxy", k=60))
@@ -283,9 +283,9 @@ def test_budgets_snapshots_and_empty_databases_raise_no_alarm(cluster, add, size
 
 
 @pytest.mark.lasts(20)
-@pytest.mark.parametrize("release", ["sid", *(pytest.param(it, marks=pytest.mark.soak) for it in ("bookworm", "trixie", 4))])
-def test_a_migration_raises_no_alarm_and_names_the_other_nodes(cluster, add, c_host, libraries, earlier_release, release):
-    other = Library(str(earlier_release(release)), cluster.folder) if isinstance(release, int) else libraries(release)
+@pytest.mark.parametrize("release", ["sid", *(pytest.param(it, marks=pytest.mark.soak) for it in ("bookworm", "trixie"))])
+def test_a_migration_raises_no_alarm_and_names_the_other_nodes(cluster, add, c_host, libraries, release):
+    other = libraries(release)
     # The first node replays its log, and the others load what the other library has made of it.
     for options in ([], [SNAPSHOTS], ["snapshot=21,21"]):
         add(*options, host=other)
