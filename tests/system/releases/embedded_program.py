@@ -41,7 +41,7 @@ def check_rows(node, directory, stubs, databases):
 def check(step, directory, info):
     if info["kind"] == "embedded-waiting":
         return check_founds_no_cluster(directory)
-    # From release 7 on, an unpacked member is a copy, whose first start names its address again.
+    # An unpacked member is a copy, whose first start names its address again.
     options = {"address": info["address"]} if "is_copy" in info and step == "write" else {}
     node = dqlite_embed.Node(directory, timeout=TIMEOUT, **options)
     if "cut_off" in info:

@@ -27,14 +27,6 @@ SHELLS = ("bash", "elvish", "fish", "powershell", "zsh")
 ENUMERATED_LABELS = ("use", "outcome", "direction", "from", "role", "check", "problem")
 # During its first copy an archiver reports only the first of these.
 ARCHIVER_KEYS = {f"status-key members[].report.archive_{name}" for name in ("writer", "commit", "complete")}
-# What a release has refused on purpose. "Before you upgrade" in the changelog has the step for each.
-WITHDRAWN = {"start-option peers=[]"}
-
-
-def recorded(folder: Path) -> set[str]:
-    """The lines of all lists in this folder, without the withdrawn ones."""
-    lines = (line for path in folder.glob("interfaces-*.txt") for line in path.read_text().splitlines())
-    return {line for line in lines if line and not line.startswith("#")} - WITHDRAWN
 
 
 def offered(installation: Installation, scratch: Path, known: set[str]) -> set[str]:

@@ -1,6 +1,6 @@
-"""recorded/ has a list of interfaces and samples of stored data for each release.
+"""recorded/ has samples of stored data for each release, and the list of the last release's interfaces.
 
-Recorded files never change. They name the ports 9001 and 9100, which must be free if there are no network namespaces.
+Samples never change. They name the ports 9001 and 9100, which must be free if there are no network namespaces.
 """
 
 import json
@@ -11,9 +11,10 @@ from pathlib import Path
 from unittest import mock
 
 from harness import Failure, Installation
-from releases import archives, embedded, feeds, interfaces, samples
+from releases import archives, embedded, feeds, interface_list, interfaces, samples
 
 RECORDED = Path(__file__).resolve().with_name("recorded")
+INTERFACES = RECORDED / "interfaces.txt"
 KINDS = {
     "archive": archives.ArchiveSample,
     "archive-claims": archives.ClaimsSample,
@@ -69,15 +70,15 @@ def record_samples(release: str, installation: Installation, scratch: Path) -> P
 
 
 def offered(installation: Installation, scratch: Path) -> set[str]:
-    return interfaces.offered(installation, scratch, interfaces.recorded(RECORDED)) | embedded.offered(installation, scratch)
+    return interfaces.offered(installation, scratch, interface_list.read(INTERFACES).kept) | embedded.offered(installation, scratch)
 
 
 def record(installation: Installation, scratch: Path) -> None:
     release = release_name(installation)
-    if (RECORDED / f"interfaces-{release}.txt").exists():
+    listed = interface_list.read(INTERFACES)
+    if listed.release == release:
         raise Failure(f"{release} is already recorded")
     folder = record_samples(release, installation, scratch)
-    lines = sorted(offered(installation, scratch))
-    (folder / f"interfaces-{release}.txt").write_text("".join(f"{line}\n" for line in lines))
+    interface_list.write(folder / INTERFACES.name, release, listed.kept | offered(installation, scratch))
     for path in sorted(folder.iterdir()):
         print(shutil.copy(path, RECORDED))

@@ -147,7 +147,7 @@ class Sample:
             compare_file(f"the dropped writes of {database}", saved / database, queries)
 
     def _check_later_options(self, node: Node, directory: Path) -> None:
-        """The options that are kept from release 4 on."""
+        """The stored options that the sample lists under `keeps`."""
         client = node.open("nulls")
         client.execute("CREATE TABLE t(a BOOLEAN); INSERT INTO t VALUES(NULL)")
         compare("--exact-nulls", client.query, {"SELECT a FROM t": [[None]]})

@@ -1,13 +1,13 @@
-"""Programs written against earlier releases keep working, and the data of those releases opens whole."""
+"""Programs written against the last release keep working, and the data of all releases opens whole."""
 
 import fcntl
 import shutil
 
 import pytest
-from harness import Failure, Installation
+from harness import ROOT, Failure, Installation
 from harness.probes import has_seeded_bugs
-from releases import embedded, interfaces
-from releases.recordings import RECORDED, descriptions, load, offered, record_samples, release_name, without_settings
+from releases import embedded, interface_list
+from releases.recordings import INTERFACES, RECORDED, descriptions, load, offered, record_samples, release_name, without_settings
 
 pytestmark = [pytest.mark.check, pytest.mark.shipped]
 
@@ -47,7 +47,7 @@ def sample(name, installation, folder):
 
 def test_the_last_release_is_recorded(installation):
     name = release_name(installation, earlier_by=1)
-    assert (RECORDED / f"interfaces-{name}.txt").exists() and any(RECORDED.glob(f"{name}-*.tar.gz")), "only make release may raise the number"
+    assert interface_list.read(INTERFACES).release == name and any(RECORDED.glob(f"{name}-*.tar.gz")), "only make release may raise the number"
 
 
 def test_only_the_build_for_tests_has_seeded_bugs(dist):
@@ -69,10 +69,17 @@ def test_the_vfs_needs_no_libsqlite3(installation):
 def test_all_recorded_interfaces_exist(installation, folder, online):
     with online():
         embedded.path_with_node()
-    wanted = interfaces.recorded(RECORDED)
-    assert wanted
-    gone = sorted(wanted - offered(installation, folder))
+    listed = interface_list.read(INTERFACES)
+    assert listed.kept
+    gone = listed.missing(offered(installation, folder), (ROOT / "CHANGELOG.md").read_text("utf-8"))
     assert not gone, "\n".join(gone)
+
+
+def test_only_an_upgrade_step_of_the_next_release_withdraws_an_interface(folder):
+    changelog = "# Changelog\n\n## Release 3\n\nBefore you upgrade:\n\n- `A`, `B`, `CC`\n\nOther changes:\n\n- `D`\n\n## Release 2\n\nBefore you upgrade:\n\n- `E`\n"
+    interface_list.write(folder / "list", "release-2", {"variable A", "variable STAYS", *(f"variable {name}\t{name}" for name in "BCDE")})
+    missing = interface_list.read(folder / "list").missing({"variable STAYS"}, changelog)
+    assert [line.partition(":")[0] for line in missing] == [f"variable {name}" for name in "ACDE"]
 
 
 @pytest.mark.parametrize(("name", "environment"), OPENINGS)
