@@ -39,7 +39,14 @@ fn statements_that_need_more_than_a_threads_stack_run() {
     let correlated =
         links(LINKS, |at, before| format!(", c{at}(a) AS (SELECT (SELECT * FROM e) FROM c{before} o)"));
     let copied = format!("e AS (SELECT o.a{})", operators("t.b"));
-    assert_eq!(client.query(&expressions(1200, ""), &[]).integer(), 1);
+    assert_eq!(client.query(&expressions(990, ""), &[]).integer(), 1);
+    let deeper = client.query(&expressions(1200, ""), &[]);
+    // From 3.54 on, SQLite applies its limit of 1,000 for the depth of an expression to such a chain.
+    if client.query("SELECT sqlite_version() >= '3.54'", &[]).integer() == 1 {
+        assert_eq!(deeper.failure().0, 1);
+    } else {
+        assert_eq!(deeper.integer(), 1);
+    }
     for sql in [
         format!(";; {long}"),
         format!("SELECT (WITH {copied}, c0 AS (SELECT a FROM t){correlated} SELECT a FROM c{LINKS}) FROM t"),
