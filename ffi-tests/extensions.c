@@ -114,7 +114,6 @@ static void inspect(const char *dir)
     INT("inspect", 0, dqlite_directory_inspect(dir, ID, keep, found));
     PREFIX("log", "log: up to entry ", found);
     contains(found, "database: app, 8192 bytes\n");
-    /* dqlite-node of releases 3 and 4 parses this line. */
     snprintf(member, sizeof member, "member: %s, voter, with the id 7\n", address);
     contains(found, member);
 }

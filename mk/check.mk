@@ -14,10 +14,10 @@
 #   make failover           how long clients wait for another leader, in 1,000 tries, and 1,000 restarts: an hour
 #   make oracle-test        a minute of random transactions with plain SQLite as the oracle
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
-#                           PROGRAMS_BENCH= for all of it (benches/compare --help, benches/cluster --help, benches/programs --help)
+#                           PROGRAMS_BENCH= for all of it (benches/run NAME --help)
 
 .PHONY: header check check-all test-build fmt clippy workspace-clippy fuzz-clippy demo-clippy doc deny lint \
-	test locked-test newest-sqlite-test bundled-test ffi-test install-test program-test release-test go-test crash-test \
+	test locked-test newest-sqlite-test ffi-test install-test program-test release-test go-test crash-test \
 	large-test format-test message-test arm64-test bench failover demo-build demo demo-programs
 
 TEST := test --locked $(TEST_PROFILE) $(PLATFORM_FEATURES) $(TEST_PACKAGES)
@@ -115,8 +115,8 @@ locked-test:
 newest-sqlite-test:
 	tests/system/newest-sqlite
 
-# Releases that distributions ship. The first target checks only that they have all symbols.
-SHIPPED_SQLITES := 3.46.1 3.53.4
+# Releases that distributions ship, and the newest. The first target checks only that they have all symbols.
+SHIPPED_SQLITES := 3.46.1 3.53.4 3.54.1 3.55.0
 .PHONY: sqlite-symbols-test sqlite-releases-test $(SHIPPED_SQLITES:%=sqlite-%-test)
 SQLITE_RELEASES = LD_LIBRARY_PATH='$(abspath $(DIST))' tests/system/sqlite-releases --load '$(DIST)/$(REALNAME)' --load '$(DIST)/dqlite-node'
 sqlite-symbols-test: shared server
@@ -126,13 +126,6 @@ $(SHIPPED_SQLITES:%=sqlite-%-test): sqlite-%-test: shared server
 	$(SQLITE_RELEASES) $*
 
 sqlite-releases-test: sqlite-symbols-test $(SHIPPED_SQLITES:%=sqlite-%-test)
-
-# Earlier names.
-.PHONY: library-clippy program-clippy library-doc program-doc crate-test
-bundled-test: newest-sqlite-test
-library-clippy program-clippy: workspace-clippy
-library-doc program-doc: doc
-crate-test: test server-files-test demo-test
 
 .PHONY: ffi-example-test ffi-suite-test
 ffi-test: all
@@ -168,7 +161,7 @@ scenario-test: all programs package-parts
 	$(SCENARIOS) $(if $(ONLY),-k '$(ONLY)',-m check)
 
 .PHONY: smoke-scenarios check-scenarios server-files-test demo-test
-program-test: crate-test smoke-scenarios check-scenarios
+program-test: test server-files-test demo-test smoke-scenarios check-scenarios
 server-files-test demo-test smoke-scenarios check-scenarios: export PATH := $(abspath $(dir $(NODE))):$(abspath $(DIST)):$(PATH)
 
 smoke-scenarios: all package-parts
@@ -202,7 +195,7 @@ SLICE := 180
 slice-test: all programs package-parts
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' --slice=$$(($(SLICE) * $(WORKERS))) --size=long=0
 
-# The data directories and the interfaces of earlier releases.
+# The stored data of all releases, and the interfaces of the last.
 release-test: all programs package-parts
 	$(CARGO) $(TEST) --test rust_release_4 --test embed --no-run
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/releases
@@ -275,10 +268,10 @@ PROGRAMS_BENCH ?= --runs 1 --seconds 0.2 --rtt 0,1
 CLUSTER_BENCH ?= --rtt 10 --runs 1 --seconds 1 --tries 2 --lag 20 --size 64 --commits 20000
 bench: deps
 	@$(MAKE) --no-print-directory shared vfs
-	benches/compare '$(abspath $(DIST))' sid $(BENCH)
-	benches/cluster '$(abspath $(DIST))' sid $(CLUSTER_BENCH)
-	benches/debian '$(abspath $(DIST))' $(DEBIAN_BENCH)
-	benches/programs '$(abspath $(DIST))' $(PROGRAMS_BENCH)
+	benches/run compare '$(abspath $(DIST))' sid $(BENCH)
+	benches/run cluster '$(abspath $(DIST))' sid $(CLUSTER_BENCH)
+	benches/run debian '$(abspath $(DIST))' $(DEBIAN_BENCH)
+	benches/run programs '$(abspath $(DIST))' $(PROGRAMS_BENCH)
 
 FAILOVERS ?= 1000
 failover: deps

@@ -3,7 +3,7 @@
 #   make static-musl        in dist/musl: libdqlite.a and libcowsql.a with include/ and pkgconfig/, dqlite-node, and its SQLite in sqlite/
 #   make musl-library       the same without dqlite-node and SQLite
 #   make musl-test          builds and checks both architectures; musl-arch-test only that of ARCH
-#   make musl-bench         speed beside the build for glibc; MUSL_BENCH= for options (benches/musl --help)
+#   make musl-bench         speed beside the build for glibc; MUSL_BENCH= for options (benches/run musl --help)
 
 .PHONY: static-musl musl-library musl-test musl-arch-test musl-bench
 
@@ -99,4 +99,4 @@ musl-arch-test: static-musl $(if $(CROSS),,vfs)
 	$(if $(CROSS),,CC='$(abspath $(MUSL_CC))' go-dqlite-compat/run --static '$(abspath $(MUSL_DIST))' $(or $(GO),v3))
 
 musl-bench: static-musl shared programs
-	CC='$(abspath $(MUSL_CC))' benches/musl '$(DIST)' $(MUSL_BENCH)
+	CC='$(abspath $(MUSL_CC))' benches/run musl '$(DIST)' $(MUSL_BENCH)

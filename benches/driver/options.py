@@ -39,20 +39,20 @@ class Parser(argparse.ArgumentParser):
         self.set_defaults(only="", write=False)
 
     def shared(
-        self, *, runs: int, seconds: float | None, turn: str = "", builds: str = "dist", runtime: str | None = None, c_lacks: str = "", data: Path | None = None
+        self, *, runs: int, seconds: float | None, builds: str = "dist", runtime: str | None = None, c_lacks: str = "", data: Path | None = None
     ) -> None:
         """The options of all subcommands, with this one's defaults.
 
-        `turn` is another name for --runs. `runtime` is the Debian release whose libc and SQLite our builds use. `c_lacks` says why the
+        `runtime` is the Debian release whose libc and SQLite our builds use. `c_lacks` says why the
         C library cannot take part. `data` is the default of --dir.
         """
         self.set_defaults(default_builds=builds.split(), runtime=runtime, c_lacks=c_lacks)
         self.add_argument("builds", nargs="*", metavar="BUILD", help=f"default: {builds}" + (f"; not C, which has no {c_lacks}" if c_lacks else ""))
-        self.add_argument("--against", "--other", action="append", default=[], metavar="BUILD", help="one more build")
-        self.add_argument("--runs", *turn.split(), type=positive(int), default=runs, help=f"turns of each side (default: {runs})")
+        self.add_argument("--against", action="append", default=[], metavar="BUILD", help="one more build")
+        self.add_argument("--runs", type=positive(int), default=runs, help=f"turns of each side (default: {runs})")
         if seconds:
             self.add_argument("--seconds", type=positive(float), default=seconds, help=f"the length of a measurement (default: {seconds:g})")
-        self.add_argument("--dir", "--data", type=Path, default=data, help=f"where the nodes keep their data (default: {data or '$TMPDIR'})")
+        self.add_argument("--dir", type=Path, default=data, help=f"where the nodes keep their data (default: {data or '$TMPDIR'})")
         self.add_argument("--node-program", type=Path, metavar="FILE", help="another dqlite-node for the first build")
         self.add_argument("--load", type=Path, metavar="FILE", help="the program of benches/load, if it is built")
 

@@ -64,7 +64,7 @@ class Row(NamedTuple):
 
 
 def arguments(parser: Parser) -> None:
-    parser.shared(runs=5, turn="--rounds", seconds=0.35, builds=str(ROOT / "target/embedded/release"), c_lacks="SQLite connections to a node in its process")
+    parser.shared(runs=5, seconds=0.35, builds=str(ROOT / "target/embedded/release"), c_lacks="SQLite connections to a node in its process")
     parser.only(is_regexp=True)
     parser.add_argument("--contenders", nargs="+", choices=CONTENDERS, default=CONTENDERS)
     parser.add_argument("--programs", type=Path, metavar="FOLDER", help="the first build, which cargo builds otherwise")

@@ -41,8 +41,7 @@ def loop_summary(build: Build, node: Node) -> str | None:
     if build.is_c:
         return None
     node.end_input()
-    # Releases up to 10 use the second wording.
-    return re.findall(r"(?:event loop latency|the loop): (.*)", node.output())[0]
+    return re.findall(r"event loop latency: (.*)", node.output())[0]
 
 
 def beside_queries(bench: Bench, build: Build) -> Results:

@@ -17,7 +17,7 @@ TURNS = 10
 
 
 def arguments(parser: Parser) -> None:
-    parser.shared(runs=30, turn="--pairs", seconds=0.1)
+    parser.shared(runs=30, seconds=0.1)
 
 
 def rates_of_new_nodes(bench: Bench, clients: int) -> dict[str, float]:

@@ -105,7 +105,7 @@ def start(stack: ExitStack, bench: Bench, rtt: float) -> dict[str, Deployment]:
 
 
 def arguments(parser: Parser) -> None:
-    parser.shared(runs=3, turn="--rounds", seconds=1, c_lacks=C_LACKS)
+    parser.shared(runs=3, seconds=1, c_lacks=C_LACKS)
     parser.only(is_regexp=True)
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
     parser.add_argument("--other-kinds", nargs="+", choices=OPTIONS, default=["ours"], help="those of the further builds")

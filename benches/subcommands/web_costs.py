@@ -18,7 +18,7 @@ from .web import C_LACKS, installation
 
 
 def arguments(parser: Parser) -> None:
-    parser.shared(runs=5, turn="--rounds", seconds=1, c_lacks=C_LACKS)
+    parser.shared(runs=5, seconds=1, c_lacks=C_LACKS)
     parser.rtt("2")
 
 

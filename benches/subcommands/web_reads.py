@@ -34,7 +34,7 @@ def numbers(text: str) -> list[int]:
 
 
 def arguments(parser: Parser) -> None:
-    parser.shared(runs=5, turn="--rounds", seconds=0.5, c_lacks=C_LACKS)
+    parser.shared(runs=5, seconds=0.5, c_lacks=C_LACKS)
     parser.only(is_regexp=True)
     parser.add_argument("--mb", type=numbers, default="120,1200", metavar="MB,MB", help="the sizes of the database (default: 120,1200)")
     parser.add_argument("--memory", type=numbers, default="256,0", metavar="MIB,MIB", help="the budgets; 0 is none (default: 256,0)")

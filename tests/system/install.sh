@@ -70,11 +70,10 @@ theirs=$(tree "$scratch/stage" | grep cowsql)
 $make uninstall "${stage[@]}" >/dev/null
 same "what uninstall leaves of another cowsql" "$theirs" "$(tree "$scratch/stage")"
 
-# ARCH as other build systems set it, and an earlier name of a target.
+# ARCH as other build systems set it.
 for arch in "$(uname -m)" x86 ''; do
     same "the build with ARCH=$arch in the environment" "$($make -n install 2>/dev/null)" "$(ARCH=$arch $make -n install 2>/dev/null)"
 done
-same "make bundled-test" "$($make -n newest-sqlite-test)" "$($make -n bundled-test)"
 
 # A build that cannot work ends with the reason. Here root lacks SQLite, and apt fails.
 mkdir "$scratch/lacking"

@@ -1,4 +1,4 @@
-//! Writers that replace random rows, each on a thread; prints their commits per second. For `benches/tls`.
+//! Writers that replace random rows, each on a thread; prints their commits per second. For `benches/run tls`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

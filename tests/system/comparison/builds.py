@@ -1,7 +1,6 @@
 """The files of one build: its library, its server and its Python package."""
 
 import os
-import re
 import subprocess
 from pathlib import Path
 
@@ -19,7 +18,6 @@ class Build:
                 raise Failure(f"{path} does not exist: build it first")
         # Nothing else is inherited, since the machine may have credentials and a proxy.
         self._environment = {"PATH": os.environ["PATH"], "LD_LIBRARY_PATH": str(libraries), "PYTHONPATH": str(site), "PYTHONDONTWRITEBYTECODE": "1"}
-        self.release = int(re.search(r"release (\d+)", self.server(None).require("--version"))[1])
 
     def server(self, folder):
         return NodeProgram([self._program], {**self._environment, **SETTINGS}, folder)

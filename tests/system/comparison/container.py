@@ -23,7 +23,7 @@ DAY = 86400
 # A node has this long to do without a request that is held. Once it has needed the first few, the others follow quickly.
 PATIENCE = (2.0, 1.0, 1.0)
 PACE = 0.02
-# Release 7 gives up on the store after four seconds, and a check that does not wait takes a fifth of one.
+# Below the four seconds after which a check may give up on the store. A check that does not wait takes a fifth of one.
 SLOW_CHECK_SECONDS = 3
 
 

@@ -15,7 +15,7 @@ from comparison.sql_load import put_under_load
 CERTIFICATE, KEY = "certs/1.crt", "certs/1.key"
 TLS = ("--cert", CERTIFICATE, "--key", KEY)
 CLIENTS = 2
-# In release 7, after a change of leader, each member's refresh dials all others. With thirty on one machine, those handshakes starve the voters.
+# After a change of leader, each member's refresh may dial all others. With thirty on one machine, those handshakes would starve the voters.
 RARE_REFRESH = {"LIBDQLITE_SERVER_REFRESH_MS": "3600000"}
 RESTART_DESCRIPTORS = "descriptors after the restarts"
 

@@ -15,13 +15,11 @@ from comparison.servers import TLS, find_leader
 LIMIT = ("prlimit", "--nofile=1024")
 READ, WRITE = "SELECT a FROM t LIMIT 1", "INSERT INTO t VALUES(2)"
 IDLE_DESCRIPTORS, WORKER_DESCRIPTORS, REQUEST_DIALS = "descriptors with nothing open", "descriptors that a worker opens", "dials per first request"
-FIRST_RELEASE_WITH_LEASES = 7
 
 
 def live(run, has_leases):
     run.build.server(run.folder).require("certificate", "--dir", "certs", "127.0.0.1")
     addresses = [free_address() for _ in range(3)]
-    has_leases = has_leases and run.build.release >= FIRST_RELEASE_WITH_LEASES
     options = [*TLS, "--peers", ",".join(addresses), *(["--reads", "local"] if has_leases else [])]
     with Embedding(run.build, run.folder) as host, Cluster(host, None, *options, folder=run.folder) as cluster:
         for number, address in enumerate(addresses, 1):

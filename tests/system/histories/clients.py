@@ -51,7 +51,7 @@ class Operation:
 
 @functools.cache
 def has_leases(name: str) -> bool:
-    """Whether this library reads under leases, as releases 3 and later do. Only they know the variable that turns leases off."""
+    """Whether this library reads under leases, as all but C do. Only those know the variable that turns leases off."""
     with open(library.Library(name).file, "rb") as file:
         return b"LIBDQLITE_READS" in file.read()
 
@@ -216,7 +216,7 @@ class Client(threading.Thread):
         # After the answer: if the node has been started again since, this connection tells nothing more.
         host = self.cluster.host(self.node)
         self.on_c = host.is_c
-        # The C library, and releases up to 11, promise less to a transaction with the write lock.
+        # The C library, and release 11, promise less to a transaction with the write lock.
         by_lease = has_leases(host.name) and self.cluster.environments[self.node].get("LIBDQLITE_READS") != "quorum"
         self.excuse = None if host is self.wares.lut else PROVISIONAL if by_lease else UNCONFIRMED
         if reply["response"] != "db":
