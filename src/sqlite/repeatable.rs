@@ -59,6 +59,11 @@ impl Conn {
             && !self.readonly(id)
     }
 
+    /// Whether the statement is an INSERT, UPDATE or DELETE on any database. Only those can keep rows when they fail.
+    pub fn may_keep_rows(&self, id: StmtId) -> bool {
+        self.effects(id).is_none_or(|effects| effects.is_reusable) && !self.readonly(id)
+    }
+
     /// Whether the statement reads a table that shows the size of the database or its header.
     pub fn reads_header(&self, id: StmtId) -> bool {
         self.effects(id).is_some_and(|effects| effects.reads_header)

@@ -219,9 +219,10 @@ impl SqlConn {
                 Err(error) => error,
             };
             let refusal = self.control.take_refusal();
-            // SQLite suspends a statement that cannot take its locks, before it does anything else. VACUUM and some
-            // functions ask for the lock later, and fail.
-            let keeps_no_rows = self.conn.is_running(id) || !self.writes(id) || !self.conn.in_transaction();
+            // A statement asks for its locks before it does anything else. VACUUM and some functions ask later, and fail.
+            // Up to SQLite 3.54, only a statement of the first kind is still running.
+            let may_keep_rows = self.writes(id) && self.conn.may_keep_rows(id) && self.conn.in_transaction();
+            let keeps_no_rows = self.conn.is_running(id) || !may_keep_rows;
             self.end_run(id);
             let had_no_effect = keeps_no_rows && before == (self.published, self.conn.total_changes());
             let retryable_refusal = if had_no_effect { refusal } else { None };

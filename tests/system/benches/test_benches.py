@@ -35,18 +35,18 @@ COMMANDS = {
     "mixed": ("mixed --seeds 1 --seconds 1 --rtt 1", "1 | 0 |"),
     "programs": ("programs --only '1 writer' --rtt 0,1 --runs 1 --seconds 1", "1 writer |"),
     "tls": ("tls sid --runs 1 --seconds 1 --connections 5", "16 |"),
-    "top": ("top --other sid --pairs 1 --seconds 0.2", "16 |"),
+    "top": ("top --against sid --runs 1 --seconds 0.2", "16 |"),
     "verify": ("verify LAST --mib 1 --pairs 1 --seconds 1", "16 writers | commits/s with it"),
     "litestream": ("archive --only bytes restore --paced-commits 20 --mib 1 --commits 20", "1 MiB, 20 commits, Litestream | to a file"),
     "kubernetes": ("cluster sid --only 'kubernetes: 24' --runs 1 --seconds 1", "kubernetes: 24 writers of 1.5 KB | this library"),
-    "ordinary": ("ordinary/run LAST --only '1 node: lone commit$|node: stop' --rounds 1", "1 node: lone commit |"),
+    "ordinary": ("ordinary LAST --only '1 node: lone commit$|node: stop' --rounds 1", "1 node: lone commit |"),
 }
 # These install what they need.
 DOWNLOADING = {"litestream": "micromamba", "kubernetes": "go", "ordinary": "go"}
 
 
-def run(program, *words, **variables):
-    return subprocess.run([ROOT / "benches" / program, *words], env={**os.environ, **variables}, capture_output=True, text=True, timeout=3600, check=False)
+def run(*words, **variables):
+    return subprocess.run([ROOT / "benches/run", *words], env={**os.environ, **variables}, capture_output=True, text=True, timeout=3600, check=False)
 
 
 def check_report(done, row):
@@ -90,9 +90,9 @@ def test_benchmark(name, dist, program_path, examples, earlier_release, online, 
 @pytest.mark.parametrize(
     ("command", "row"),
     [
-        ("web/run --kinds ours tuned file --only '^transaction, follower'", "transaction, follower |"),
-        ("web/costs", "scans of 120 MB"),
-        ("web/reads --mb=20", "a worker's scans"),
+        ("web --kinds ours tuned file --only '^transaction, follower'", "transaction, follower |"),
+        ("web-costs", "scans of 120 MB"),
+        ("web-reads --mb=20", "a worker's scans"),
     ],
     ids=["web", "web-costs", "web-reads"],
 )
@@ -123,7 +123,7 @@ def test_hosts(dist, debian, examples, online, folder, private_network):
 
 def test_embedded(online):
     with online():
-        check_report(run("embedded/run", "--only", "^1 writer at a follower", "--rounds", "1", "--seconds", "1"), "1 writer at a follower, 4 ms | per second")
+        check_report(run("embedded", "--only", "^1 writer at a follower", "--runs", "1", "--seconds", "1"), "1 writer at a follower, 4 ms | per second")
 
 
 @pytest.mark.special_build("make static-musl soak-benches")
@@ -135,12 +135,10 @@ def test_musl(dist, program_path, examples):
     check_report(run("musl", dist, "sid", *words, CC=str(compiler), DQLITE_BENCH_PROGRAMS=str(examples)), "three nodes, 10 ms, 1 writer |")
 
 
-def test_each_subcommand_has_a_scenario_and_a_link():
-    names = set(re.findall(r"^  (\S+) ", run("run", "--help").stdout, re.MULTILINE))
+def test_each_subcommand_has_a_scenario():
+    names = set(re.findall(r"^  (\S+) ", run("--help").stdout, re.MULTILINE))
     with_own_test = {"adverse", "hosts", "web", "web-costs", "web-reads", "embedded", "musl"}
-    assert names == {command.split()[0].removesuffix("/run") for command, _ in COMMANDS.values()} | with_own_test
-    links = [path for pattern in ("*", "*/*") for path in (ROOT / "benches").glob(pattern) if path.is_symlink()]
-    assert {run(link, "--help").stdout.split()[2] for link in links} == names
+    assert names == {command.split()[0] for command, _ in COMMANDS.values()} | with_own_test
 
 
 @pytest.mark.parametrize(
@@ -158,5 +156,5 @@ def test_each_subcommand_has_a_scenario_and_a_link():
     ],
 )
 def test_refusal(command, status, message):
-    done = run("run", *command.split())
+    done = run(*command.split())
     assert done.returncode == status and message in done.stderr
