@@ -123,6 +123,11 @@ impl Freelist {
         self.leaves.contains(no.0)
     }
 
+    /// Whether this page is a leaf or a trunk.
+    pub fn contains(&self, no: PageNo) -> bool {
+        self.is_leaf(no) || self.trunks.contains(no.0)
+    }
+
     /// The image of a page without deleted data. One that SQLite has erased itself stays as it is.
     pub fn blank(&self, no: PageNo, page: Page) -> Page {
         if self.written.contains(no.0) {

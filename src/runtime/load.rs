@@ -10,10 +10,12 @@ use super::snapshot::check;
 use super::snapshot::pages::{SnapshotPages, committed, total_bytes};
 use crate::base::limits::SEGMENT_BYTES;
 use crate::base::{Index, Lineage, SpaceRequest, Term};
+use crate::codec::command::needs_parts;
 use crate::consensus;
 use crate::disk::SharedDisk;
 use crate::node::core::RestoredNode;
 use crate::pages::{MemoryBudget, StoredPage};
+use crate::storage::entries::read_each;
 use crate::storage::loader::{self, LoadOptions, Loaded, LoadedSnapshot};
 use crate::storage::page_file::{PageFile, PageFileOptions, delete_unused, table_snapshots};
 use crate::storage::writer::{DirectoryWriter, WriterConfig};
@@ -195,6 +197,23 @@ fn replace_tables<D: SharedDisk>(disk: &mut D, options: &StartOptions) -> Result
     // Close the file before all pages are loaded into memory, which the process may not survive.
     file.close(disk);
     Ok(())
+}
+
+/// The last entry of the log that belongs to a transaction in parts, which the C library cannot apply. Only a log with
+/// an entry of the size of a part is read, from that entry on.
+pub fn last_of_parts<D: SharedDisk>(
+    disk: &mut D,
+    log: &consensus::Restored,
+    part_bytes: usize,
+) -> Result<Option<Index>, String> {
+    let first = log.entries.iter().find(|entry| entry.payload.len() >= part_bytes);
+    let Some((first, last)) = first.zip(log.entries.last()) else { return Ok(None) };
+    let mut found = None;
+    let read = read_each(disk, (first.index, last.index), |entry| {
+        found = needs_parts(entry).then_some(entry.index).or(found);
+        Ok(())
+    });
+    read.map(|()| found).map_err(|error| error.text)
 }
 
 /// Converts what the loader found for the core.

@@ -131,6 +131,7 @@ impl RunningNode {
         }
         let files = load::cluster::load(&mut directory.clone(), &restored.consensus)
             .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
+        let shed = parts_to_shed(&mut directory.clone(), &restored, &options.settings);
         listener.listen().map_err(StartError::new)?;
         meters.dropped.load(&mut directory.clone(), &options.directory);
         let acceptor = if options.settings.safeguards.admits_only_own_user {
@@ -147,6 +148,7 @@ impl RunningNode {
         memory::reclaim();
         let memory = NodeMemory::begin();
         core.set_cluster_files(files, options.founds_cluster, clock.now());
+        shed.into_iter().for_each(|last| core.shed_parts(last));
         if let Some(file) = &page_file {
             core.set_page_store(Arc::clone(file.store()));
             crate::vfs::limit_undo_memory();
@@ -435,6 +437,20 @@ fn register_metrics(text: &str, source: &StatsSource) -> Option<Box<Registration
             None
         }
     }
+}
+
+/// A start without a budget, if that was asked for, is the way back to the C library. Returns the last entry in the way.
+fn parts_to_shed(
+    disk: &mut impl crate::disk::SharedDisk,
+    restored: &crate::node::core::RestoredNode,
+    settings: &super::settings::Settings,
+) -> Option<crate::base::Index> {
+    if settings.memory != super::settings::MemorySetting::Unlimited {
+        return None;
+    }
+    // An old segment that cannot be read may have parts, and is of no use anyway.
+    let last = || restored.consensus.entries.last().map(|entry| entry.index);
+    load::last_of_parts(disk, &restored.consensus, settings.core.parts.part).unwrap_or_else(|_| last())
 }
 
 #[cfg(test)]

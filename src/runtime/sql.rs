@@ -320,6 +320,10 @@ impl SqlConn {
         let stage = self.stage();
         self.limit_cache(stage == Stage::Writing);
         if released_lock {
+            if self.changed_from.is_none() {
+                // A rollback may have freed a large write set.
+                super::os::threads::reclaim_aside();
+            }
             let written = self.conn.take_pages_written();
             self.work.pages_written += self.changed_from.map_or(0, |_| written);
         }

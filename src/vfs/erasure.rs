@@ -19,6 +19,8 @@ pub(super) struct Erasure {
     written: u64,
     /// The erased pages that were kept out of the write set.
     deferred: BTreeSet<PageNo>,
+    /// The free pages of the pinned version, once they were needed.
+    free: Option<Freelist>,
 }
 
 impl Erasure {
@@ -45,6 +47,13 @@ impl Erasure {
     /// Records that the page is written again. Returns whether it was deferred.
     pub(super) fn remove(&mut self, no: PageNo) -> bool {
         self.deferred.remove(&no)
+    }
+
+    /// Whether a copy of the pinned version may have this page blanked. A transaction that takes such a page into use must
+    /// log it even if it writes the image that the page has.
+    pub(super) fn is_blanked(&mut self, no: PageNo, pin: &Version) -> bool {
+        let image = |no| Some(pin.read(no).ok()??.as_slice().to_vec());
+        self.free.get_or_insert_with(|| Freelist::read_from(pin.n_pages(), image)).contains(no)
     }
 
     pub(super) fn truncate(&mut self, n_pages: u32) {

@@ -327,14 +327,18 @@ impl MainFile {
                 return Err(ffi::SQLITE_IOERR_NOMEM);
             }
             // A rollback brings back the pages that were erased.
-            let is_restored = self.erasure.remove(no) && pin.has_image(no, page.as_slice());
+            let is_restored = self.erasure.remove(no)
+                && pin.has_image(no, page.as_slice())
+                && !self.erasure.is_blanked(no, pin);
             let is_erased = || no.0 <= pin.n_pages().min(writes.n_pages) && page.is_zeroed() && is_first();
             let is_left_out = is_restored || (is_erased() && self.erasure.defers(no, &self.control));
             // The lock page has a page number, but is never stored.
             if !is_left_out && no != pending_page(size) {
                 grow(writes, pin, no.0);
                 // The rollback of a large transaction must not stage all its pages once more.
-                if writes.is_staged() && no != PageNo(1) && pin.has_unlikely_image(no, page.as_slice()) {
+                let is_unchanged =
+                    writes.is_staged() && no != PageNo(1) && pin.has_unlikely_image(no, page.as_slice());
+                if is_unchanged && !self.erasure.is_blanked(no, pin) {
                     writes.remove(no);
                 } else {
                     writes.insert(no, page);

@@ -93,6 +93,11 @@ impl Core {
         self.run_until_idle(now);
     }
 
+    /// Drops the log up to this entry, the last of a transaction in parts, as soon as a snapshot can cover it.
+    pub fn shed_parts(&mut self, last: Index) {
+        self.snapshots.shed_parts(last);
+    }
+
     /// Which transactions this node takes in parts.
     pub fn takes_parts(&self) -> TakesParts {
         TakesParts::of_this_library(self.page_store().is_some())

@@ -37,6 +37,8 @@ pub(in crate::node) struct Snapshotter {
     lacks_applied: bool,
     /// The node stops, and begins no snapshot any more.
     stops: bool,
+    /// The last entry that the C library cannot apply, if the log is to be dropped up to there.
+    shed: Option<Index>,
     /// A seeded bug.
     ignores_transactions: bool,
     counts: Snapshots,
@@ -57,6 +59,7 @@ impl Snapshotter {
             waiting: None,
             lacks_applied: false,
             stops: false,
+            shed: None,
             ignores_transactions: false,
             counts: Snapshots::default(),
         }
@@ -65,6 +68,14 @@ impl Snapshotter {
     /// Enables a seeded bug if `ignores` is set: a snapshot may begin within a transaction.
     pub fn ignoring_transactions(self, ignores: bool) -> Self {
         Self { ignores_transactions: ignores, ..self }
+    }
+
+    /// The next snapshot that covers this entry is due at once, and keeps no entries before it.
+    pub fn shed_parts(&mut self, last: Index) {
+        log::warn!(
+            "the log has a transaction in parts: do not start the C library until a snapshot has replaced it"
+        );
+        self.shed = Some(last);
     }
 
     pub fn set_budget(&mut self, budget: MemoryBudget) {
@@ -98,7 +109,9 @@ impl Snapshotter {
         let (index, term) = replica.applied();
         let waits =
             || consensus.awaits_entries() && self.schedule.may_wait(data) && self.space.is_ample(data);
-        self.may_begin(replica) && self.schedule.is_due(index, term, data) && !waits()
+        let sheds =
+            self.shed.is_some_and(|last| last <= index) && self.schedule.is_useful(index, term, false);
+        self.may_begin(replica) && (sheds || (self.schedule.is_due(index, term, data) && !waits()))
     }
 
     /// Whether a snapshot that is not due may begin and would be of use. `again`: even at the index of the
@@ -219,6 +232,9 @@ impl Snapshotter {
 
     /// The number of entries that the retention keeps before a snapshot at `index`.
     fn retained(&self, index: Index, consensus: &Consensus, data: DataSize) -> u64 {
+        if self.shed.is_some_and(|last| last <= index) {
+            return 0;
+        }
         let is_table = self.schedule.has_table(data.bytes);
         let spare_bytes = self.space.spare(data);
         let at = Compaction { index, data_bytes: data.bytes, is_table, spare_bytes };
@@ -294,6 +310,7 @@ impl Snapshotter {
                 consensus.set_snapshot_size(self.data_bytes);
                 self.schedule.handle_ended(Some((index, term)), now);
                 self.counts.taken += 1;
+                self.end_shedding(consensus.first_index());
                 consensus.handle_space_available();
             }
             Err(_) if index < self.schedule.covered() => {
@@ -304,7 +321,18 @@ impl Snapshotter {
                 log::warn!("no snapshot at {index}, the log is not compacted: {text}");
                 self.schedule.handle_ended(None, now);
                 self.counts.failed += 1;
+                // Otherwise each entry would cause another attempt.
+                self.shed = None;
             }
+        }
+    }
+
+    /// The log begins with this entry now.
+    fn end_shedding(&mut self, first: Index) {
+        if self.shed.take_if(|last| *last < first).is_some() {
+            log::warn!(
+                "a snapshot has replaced the transaction in parts: the C library can take this directory"
+            );
         }
     }
 
@@ -318,6 +346,7 @@ impl Snapshotter {
     pub fn handle_restored(&mut self, index: Index, term: Term) {
         self.schedule.handle_restored(index, term);
         self.space.handle_restored();
+        self.end_shedding(Index(u64::MAX));
         self.counts.received += u64::from(index > Index(0));
     }
 

@@ -29,7 +29,7 @@ impl PageStore {
     /// Evicts a writer's staged pages, on its own thread. Other writers do not wait for that.
     pub(in crate::pages) fn spill_staged(self: &Arc<Self>, staged: &StagedPages) -> io::Result<()> {
         // A log that fills the disk would stop all databases, so this transaction fails before.
-        let in_log = bytes_of_slots(staged.count());
+        let in_log = bytes_of_slots(self.staged().iter().map(|staged| staged.count()).sum());
         let obsolete = self.obsolete_bytes.load(Ordering::Relaxed);
         let written = bytes_of_slots(staged.tree().count_held());
         let growth = written.saturating_sub(bytes_of_slots(lock(&self.usage).free));

@@ -310,3 +310,24 @@ fn a_cache_is_out_of_date_whatever_the_number_of_versions_that_passed_it_by() {
         }
     });
 }
+
+/// A feed's copy has free pages blanked, and learns their content only from the log.
+#[test]
+fn a_large_transaction_logs_a_free_page_that_it_fills_with_its_old_content() {
+    let (db, follower, sql) = table(false);
+    db.set_staged_above(0);
+    let fill = "WITH RECURSIVE n(i) AS (SELECT 3 UNION ALL SELECT i + 1 FROM n LIMIT 400) \
+        INSERT INTO t SELECT i, printf('%.900c%d', 'x', i) FROM n";
+    let index = "CREATE INDEX by_b ON t(b)";
+    for statement in
+        ["PRAGMA secure_delete = OFF", "PRAGMA cache_size = 10", fill, index, "DROP INDEX by_b", index, "DROP INDEX by_b"]
+    {
+        sql.run(statement);
+        commit(&db, &follower);
+    }
+    let free: usize = sql.run("PRAGMA freelist_count").trim().parse().unwrap();
+    sql.run(index);
+    let group = commit(&db, &follower).unwrap();
+    let logged = group.pages.len() + group.staged.unwrap().count();
+    assert!(free > 100 && logged > free, "{logged} pages for {free}");
+}

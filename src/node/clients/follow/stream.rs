@@ -114,8 +114,8 @@ impl Stream {
     }
 
     pub fn followed(&self, now: Time) -> Followed {
-        let in_parts =
-            self.entry.as_ref().map_or(self.first_part.map(|(index, _)| index), OutgoingEntry::next_part);
+        let first_part = self.first_part.map(|(index, _)| index);
+        let in_parts = self.entry.as_ref().and_then(OutgoingEntry::next_part).or(first_part);
         Followed {
             next: in_parts.unwrap_or_else(|| self.next_entry()),
             is_within_parts: in_parts.is_some() && now.since(self.sent_at) < limits::DUMP_IDLE_MAX,
