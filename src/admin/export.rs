@@ -1,8 +1,9 @@
-//! Export: writes one database of a stopped node's directory as a SQLite file, from a snapshot and the log.
+//! Export: writes databases of a stopped node's directory as SQLite files, from a snapshot and the log.
 //!
-//! The directory is only read. Pages go straight to the file, so memory holds one segment and a few words per
+//! The directory is only read. Pages go straight to the files, so memory holds one segment and a few words per
 //! page. A directory may allow several replay plans. The one that reaches the highest index is used,
-//! preferably one with an intact snapshot.
+//! preferably one with an intact snapshot. It is replayed once for all databases. The next plan is tried only for
+//! those that it cannot give.
 
 mod output;
 mod snapshot;
@@ -10,7 +11,7 @@ mod snapshot;
 use std::cmp::Reverse;
 use std::ffi::CStr;
 use std::fs::{self, File, TryLockError};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::base::{EntryKind, Index};
 use crate::disk::{Disk, RealDisk};
@@ -20,13 +21,13 @@ use crate::format::salvage::{self, ReplayPlan};
 use crate::format::{outvoted, segment};
 use crate::storage::loader::read_log;
 use crate::storage::records;
-use output::Output;
+use output::{Database, Output, Settled, Wanted};
 use snapshot::Trust;
 
 /// Maximum number of names or page numbers that a finding lists.
 const LISTED_MAX: usize = 20;
 
-/// What to export.
+/// The export of one database.
 #[derive(Clone, Copy, Debug)]
 pub struct Export<'a> {
     pub directory: &'a Path,
@@ -35,6 +36,16 @@ pub struct Export<'a> {
     pub position: Option<Index>,
     /// The file to create.
     pub target: &'a Path,
+}
+
+/// The export of all databases.
+#[derive(Clone, Copy, Debug)]
+pub struct ExportAll<'a> {
+    pub directory: &'a Path,
+    /// The last entry to apply; `None` for the end of the log.
+    pub position: Option<Index>,
+    /// An empty folder for the files. The caller deletes it, with any files that the result does not list.
+    pub folder: &'a Path,
 }
 
 /// The kind of a message that an export reports.
@@ -80,26 +91,40 @@ struct Replayed {
 impl Export<'_> {
     /// Writes the file, without a sync. Returns whether it was written.
     pub fn run(&self, mut report: impl FnMut(Finding, String)) -> bool {
-        let written = Output::create(self.target, self.database).and_then(|mut output| {
-            self.write(&mut output, &mut report).inspect_err(|_| {
+        let source = Source { directory: self.directory, position: self.position };
+        let written = output::create(self.target).and_then(|()| {
+            let wanted = Wanted::One { name: self.database, file: self.target };
+            let written = source.write(&mut Output::new(wanted), &mut report);
+            written.inspect_err(|_| {
                 // The original error is more useful than a failure to clean up.
                 let _ = fs::remove_file(self.target);
             })
         });
         written.map_err(|text| report(Finding::Error, text)).is_ok()
     }
+}
 
-    /// The names of all databases at the position. The target is only scratch space, and is deleted again.
-    pub fn databases(&self) -> Result<Vec<Vec<u8>>, String> {
-        let mut output = Output::create(self.target, self.database)?;
-        let written = self.write(&mut output, &mut |_, _| {});
-        fs::remove_file(self.target).map_err(|error| format!("{}: {error}", self.target.display()))?;
-        let names: Vec<Vec<u8>> = output.databases().map(<[u8]>::to_vec).collect();
-        // The export of each database reports what else is wrong.
-        if names.is_empty() { written.map(|()| names) } else { Ok(names) }
+impl ExportAll<'_> {
+    /// Writes the files, without a sync. Returns each database's name with its file; none after [`Finding::Error`].
+    pub fn run(&self, mut report: impl FnMut(Finding, String)) -> Vec<(Vec<u8>, PathBuf)> {
+        let source = Source { directory: self.directory, position: self.position };
+        let mut output = Output::new(Wanted::All { folder: self.folder });
+        if let Err(text) = source.write(&mut output, &mut report) {
+            report(Finding::Error, text);
+            return Vec::new();
+        }
+        output.written().map(|(name, path)| (name.to_vec(), path.to_owned())).collect()
     }
+}
 
-    fn write(&self, output: &mut Output, report: &mut impl FnMut(Finding, String)) -> Result<(), String> {
+/// The directory, and the last entry to apply.
+struct Source<'a> {
+    directory: &'a Path,
+    position: Option<Index>,
+}
+
+impl Source<'_> {
+    fn write(&self, output: &mut Output<'_>, report: &mut impl FnMut(Finding, String)) -> Result<(), String> {
         let place = self.directory.display();
         let mut disk =
             RealDisk::open(self.directory).map_err(|error| format!("{place}: {error}"))?.read_only();
@@ -118,20 +143,33 @@ impl Export<'_> {
             return Err(format!("position {position} is too early: the oldest snapshot is at {earliest}"));
         }
         let record = records::read_outvoted(&mut disk);
-        if let Some(record) = record.filter(|it| it.database.is_empty() || it.database == self.database) {
+        if let Some(record) = record.filter(|it| it.database.is_empty() || output.wants(&it.database)) {
             report(Finding::Damage, outvoted::describe(&record));
         }
+        // The earliest state that a file has.
+        let mut position: Option<Index> = None;
         for (plan, trust) in self.ways(&plans, &listing) {
-            match self.replay(&mut disk, plan, trust, output) {
-                Ok(replayed) => return self.finish(plan, trust, replayed, output, report),
-                Err(Failure::Source(text)) if has_metadata(plan, &listing) => report(Finding::Damage, text),
-                Err(Failure::Source(text)) => {
-                    report(Finding::Note, format!("{text}; it has no metadata, and is ignored"))
+            let failure = match self.replay(&mut disk, plan, trust, output) {
+                Ok((replayed, Settled { databases, failure })) => {
+                    if failure.is_none() || !databases.is_empty() {
+                        let last = self.describe(plan, trust, replayed, &databases, report)?;
+                        position = Some(position.map_or(last, |earlier| earlier.min(last)));
+                    }
+                    failure
                 }
+                Err(Failure::Source(text)) => Some(text),
                 Err(Failure::Final(text)) => return Err(text),
+            };
+            match failure {
+                Some(text) if has_metadata(plan, &listing) => report(Finding::Damage, text),
+                Some(text) => report(Finding::Note, format!("{text}; it has no metadata, and is ignored")),
+                None => return finish(position.unwrap_or_default(), output, report),
             }
         }
-        Err(format!("no snapshot of {place} can be read, and its log does not begin with entry 1"))
+        let text = format!("no snapshot of {place} can be read, and its log does not begin with entry 1");
+        let Some(position) = position else { return Err(text) };
+        report(Finding::Damage, format!("databases may be missing: {text}"));
+        finish(position, output, report)
     }
 
     /// The plans to try, best first, each with the level of verification of its snapshot.
@@ -153,13 +191,14 @@ impl Export<'_> {
         disk: &mut RealDisk,
         plan: &ReplayPlan,
         trust: Trust,
-        output: &mut Output,
-    ) -> Result<Replayed, Failure> {
+        output: &mut Output<'_>,
+    ) -> Result<(Replayed, Settled), Failure> {
         output.clear()?;
         if let Some(files) = &plan.snapshot {
             snapshot::copy(disk, files, trust, output)?;
         }
         let mut last = plan.start();
+        let mut stopped = None;
         let end = self.end_of(plan);
         for (name, first, segment_end) in &plan.segments {
             let segment_end = end.min(*segment_end);
@@ -168,35 +207,31 @@ impl Export<'_> {
             }
             match apply_segment(disk, name, (*first, segment_end), &mut last, output) {
                 Err(Failure::Source(text)) => {
-                    return Ok(Replayed { last, stopped: Some(format!("{name}: {text}")) });
+                    stopped = Some(format!("{name}: {text}"));
+                    break;
                 }
                 applied => applied?,
             }
         }
-        match (trust, output.unreadable_pages().len()) {
-            (Trust::Checked, count @ 1..) => {
-                Err(Failure::Source(format!("{count} pages of the page file cannot be read")))
-            }
-            _ => Ok(Replayed { last, stopped: None }),
-        }
+        Ok((Replayed { last, stopped }, output.settle(trust)?))
     }
 
-    fn finish(
+    /// Reports what the databases of this replay lack. Returns the last entry that all of them have.
+    fn describe(
         &self,
         plan: &ReplayPlan,
         trust: Trust,
         Replayed { last, stopped }: Replayed,
-        output: &Output,
+        databases: &[(Vec<u8>, Database)],
         report: &mut impl FnMut(Finding, String),
-    ) -> Result<(), String> {
+    ) -> Result<Index, String> {
+        let entries_after = |last: Index| match plan.known.max(plan.last) {
+            end if end > last => format!("the entries {} to {end}", last.next()),
+            _ => format!("the entries after {last}"),
+        };
         match (stopped.or(plan.gap.clone()), self.position) {
             (_, Some(position)) if position == last => {}
-            (Some(why), _) => {
-                let end = plan.known.max(plan.last);
-                let range =
-                    if end > last { format!("{} to {end}", last.next()) } else { format!("after {last}") };
-                report(Finding::Damage, format!("the entries {range} are missing: {why}"));
-            }
+            (Some(why), _) => report(Finding::Damage, format!("{} are missing: {why}", entries_after(last))),
             (None, Some(position)) => {
                 return Err(format!("position {position} is too late: the log ends at {last}"));
             }
@@ -207,19 +242,25 @@ impl Export<'_> {
                 torn.for_each(|text| report(Finding::Note, text));
             }
         }
-        if !output.has_database()? {
-            let name = |name: &[u8]| format!("'{}'", String::from_utf8_lossy(name));
-            let others = listed(output.databases().map(name));
-            return Err(format!(
-                "there is no database {} at position {last}; found {others}",
-                name(self.database)
-            ));
+        let mut earliest = last;
+        for (name, Database { unreadable, stopped, .. }) in databases {
+            let name = quoted(name);
+            if let Some((last, why)) = stopped {
+                report(
+                    Finding::Damage,
+                    format!("database {name}: {} are missing: {why}", entries_after(*last)),
+                );
+                earliest = earliest.min(*last);
+            }
+            if !unreadable.is_empty() {
+                let pages = listed(unreadable.iter().map(ToString::to_string));
+                let text =
+                    format!("database {name}: these pages are missing, and are zeros in the file: {pages}");
+                report(Finding::Damage, text);
+            }
         }
-        let unreadable = output.unreadable_pages();
-        if unreadable.len() > 0 {
-            let pages = listed(unreadable.map(|no| no.to_string()));
-            report(Finding::Damage, format!("these pages are missing, and are zeros in the file: {pages}"));
-        } else if let Some(files) = plan.snapshot.as_ref()
+        if let Some(files) = plan.snapshot.as_ref()
+            && databases.iter().any(|(_, database)| database.unreadable.is_empty())
             && trust == Trust::Unchecked
         {
             report(
@@ -227,9 +268,25 @@ impl Export<'_> {
                 format!("nothing replaces {}: its pages were used unchecked, and may be wrong", files.data),
             );
         }
-        report(Finding::Position(last), last.to_string());
-        Ok(())
+        Ok(earliest)
     }
+}
+
+/// Reports the position of the files. Fails if there is none.
+fn finish(last: Index, output: &Output<'_>, report: &mut impl FnMut(Finding, String)) -> Result<(), String> {
+    if output.written().next().is_none() {
+        let Some(name) = output.only_name() else {
+            return Err(format!("there is no database at position {last}"));
+        };
+        let others = listed(output.names().map(quoted));
+        return Err(format!("there is no database {} at position {last}; found {others}", quoted(name)));
+    }
+    report(Finding::Position(last), last.to_string());
+    Ok(())
+}
+
+fn quoted(name: &[u8]) -> String {
+    format!("'{}'", String::from_utf8_lossy(name))
 }
 
 fn has_metadata(plan: &ReplayPlan, listing: &Listing) -> bool {
@@ -242,14 +299,14 @@ fn apply_segment(
     name: &str,
     (first, end): (Index, Index),
     last: &mut Index,
-    output: &mut Output,
+    output: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let bytes = disk.read_all(name).map_err(|error| Failure::Source(error.to_string()))?;
     let segment = segment::decode(&bytes);
     for (index, entry) in (first.0..=end.0).map(Index).zip(&segment.entries) {
         if index == last.next() {
             if entry.kind == EntryKind::Command {
-                output.apply(entry.payload)?;
+                output.apply(entry.payload, name, *last)?;
             }
             *last = index;
         }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use dqlite::admin::export::{Export, Finding};
+use dqlite::admin::export::{Export, ExportAll, Finding};
 use dqlite::base::{Index, NodeId};
 use serde_json::json;
 use tempfile::TempDir;
@@ -111,6 +111,31 @@ fn every_database_of_an_intact_directory_is_exported_byte_for_byte() {
         }
     }
     assert!(count > 30, "only {count} databases");
+}
+
+#[test]
+fn each_file_of_an_export_of_all_databases_is_that_of_its_own_export() {
+    let is_damaged = |found: &[(Finding, String)]| found.iter().any(|(kind, _)| *kind == Finding::Damage);
+    for golden in GOLDENS.iter() {
+        let place = directory(golden);
+        let folder = TempDir::new().unwrap();
+        let mut found = Vec::new();
+        let all = ExportAll { directory: place.path(), position: None, folder: folder.path() };
+        let all = all.run(|kind, text| found.push((kind, text)));
+        let listed = golden.expected["databases"].as_object().into_iter().flatten();
+        let written = all.iter().map(|(name, _)| str::from_utf8(name).unwrap());
+        for name in listed.map(|(name, _)| name.as_str()).chain(written).chain(["test"]) {
+            let (own, own_found) = export(place.path(), name, None);
+            match all.iter().find(|(it, _)| it == name.as_bytes()) {
+                Some((_, path)) => {
+                    assert!(own == fs::read(path).ok(), "{} {name}", golden.name);
+                    assert_eq!(is_damaged(&found), is_damaged(&own_found), "{}: {found:?}", golden.name);
+                }
+                // Only a database that was never written may be left out.
+                None => assert!(own.is_none_or(|it| it.len() <= 4096), "{} {name}", golden.name),
+            }
+        }
+    }
 }
 
 #[test]

@@ -1,58 +1,120 @@
-//! The file of an export: one database, changed by commands as `engine::apply` changes a node's.
+//! The files of an export: databases, changed by commands as `engine::apply` changes a node's.
+//!
+//! A replay writes all wanted databases together. Those that it has completed are settled, and the replay of the next
+//! plan leaves them alone. Only one file is open at a time, since a node may have more databases than descriptors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::Failure;
-use crate::base::PageNo;
+use super::snapshot::Trust;
+use crate::base::{Index, PageNo};
 use crate::codec::command::{Command, Frames};
 use crate::pages::{PAGE_NO_MAX, page1};
 use crate::sqlite::threads;
 
-/// The file, and what is known of the databases at the last entry that was applied.
-pub(super) struct Output {
-    file: File,
-    path: PathBuf,
-    database: Vec<u8>,
+/// The databases to write, and where.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted<'a> {
+    /// The file exists already.
+    One { name: &'a [u8], file: &'a Path },
+    /// The files get numbers as their names.
+    All { folder: &'a Path },
+}
+
+/// The files, and what is known of the databases at the last entry that was applied.
+pub(super) struct Output<'a> {
+    wanted: Wanted<'a>,
+    files: Files,
+    /// The databases that earlier replays have completed, with their files; `None` for one that does not exist.
+    settled: BTreeMap<Vec<u8>, Option<PathBuf>>,
     state: State,
 }
 
+/// The state of one replay.
 #[derive(Default)]
 struct State {
-    /// `None` until the database exists.
-    page_size: Option<u32>,
-    n_pages: u32,
-    /// Pages that could not be read, and that no later entry has replaced.
-    unreadable: BTreeSet<PageNo>,
-    /// All databases that are not empty.
+    databases: BTreeMap<Vec<u8>, Database>,
+    /// All databases that are not empty, wanted or not.
     names: BTreeSet<Vec<u8>>,
     /// Pages of commands without the commit flag, as very old releases wrote them; one list for all databases.
     unfinished: Vec<(PageNo, Vec<u8>)>,
+    /// Why the snapshot may lack databases. The log then cannot create any, since it may have only their changes.
+    lack: Option<String>,
 }
 
-impl Output {
-    /// Creates the file, which only its owner can read.
-    pub(super) fn create(path: &Path, database: &[u8]) -> Result<Self, String> {
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path);
-        let file = file.map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-        Ok(Self { file, path: path.to_owned(), database: database.to_vec(), state: State::default() })
+/// A database that is being written.
+pub(super) struct Database {
+    number: usize,
+    page_size: u32,
+    n_pages: u32,
+    /// Pages that could not be read, and that no later entry has replaced.
+    pub unreadable: BTreeSet<PageNo>,
+    /// The last entry before one that does not fit this database, and what is wrong with that one.
+    pub stopped: Option<(Index, String)>,
+}
+
+/// The outcome of a replay.
+pub(super) struct Settled {
+    /// The databases that it has completed, including deleted ones.
+    pub databases: Vec<(Vec<u8>, Database)>,
+    /// Why another plan is needed for the others.
+    pub failure: Option<String>,
+}
+
+/// The files by their numbers.
+#[derive(Default)]
+struct Files {
+    paths: Vec<PathBuf>,
+    open: Option<(usize, File)>,
+}
+
+impl Files {
+    fn with<T>(&mut self, number: usize, work: impl FnOnce(&File) -> io::Result<T>) -> Result<T, Failure> {
+        let path = self.paths.get(number).map_or(Path::new(""), PathBuf::as_path);
+        let file = match self.open.take() {
+            Some((open, file)) if open == number => Ok(file),
+            _ => OpenOptions::new().read(true).write(true).open(path),
+        };
+        let done = file.and_then(|file| work(&self.open.insert((number, file)).1));
+        done.map_err(|error| Failure::Final(format!("cannot write {}: {error}", path.display())))
+    }
+}
+
+/// Creates an empty file, which only its owner can read.
+pub(super) fn create(path: &Path) -> Result<(), String> {
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    file.map(drop).map_err(|error| format!("cannot create {}: {error}", path.display()))
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn new(wanted: Wanted<'a>) -> Self {
+        Self { wanted, files: Files::default(), settled: BTreeMap::new(), state: State::default() }
     }
 
-    /// The name of the database that is exported.
-    pub(super) fn database(&self) -> &[u8] {
-        &self.database
+    /// The name of the exported database, unless all are exported.
+    pub(super) fn only_name(&self) -> Option<&'a [u8]> {
+        match self.wanted {
+            Wanted::One { name, .. } => Some(name),
+            Wanted::All { .. } => None,
+        }
     }
 
-    /// Starts over.
+    /// Whether this replay writes the database.
+    pub(super) fn wants(&self, name: &[u8]) -> bool {
+        self.only_name().is_none_or(|only| only == name) && !self.settled.contains_key(name)
+    }
+
+    /// Starts another replay.
     pub(super) fn clear(&mut self) -> Result<(), Failure> {
-        self.state = State::default();
-        self.file.set_len(0).map_err(|error| Failure::Final(self.failed(&error)))
+        let mut left = std::mem::take(&mut self.state).databases.into_values();
+        left.try_for_each(|database| self.files.with(database.number, |file| file.set_len(0)))
     }
 
-    /// Records the size of a database, which need not be the exported one.
+    /// Records the size of a database, which need not be an exported one.
     pub(super) fn note_database(&mut self, name: &[u8], n_pages: u32) {
         if n_pages <= 1 {
             self.state.names.remove(name);
@@ -61,27 +123,48 @@ impl Output {
         }
     }
 
-    /// Initialises the file with `n_pages` zeroed pages, or as a node's empty database if `n_pages` is 0.
-    pub(super) fn begin(&mut self, page_size: u32, n_pages: u32) -> Result<(), Failure> {
-        self.state.page_size = Some(page_size);
-        if n_pages == 0 {
-            self.write(PageNo(1), page1::base(page_size, threads::library_version()).as_slice())?;
+    /// Records that only the beginning of the snapshot could be read.
+    pub(super) fn note_lack(&mut self, text: String) {
+        if self.only_name().is_none() || self.state.databases.is_empty() {
+            self.state.lack = Some(text);
         }
-        self.resize(page_size, n_pages.max(1))
     }
 
-    pub(super) fn write(&mut self, no: PageNo, image: &[u8]) -> Result<(), Failure> {
-        self.state.unreadable.remove(&no);
-        let offset = u64::from(no.0.saturating_sub(1)) * image.len() as u64;
-        self.file.write_all_at(image, offset).map_err(|error| Failure::Final(self.failed(&error)))
+    /// Initialises a file with `n_pages` zeroed pages, or as a node's empty database if `n_pages` is 0.
+    pub(super) fn begin(&mut self, name: &[u8], page_size: u32, n_pages: u32) -> Result<(), Failure> {
+        let number = self.files.paths.len();
+        self.files.paths.push(match self.wanted {
+            Wanted::One { file, .. } => file.to_owned(),
+            Wanted::All { folder } => {
+                let path = folder.join(number.to_string());
+                create(&path).map_err(Failure::Final)?;
+                path
+            }
+        });
+        let mut database =
+            Database { number, page_size, n_pages: 0, unreadable: BTreeSet::new(), stopped: None };
+        if n_pages == 0 {
+            let first = page1::base(page_size, threads::library_version());
+            database.write(&mut self.files, PageNo(1), first.as_slice())?;
+        }
+        database.resize(&mut self.files, n_pages.max(1))?;
+        self.state.databases.insert(name.to_vec(), database);
+        Ok(())
     }
 
-    pub(super) fn note_unreadable(&mut self, no: PageNo) {
-        self.state.unreadable.insert(no);
+    /// Writes a page of a database that has begun.
+    pub(super) fn write(&mut self, name: &[u8], no: PageNo, image: &[u8]) -> Result<(), Failure> {
+        self.state.databases.get_mut(name).map_or(Ok(()), |it| it.write(&mut self.files, no, image))
     }
 
-    /// Applies a command. An invalid command leaves the file unchanged.
-    pub(super) fn apply(&mut self, command: &[u8]) -> Result<(), Failure> {
+    pub(super) fn note_unreadable(&mut self, name: &[u8], no: PageNo) {
+        if let Some(database) = self.state.databases.get_mut(name) {
+            database.unreadable.insert(no);
+        }
+    }
+
+    /// Applies the command that follows the entry `last` in this segment. An invalid command changes no file.
+    pub(super) fn apply(&mut self, command: &[u8], segment: &str, last: Index) -> Result<(), Failure> {
         match Command::decode(command).map_err(|error| Failure::Source(error.to_string()))? {
             Command::Open { .. } | Command::Checkpoint { .. } => {}
             Command::Undo { .. } => self.state.unfinished.clear(),
@@ -97,69 +180,97 @@ impl Output {
                 if let Some(count) = counted {
                     self.note_database(filename, count);
                 }
-                if filename == self.database {
-                    self.commit(page_size, &pages, counted)?;
+                let is_new = !self.state.databases.contains_key(filename);
+                if is_new && self.wants(filename) && self.state.lack.is_none() {
+                    self.begin(filename, page_size, 0)?;
+                }
+                if let Some(database) = self.state.databases.get_mut(filename)
+                    && database.stopped.is_none()
+                {
+                    match database.commit(&mut self.files, &pages, counted) {
+                        Err(Failure::Source(text)) => {
+                            database.stopped = Some((last, format!("{segment}: {text}")));
+                        }
+                        written => written?,
+                    }
                 }
             }
         }
         Ok(())
     }
 
+    /// Ends a replay. With [`Trust::Checked`], a database with unreadable pages is left to another plan.
+    pub(super) fn settle(&mut self, trust: Trust) -> Result<Settled, Failure> {
+        let is_complete = |database: &Database| trust == Trust::Unchecked || database.unreadable.is_empty();
+        let (complete, left): (BTreeMap<_, _>, _) =
+            std::mem::take(&mut self.state.databases).into_iter().partition(|(_, it)| is_complete(it));
+        let count: usize = left.values().map(|database| database.unreadable.len()).sum();
+        let unreadable = (count > 0).then(|| format!("{count} pages of the page file cannot be read"));
+        self.state.databases = left;
+        let mut databases = Vec::new();
+        for (name, database) in complete {
+            let mut first = vec![0; database.page_size as usize];
+            self.files.with(database.number, |file| file.read_exact_at(&mut first, 0))?;
+            // As in a backup of all databases, one that was only ever opened does not count.
+            let is_unused = self.only_name().is_none() && database.n_pages == 1 && page1::is_base(&first);
+            let exists = !is_unused && !page1::is_marker(&first);
+            let path = self.files.paths.get(database.number).filter(|_| exists);
+            self.settled.insert(name.clone(), path.cloned());
+            databases.push((name, database));
+        }
+        Ok(Settled { databases, failure: self.state.lack.clone().or(unreadable) })
+    }
+
+    /// The databases that are not empty, as far as this replay has seen them.
+    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.state.names.iter().map(Vec::as_slice)
+    }
+
+    /// The databases that have been written, with their files.
+    pub(super) fn written(&self) -> impl Iterator<Item = (&[u8], &Path)> {
+        self.settled.iter().filter_map(|(name, path)| Some((name.as_slice(), path.as_deref()?)))
+    }
+}
+
+impl Database {
     /// Writes the pages of a transaction. `counted` is the page count in page 1, if that is among the pages.
     fn commit(
         &mut self,
-        page_size: u32,
+        files: &mut Files,
         pages: &[(PageNo, &[u8])],
         counted: Option<u32>,
     ) -> Result<(), Failure> {
-        let expected = self.state.page_size.unwrap_or(page_size);
+        let expected = self.page_size;
         if let Some((_, image)) = pages.iter().find(|(_, image)| image.len() != expected as usize) {
             return Err(Failure::Source(format!(
-                "pages of {expected} bytes expected, found one of {}",
+                "expected pages of {expected} bytes, found one of {}",
                 image.len()
             )));
         }
         let n_pages = match counted {
-            None => pages.iter().map(|(no, _)| no.0).fold(self.state.n_pages.max(1), u32::max),
+            None => pages.iter().map(|(no, _)| no.0).fold(self.n_pages, u32::max),
             Some(0) if pages.len() == 1 => 1,
             Some(count @ 1..=PAGE_NO_MAX) => count,
             Some(count) => {
-                return Err(Failure::Source(format!("a page count expected in page 1, found {count}")));
+                return Err(Failure::Source(format!("expected a page count in page 1, found {count}")));
             }
         };
-        if self.state.page_size.is_none() {
-            self.begin(expected, 0)?;
+        if n_pages != self.n_pages {
+            self.resize(files, n_pages)?;
         }
-        if n_pages != self.state.n_pages {
-            self.resize(expected, n_pages)?;
-        }
-        pages.iter().filter(|(no, _)| no.0 <= n_pages).try_for_each(|(no, image)| self.write(*no, image))
+        let mut kept = pages.iter().filter(|(no, _)| no.0 <= n_pages);
+        kept.try_for_each(|(no, image)| self.write(files, *no, image))
     }
 
-    fn resize(&mut self, page_size: u32, n_pages: u32) -> Result<(), Failure> {
-        self.state.n_pages = n_pages;
-        drop(self.state.unreadable.split_off(&PageNo(n_pages.saturating_add(1))));
-        let resized = self.file.set_len(u64::from(page_size) * u64::from(n_pages));
-        resized.map_err(|error| Failure::Final(self.failed(&error)))
+    fn write(&mut self, files: &mut Files, no: PageNo, image: &[u8]) -> Result<(), Failure> {
+        self.unreadable.remove(&no);
+        let offset = u64::from(no.0.saturating_sub(1)) * image.len() as u64;
+        files.with(self.number, |file| file.write_all_at(image, offset))
     }
 
-    /// Whether the database exists, and was not deleted.
-    pub(super) fn has_database(&self) -> Result<bool, String> {
-        let Some(page_size) = self.state.page_size else { return Ok(false) };
-        let mut first = vec![0; page_size as usize];
-        self.file.read_exact_at(&mut first, 0).map_err(|error| self.failed(&error))?;
-        Ok(!page1::is_marker(&first))
-    }
-
-    pub(super) fn databases(&self) -> impl ExactSizeIterator<Item = &[u8]> {
-        self.state.names.iter().map(Vec::as_slice)
-    }
-
-    pub(super) fn unreadable_pages(&self) -> impl ExactSizeIterator<Item = PageNo> {
-        self.state.unreadable.iter().copied()
-    }
-
-    fn failed(&self, error: &io::Error) -> String {
-        format!("cannot write {}: {error}", self.path.display())
+    fn resize(&mut self, files: &mut Files, n_pages: u32) -> Result<(), Failure> {
+        self.n_pages = n_pages;
+        drop(self.unreadable.split_off(&PageNo(n_pages.saturating_add(1))));
+        files.with(self.number, |file| file.set_len(u64::from(self.page_size) * u64::from(n_pages)))
     }
 }

@@ -1,4 +1,4 @@
-//! Copies one database of a snapshot to the file of an export.
+//! Copies the databases of a snapshot to the files of an export.
 //!
 //! A stream of pages is read twice: only its end shows to which page each image belongs. Both passes verify it.
 
@@ -24,7 +24,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub(super) enum Trust {
     /// Both of its files must be intact.
     Checked,
-    /// It is enough that the database can be found in it.
+    /// It is enough that a database can be found in it.
     Unchecked,
 }
 
@@ -42,12 +42,12 @@ impl LoadedPage for Ordinal {
     }
 }
 
-/// Copies the exported database to the output, if the snapshot contains it.
+/// Copies the databases that the output wants.
 pub(super) fn copy(
     disk: &mut RealDisk,
     files: &SnapshotFiles,
     trust: Trust,
-    output: &mut Output,
+    output: &mut Output<'_>,
 ) -> Result<(), Failure> {
     let damaged = |text: &dyn std::fmt::Display| Failure::Source(format!("{}: {text}", files.data));
     let form = disk.open(&files.data).and_then(|file| data_form(disk, &file));
@@ -57,28 +57,30 @@ pub(super) fn copy(
     }
     let count = Cell::new(0);
     let number = |_| Ok(Ordinal(count.replace(count.get() + 1) + 1));
-    let (databases, is_whole) = decode(disk, files, trust, &number)?;
+    let (mut databases, is_whole) = decode(disk, files, trust, &number)?;
     databases.iter().for_each(|database| output.note_database(&database.name, database.n_pages));
-    let Some(SnapshotDatabase { page_size, n_pages, pages, .. }) =
-        databases.into_iter().find(|it| it.name == output.database())
-    else {
-        return if is_whole {
-            Ok(())
-        } else {
-            Err(damaged(&"the database is not in the part that can be read"))
-        };
+    databases.retain(|database| output.wants(&database.name));
+    databases.iter().try_for_each(|it| output.begin(&it.name, it.page_size, it.n_pages))?;
+    if !is_whole {
+        let what = if output.only_name().is_some() { "the database is" } else { "further databases are" };
+        output.note_lack(format!("{}: {what} not in the part that can be read", files.data));
+    }
+    if databases.is_empty() {
+        return Ok(());
+    }
+    let mut order: Vec<(&SnapshotDatabase<Ordinal>, u32)> =
+        databases.iter().flat_map(|it| (0..it.n_pages).map(move |at| (it, at))).collect();
+    let ordinal = |(database, at): &(&SnapshotDatabase<Ordinal>, u32)| {
+        database.pages.get(*at as usize).map(|ordinal| ordinal.0)
     };
-    output.begin(page_size, n_pages)?;
     // The images of a WAL come after the others.
-    let mut order: Vec<u32> = (0..n_pages).collect();
-    let ordinal = |at: u32| pages.get(at as usize).map(|ordinal| ordinal.0);
-    order.sort_unstable_by_key(|at| ordinal(*at));
+    order.sort_unstable_by_key(ordinal);
     let copying = RefCell::new((order.into_iter().peekable(), 0, output, Ok(())));
     let again = decode(disk, files, trust, &|image| {
         let (wanted, seen, output, written) = &mut *copying.borrow_mut();
         *seen += 1;
-        if let Some(at) = wanted.next_if(|at| ordinal(*at) == Some(*seen)) {
-            *written = output.write(PageNo(at + 1), &image);
+        if let Some((database, at)) = wanted.next_if(|page| ordinal(page) == Some(*seen)) {
+            *written = output.write(&database.name, PageNo(at + 1), &image);
         }
         // An error ends the reading.
         if written.is_ok() { Ok(()) } else { Err(String::new()) }
@@ -111,26 +113,29 @@ fn decode<P: LoadedPage>(
 }
 
 /// Each page in the page file has a checksum in the table, so the rest of that file does not matter.
-fn copy_table(disk: &mut RealDisk, table: PageTable, output: &mut Output) -> Result<(), Failure> {
-    table.databases.iter().for_each(|database| output.note_database(&database.name, database.n_pages()));
-    let Some(database) = table.databases.into_iter().find(|it| it.name == output.database()) else {
-        return Ok(());
-    };
-    output.begin(database.page_size, database.n_pages())?;
-    let mut numbers = (1..).map(PageNo);
-    for (image, no) in database.images.iter().zip(&mut numbers) {
-        output.write(no, image)?;
-    }
+fn copy_table(disk: &mut RealDisk, table: PageTable, output: &mut Output<'_>) -> Result<(), Failure> {
     let file = disk.open(PAGES).ok();
     let mut image = [0; SLOT_BYTES];
-    for (address, no) in database.addresses.into_iter().zip(numbers) {
-        let Some(address) = address else { continue };
-        let read =
-            file.as_ref().and_then(|file| disk.read_at(file, slot_offset(address.slot()), &mut image).ok());
-        if read == Some(SLOT_BYTES) && address.verify(&image).is_ok() {
-            output.write(no, &image)?;
-        } else {
-            output.note_unreadable(no);
+    for database in table.databases {
+        let name = &database.name;
+        output.note_database(name, database.n_pages());
+        if !output.wants(name) {
+            continue;
+        }
+        output.begin(name, database.page_size, database.n_pages())?;
+        let mut numbers = (1..).map(PageNo);
+        for (image, no) in database.images.iter().zip(&mut numbers) {
+            output.write(name, no, image)?;
+        }
+        for (address, no) in database.addresses.into_iter().zip(numbers) {
+            let Some(address) = address else { continue };
+            let offset = slot_offset(address.slot());
+            let read = file.as_ref().and_then(|file| disk.read_at(file, offset, &mut image).ok());
+            if read == Some(SLOT_BYTES) && address.verify(&image).is_ok() {
+                output.write(name, no, &image)?;
+            } else {
+                output.note_unreadable(name, no);
+            }
         }
     }
     Ok(())

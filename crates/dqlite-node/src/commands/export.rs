@@ -1,4 +1,6 @@
 //! Writes databases of a stopped node or an archive as ordinary SQLite files. It needs no cluster, and only reads its source.
+//!
+//! An export from damaged data is kept, since there may be no better one, but it replaces no file.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -9,19 +11,19 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
-use dqlite::admin::export::{Export, Finding};
+use dqlite::admin::export::{Export, ExportAll, Finding};
 use dqlite::admin::{Freelist, Index, Page, PageNo};
 use dqlite_archive::{Place, Target};
 use dqlite_formats::btree::header;
 
 use crate::files::{parent, sync_names};
 use crate::sources::archive::{self, Access, Choice};
-use crate::sources::backup::{Unfinished, check_replaceable, damage, database_name, manifest};
+use crate::sources::backup::{Unfinished, check_replaceable, collection, damage, database_name, manifest};
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
-use crate::terminal::{print, visible};
+use crate::terminal::{print, print_error, visible};
 use crate::{platform, sqlite};
 
 /// Temporary data among the files of an export. No database's file has this name.
@@ -46,7 +48,7 @@ pub struct Options {
     /// The database to write
     #[arg(required_unless_present = "all", requires = "file")]
     database: Option<OsString>,
-    /// The SQLite file to write it to; an existing one is replaced once the export is complete
+    /// The SQLite file to write it to; an existing one is replaced once the export is complete and intact
     file: Option<PathBuf>,
 }
 
@@ -115,11 +117,32 @@ fn write_one(options: &Options, database: &[u8], target: &Path) -> anyhow::Resul
             Ok(Written { is_damaged: !is_intact || written.is_damaged, ..written })
         }
     })?;
+    let path = if written.is_damaged { place_for_damaged(target) } else { target.to_owned() };
     // Check again, since a program may have opened the existing target in the meantime.
-    check_replaceable(target)?;
-    fs::rename(&file, target).with_context(|| format!("{}: cannot write there", target.display()))?;
-    sync_names(parent(target))?;
-    Ok((format!("{}: {} bytes", target.display(), fs::metadata(target)?.len()), written))
+    check_replaceable(&path)?;
+    fs::rename(&file, &path).with_context(|| format!("{}: cannot write there", path.display()))?;
+    sync_names(parent(&path))?;
+    if path != target {
+        print_error(format_args!(
+            "dqlite-node: {} is unchanged, since the export is from damaged data: check {}, and rename it if it is better",
+            target.display(),
+            path.display()
+        ));
+    }
+    Ok((format!("{}: {} bytes", path.display(), fs::metadata(&path)?.len()), written))
+}
+
+/// The target if no data is there, or else a new name beside it.
+fn place_for_damaged(target: &Path) -> PathBuf {
+    let ending = collection::damaged_ending();
+    let mut path = target.to_owned();
+    let mut tries = 0;
+    while fs::symlink_metadata(&path).is_ok_and(|found| found.len() > 0) {
+        tries += 1;
+        let number = if tries > 1 { format!(".{tries}") } else { String::new() };
+        path = sqlite::beside(target, &format!("{number}{ending}"));
+    }
+    path
 }
 
 /// Writes a directory like that of `backup --all`.
@@ -185,18 +208,19 @@ fn all_from_directory(
     progress: &Progress,
 ) -> anyhow::Result<(Vec<PathBuf>, Written)> {
     let scratch = directory.join(SCRATCH);
-    let listing =
-        Export { directory: &options.from, database: b"", position: position(options)?, target: &scratch };
-    let databases = listing.databases().map_err(|text| anyhow!("{}; nothing was written", visible(text)))?;
+    fs::create_dir(&scratch)?;
+    let export = ExportAll { directory: &options.from, position: position(options)?, folder: &scratch };
+    let mut found = Vec::new();
+    let databases = export.run(|finding, text| found.push((finding, text)));
+    let written = report(found, progress)?;
     let mut files = Vec::new();
-    let mut all = Written { state: String::new(), is_damaged: false };
-    for database in databases {
+    for (database, path) in databases {
         let file = database_name::to_path(directory, &database, files.len())?;
-        let written = from_directory(options, &database, &file, progress)?;
-        all = Written { is_damaged: all.is_damaged || written.is_damaged, ..written };
+        fs::rename(path, &file)?;
         files.push(file);
     }
-    Ok((files, all))
+    fs::remove_dir_all(scratch)?;
+    Ok((files, written))
 }
 
 /// The last entry to export from a directory; `None` for the end of its log.
@@ -223,6 +247,11 @@ fn from_directory(
     let export = Export { directory: &options.from, database, position: position(options)?, target: file };
     let mut found = Vec::new();
     export.run(|finding, text| found.push((finding, text)));
+    report(found, progress)
+}
+
+/// Prints the findings of an export from a directory. Fails if it has written nothing.
+fn report(found: Vec<(Finding, String)>, progress: &Progress) -> anyhow::Result<Written> {
     let mut written = Written { state: String::new(), is_damaged: false };
     for (finding, text) in found {
         match finding {

@@ -1,6 +1,6 @@
 //! Exports from the directories of stopped nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use tempfile::TempDir;
 
 use super::{first, on, sql, stderr, stdout};
-use crate::support::{Node, address, program};
+use crate::support::{Node, address, program, skip};
 
 fn export(directory: &Path, database: &str, file: &Path, more: &[&str]) -> Output {
     program().args(["export", "--from"]).arg(directory).arg(database).arg(file).args(more).output().unwrap()
@@ -87,10 +87,83 @@ fn a_stopped_node_gives_each_state_of_its_log_and_stays_as_it_is() {
     assert!(files(&directory) == before);
 
     damage(&directory, b"second row");
-    let damaged = export(&directory, "app", &file, &[]);
+    let rescued = place.path().join("rescued.db");
+    let damaged = export(&directory, "app", &rescued, &[]);
     assert_says(&damaged, &format!("the entries {} to {last} are missing", last - 2));
-    assert_eq!((position(&damaged), rows(&file)), (last - 3, 1));
+    assert_eq!((position(&damaged), rows(&rescued)), (last - 3, 1));
     assert_eq!(stderr(&at(last - 3)), "");
+}
+
+#[test]
+fn an_export_from_damaged_data_replaces_no_file() {
+    let place = TempDir::new().unwrap();
+    let node = first(&place);
+    sql(&node, "CREATE TABLE t(a); INSERT INTO t VALUES(1); INSERT INTO t VALUES('second row')");
+    sql(&node, "CREATE TABLE u(a); PRAGMA writable_schema = ON; UPDATE sqlite_master SET rootpage = 2");
+    let directory = node.directory.clone();
+    node.stop();
+    let folder = TempDir::new().unwrap();
+    let file = folder.path().join("app.db");
+    let intact = (position(&export(&directory, "app", &place.path().join("x"), &[])) - 1).to_string();
+    stdout(&export(&directory, "app", &file, &["--position", &intact]));
+    let keeps_all = |damage: &str| {
+        let before = files(folder.path());
+        let output = export(&directory, "app", &file, &[]);
+        assert_says(&output, damage);
+        let (new, old): (BTreeMap<_, _>, _) =
+            files(folder.path()).into_iter().partition(|(path, _)| !before.contains_key(path));
+        assert!(old == before && new.len() == 1, "{output:?}");
+        let kept = new.into_keys().next().unwrap();
+        assert_says(&output, &format!("check {}, and rename it", kept.display()));
+        assert!(output.stdout.starts_with(kept.to_str().unwrap().as_bytes()), "{output:?}");
+        kept
+    };
+    keeps_all("the exported database is corrupt");
+    damage(&directory, b"second row");
+    for _ in 0..2 {
+        assert_eq!(rows(&keeps_all("are missing")), 1);
+    }
+    assert_eq!(rows(&file), 2);
+}
+
+/// Runs `export` with few descriptors. Returns how many bytes it has read, unless the kernel does not count them.
+fn bytes_read(directory: &Path, arguments: &[&str]) -> Option<u64> {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "ulimit -n 32 && \"$@\" && { cat /proc/$$/io; true; }", "sh"]);
+    shell.args([env!("CARGO_BIN_EXE_dqlite-node"), "export", "--from"]).arg(directory).args(arguments);
+    let output = shell.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .find_map(|line| line.strip_prefix("rchar: ")?.parse().ok())
+}
+
+#[test]
+fn all_databases_are_exported_in_one_replay() {
+    let place = TempDir::new().unwrap();
+    let directory = restored(place.path(), 1, program);
+    let node = Node::start(&directory, &[]);
+    for change in ["CREATE TABLE t AS SELECT 1", "INSERT INTO t VALUES(2)"] {
+        for number in 0..40 {
+            stdout(&on(&node, "sql", &[&format!("tenant{number}"), change]));
+        }
+    }
+    stdout(&on(&node, "sql", &["tenant0", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT"]));
+    stdout(&on(&node, "sql", &["opened", "SELECT 1"]));
+    stdout(&on(&node, "sql", &["bare", "PRAGMA user_version = 7"]));
+    node.stop();
+    let [one, all] = ["one", "all"].map(|name| place.path().join(name));
+    let for_one = bytes_read(&directory, &["app", one.to_str().unwrap()]);
+    let for_all = bytes_read(&directory, &["--all", all.to_str().unwrap()]);
+    let tenants = (1..40).map(|number| format!("tenant{number}"));
+    let mut expected: Vec<_> = tenants.inspect(|name| assert_eq!(rows(&all.join(name)), 2)).collect();
+    expected.extend([".manifest", "app", "bare", "other"].map(str::to_owned));
+    assert!(files(&all).into_keys().eq(expected.iter().map(|it| all.join(it)).collect::<BTreeSet<_>>()));
+    assert!(fs::read(all.join("app")).unwrap() == fs::read(one).unwrap());
+    let Some((for_one, for_all)) = for_one.zip(for_all) else {
+        return skip("the reads of an export", "the kernel does not count them");
+    };
+    assert!(for_all < 3 * for_one, "{for_all} bytes for all, and {for_one} for one");
 }
 
 #[test]
@@ -125,11 +198,12 @@ fn deleted_rows_are_exported_only_on_request_or_from_damage() {
         assert_eq!(secrets(&all.join("app")), 0);
     }
     damage(&directory, b"the last commit");
+    fs::remove_file(&file).unwrap();
     assert_says(&export(&directory, "app", &file, &[]), "missing");
     assert!(secrets(&file) > 1000);
 }
 
-/// A node that was restored from a database with so many rows of 1 MiB, and has a further table in its log.
+/// A node that was restored from a database with so many rows of 1 MiB, and has a further table and database in its log.
 fn restored(place: &Path, mib: u32, program: fn() -> Command) -> PathBuf {
     let source = place.join("source.db");
     let directory = place.join("node");
@@ -143,6 +217,7 @@ fn restored(place: &Path, mib: u32, program: fn() -> Command) -> PathBuf {
     stdout(&restore.arg(format!("app={}", source.display())).output().unwrap());
     let node = Node::start_as(program(), &directory, &[]);
     sql(&node, "CREATE TABLE u AS SELECT 'a row of the log'");
+    stdout(&on(&node, "sql", &["other", "CREATE TABLE t AS SELECT 1"]));
     node.stop();
     directory
 }
@@ -183,6 +258,11 @@ fn pages_come_from_the_page_file_and_a_damaged_one_is_named() {
         &export(&directory, "app", &file, &[]),
         "these pages are missing, and are zeros in the file: 10",
     );
+    let all = place.path().join("all");
+    let output =
+        program().args(["export", "--from"]).arg(&directory).arg("--all").arg(&all).output().unwrap();
+    assert_says(&output, "database 'app': these pages are missing");
+    assert!(all.join("app").exists() && rows(&all.join("other")) == 1);
 }
 
 #[test]
