@@ -1,8 +1,10 @@
 //! Backups of a running cluster: one database as a file, or all of them as of one moment.
 //!
 //! A backup is renamed to its final name only once it is complete, durable and checked. A damaged one is kept, but
-//! replaces no other. Only its owner can read it. `partial` writes the individual files.
+//! replaces no other. Only its owner can read it. `partial` writes the individual files, at the
+//! speed that `pace` allows.
 
+mod pace;
 mod partial;
 
 use std::fs;
@@ -15,6 +17,7 @@ use dqlite_formats::btree::header;
 use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Connection, Error, Parts, code};
 
+use self::pace::Pace;
 use self::partial::Partial;
 use crate::files::{parent, sync_names};
 use crate::sources::backup::{Unfinished, check_replaceable, collection, damage, database_name, manifest};
@@ -48,24 +51,26 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let leader = options.cluster.leader()?;
+    let cluster = options.cluster.cluster()?;
+    let leader = connect::leader(&cluster, options.cluster.patience())?;
+    let pace = Pace::new(cluster);
     match (&options.all, &options.database, &options.file) {
         (Some(directory), ..) => {
             let (path, damage) = match options.keep {
-                Some(keep) => collection::add(directory, keep, |new| write_all(leader, new))?,
-                None => (directory.clone(), write_all(leader, directory)?),
+                Some(keep) => collection::add(directory, keep, |new| write_all(leader, pace, new))?,
+                None => (directory.clone(), write_all(leader, pace, directory)?),
             };
             if !damage.is_empty() {
                 return Err(kept_apart(&damage, &path));
             }
         }
-        (None, Some(database), Some(file)) => write_one(leader, database, file)?,
+        (None, Some(database), Some(file)) => write_one(leader, pace, database, file)?,
         (None, ..) => bail!("a database and a file expected, or --all DIR"),
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Result<()> {
+fn write_one(leader: Connection, pace: Pace, database: &str, target: &Path) -> anyhow::Result<()> {
     // Without a name a server sends all databases.
     ensure!(!database.is_empty(), "the name of a database expected, or --all DIR");
     dqlite_wire::check_name(database.as_bytes())?;
@@ -76,7 +81,7 @@ fn write_one(leader: Connection, database: &str, target: &Path) -> anyhow::Resul
     let file = partial.path().join("database");
     let whole = file.clone();
     let damage = with_progress(move |progress| {
-        fill_one(leader, &database, &whole, progress)?;
+        fill_one(leader, &database, &whole, &pace, progress)?;
         // A database without a schema was only ever opened, or has been deleted. It must not replace an older backup.
         let has_schema = header::has_schema(&sqlite::read_header(&whole)?);
         ensure!(has_schema, "the database '{database}' has no tables: nothing was written");
@@ -104,20 +109,26 @@ fn kept_apart(damage: &[String], path: &Path) -> anyhow::Error {
     )
 }
 
-fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Progress) -> anyhow::Result<()> {
+fn fill_one(
+    mut leader: Connection,
+    database: &str,
+    file: &Path,
+    pace: &Pace,
+    progress: &Progress,
+) -> anyhow::Result<()> {
     let missing = || format!("the cluster has no database '{database}'");
     if leader.has_extensions()? {
         let mut parts = leader.dump_parts(database)?;
         return match parts.next_part_exactly() {
             Err(Error::Refused { code: code::NOT_FOUND, .. }) => bail!(missing()),
-            first => write_database(&mut parts, &mut first?, file, progress)?.finish(),
+            first => write_database(&mut parts, &mut first?, file, pace, progress)?.finish(),
         };
     }
     let mut files = match leader.dump(database) {
         Err(Error::Refused { code: code::NOT_FOUND, .. }) => bail!(missing()),
         files => files?,
     };
-    let mut partial = Partial::new(file, progress)?;
+    let mut partial = Partial::new(file, pace, progress)?;
     let (_, length) = files.next_file()?.with_context(missing)?;
     // Servers of 1.11 send an empty file for a database that they do not have.
     ensure!(length > 0, missing());
@@ -131,7 +142,7 @@ fn fill_one(mut leader: Connection, database: &str, file: &Path, progress: &Prog
 }
 
 /// Returns the damage of the databases.
-fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<Vec<String>> {
+fn write_all(mut leader: Connection, pace: Pace, target: &Path) -> anyhow::Result<Vec<String>> {
     if !leader.has_extensions()? {
         bail!(
             "{}: this server cannot back up all databases at one point in time: back up each by name",
@@ -141,7 +152,7 @@ fn write_all(mut leader: Connection, target: &Path) -> anyhow::Result<Vec<String
     let partial = Unfinished::for_directory(target)?;
     let directory = partial.path().to_owned();
     let (count, damage) = with_progress(move |progress| {
-        let count = fill_all(leader, &directory, progress)?;
+        let count = fill_all(leader, &directory, &pace, progress)?;
         let damage = check_all(&directory, progress)?;
         manifest::write(&directory, progress)?;
         Ok((count, damage))
@@ -173,7 +184,12 @@ fn with_progress<T: Send + 'static>(
     })
 }
 
-fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> anyhow::Result<usize> {
+fn fill_all(
+    mut leader: Connection,
+    directory: &Path,
+    pace: &Pace,
+    progress: &Progress,
+) -> anyhow::Result<usize> {
     if progress.is_shown() {
         progress.expect(leader.node_report()?.get(item::DATABASE_BYTES).unwrap_or(0));
     }
@@ -183,7 +199,7 @@ fn fill_all(mut leader: Connection, directory: &Path, progress: &Progress) -> an
     let mut next = parts.next_part_exactly().context(INTERRUPTED)?;
     while let Some((database, _)) = &next {
         let file = database_name::to_path(directory, database, count)?;
-        match write_database(&mut parts, &mut next, &file, progress)? {
+        match write_database(&mut parts, &mut next, &file, pace, progress)? {
             // Finish large files later, because the server aborts a dump if the client stops reading for long.
             partial if partial.is_large() && large.len() < OPEN_FILES_MAX => large.push(partial),
             partial => partial.finish()?,
@@ -202,9 +218,10 @@ fn write_database(
     parts: &mut Parts,
     next: &mut Option<(Vec<u8>, u64)>,
     target: &Path,
+    pace: &Pace,
     progress: &Progress,
 ) -> anyhow::Result<Partial> {
-    let mut partial = Partial::new(target, progress)?;
+    let mut partial = Partial::new(target, pace, progress)?;
     let database = next.as_ref().map(|(name, _)| name.clone());
     while let Some((_, offset)) = next.take_if(|(name, _)| Some(&*name) == database.as_ref()) {
         partial.seek_to(offset);

@@ -1,4 +1,4 @@
-//! A backup file that is being written. Writes are throttled and ordered so that they do not slow down a node on the
+//! A backup file that is being written. Writes are paced and ordered so that they do not slow down a node on the
 //! same disk.
 //!
 //! The node first sends the pages that its writers are replacing, which are scattered over the file. Flushing them in
@@ -11,23 +11,20 @@ use std::io::{self, ErrorKind, Write};
 use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use dqlite_formats::btree::header;
 use dqlite_wire::Files;
 
 use super::INTERRUPTED;
+use super::pace::Pace;
 use crate::files::{parent, sync_names};
 use crate::terminal::progress::Progress;
 use crate::{platform, sqlite};
 
 /// The number of bytes that one step receives, and that one step flushes.
 const STEP_BYTES: u64 = 1 << 20;
-
-/// The minimum duration of a step, which limits the rate to 32 MiB/s. A higher rate slows the node's writers by more
-/// than 10%, and a lower one lets replaced pages pile up in the node's memory.
-const STEP_TIME: Duration = Duration::from_millis(31);
 
 pub struct Partial {
     path: PathBuf,
@@ -38,17 +35,28 @@ pub struct Partial {
     written_back: u64,
     /// Bytes of this step, and when it began.
     step: (u64, Instant),
+    pace: Pace,
     progress: Progress,
 }
 
 impl Partial {
-    pub fn new(path: &Path, progress: &Progress) -> anyhow::Result<Self> {
+    pub fn new(path: &Path, pace: &Pace, progress: &Progress) -> anyhow::Result<Self> {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let file = file.with_context(|| format!("{}: cannot write there", path.display()))?;
         let path = path.to_owned();
         let step = (0, Instant::now());
+        let pace = pace.clone();
         let progress = progress.clone();
-        Ok(Self { path, file, position: 0, received: Received::default(), written_back: 0, step, progress })
+        Ok(Self {
+            path,
+            file,
+            position: 0,
+            received: Received::default(),
+            written_back: 0,
+            step,
+            pace,
+            progress,
+        })
     }
 
     /// The next bytes belong at this offset.
@@ -91,14 +99,14 @@ impl Partial {
         Ok(sync_names(parent(&self.path))?)
     }
 
-    /// Starts to write the next piece to the disk, and waits for the rest of the step's time.
+    /// Starts to write the next piece to the disk, and pauses if the cluster has writers.
     fn end_step(&mut self) {
         if let Some(length) = NonZeroU64::new((self.received.whole_to - self.written_back).min(STEP_BYTES)) {
             // Where the system ignores this, the last sync has more to do.
             let _ = platform::write_back(&self.file, self.written_back, length);
             self.written_back += length.get();
         }
-        dqlite_wire::pause(STEP_TIME.saturating_sub(self.step.1.elapsed()));
+        self.pace.end_step(self.step.1);
         self.step = (0, Instant::now());
     }
 }
