@@ -1,8 +1,10 @@
 //! Runs SQL on a database of the cluster: from the command line, from a file, or in a shell.
 //!
 //! Input goes through `source` (encodings) and `split` (statements and dot commands) to `script`, which runs statements
-//! on the `session` and prints their rows with `output`. `command` has the dot commands.
+//! on the `session` and prints their rows with `output`. `batch` saves round trips, and `command` has the dot
+//! commands.
 
+mod batch;
 mod command;
 mod dump;
 mod float;
@@ -12,6 +14,7 @@ mod integrity;
 mod literal;
 mod output;
 mod reason;
+mod scan;
 mod script;
 mod session;
 mod shell;

@@ -6,14 +6,14 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 
+use super::batch::Batch;
 use super::command::{self, Command};
-use super::literal::{self, sql};
 use super::output::{self, Format};
 use super::reason::Reason;
 use super::session::{Session, refusal};
 use super::source::Source;
 use super::split::{Piece, Splitter};
-use super::{dump, foreign_keys, import, integrity};
+use super::{dump, foreign_keys, import, integrity, literal};
 use crate::terminal::warn;
 
 /// The maximum nesting depth of `.read`, as in SQLite's shell.
@@ -69,10 +69,10 @@ impl Interpreter {
     /// Runs a script. Without a path it is the standard input.
     pub fn run_file(&mut self, source: Source, path: Option<&Path>) -> anyhow::Result<Flow> {
         let name = path.map(|path| path.display().to_string());
-        let mut inserts = Inserts::default();
-        let read = self.run_pieces(source, name.as_deref(), &mut inserts);
-        // The batched INSERTs come before whatever ended the script, so their error takes precedence.
-        let ran = self.flush(&mut inserts).and(read);
+        let mut batch = Batch::default();
+        let read = self.run_pieces(source, name.as_deref(), &mut batch);
+        // The batched writes come before whatever ended the script, so their error takes precedence.
+        let ran = self.flush(&mut batch).and(read);
         match name {
             Some(name) => ran.context(name),
             None => ran,
@@ -83,14 +83,14 @@ impl Interpreter {
         &mut self,
         mut source: Source,
         name: Option<&str>,
-        inserts: &mut Inserts,
+        batch: &mut Batch,
     ) -> anyhow::Result<Flow> {
         let mut splitter = Splitter::for_file();
         let mut kind = Kind::Unknown;
         loop {
             // Flush before a read that may block, so that slow input does not delay statements.
-            if source.is_drained() || inserts.is_full() {
-                self.flush(inserts)?;
+            if source.is_drained() || batch.is_full() {
+                self.flush(batch)?;
             }
             let piece =
                 match next_piece(&mut source, &mut splitter).with_context(|| place(splitter.line()))? {
@@ -101,34 +101,30 @@ impl Interpreter {
             let before = kind;
             kind = kind.after(&piece.text).check_encoding(&source, &piece, name)?;
             // The last piece of a file may lack its semicolon, or end with a line comment.
-            if kind.is_dump() && !source.is_drained() && self.is_plain_insert(&piece.text) {
-                inserts.push(piece);
-                continue;
-            }
-            self.flush(inserts)?;
-            let ran = self.run_piece(&piece).map_err(|error| {
-                if piece.is_command() {
-                    error
-                } else {
-                    foreign_keys::explain(&mut self.session, &piece.text, error)
-                }
-            });
-            if ran.with_context(|| place(piece.line))? == Flow::Quit {
+            let alone = if source.is_drained() { Some(piece) } else { batch.offer(&self.session, piece) };
+            let Some(piece) = alone else { continue };
+            self.flush(batch)?;
+            if self.run_in_file(&piece)? == Flow::Quit {
                 return Ok(Flow::Quit);
             }
             self.loads_dump |= before == Kind::MaybeDump && kind.is_dump();
         }
     }
 
-    fn flush(&mut self, inserts: &mut Inserts) -> anyhow::Result<()> {
-        for piece in inserts.send(&mut self.session)? {
-            self.run_piece(&piece).with_context(|| place(piece.line))?;
-        }
-        Ok(())
+    fn flush(&mut self, batch: &mut Batch) -> anyhow::Result<()> {
+        batch.send(&mut self.session)?.iter().try_for_each(|piece| self.run_in_file(piece).map(drop))
     }
 
-    fn is_plain_insert(&self, sql: &[u8]) -> bool {
-        self.session.state().is_plain_insert(&String::from_utf8_lossy(sql))
+    /// Runs a piece, and adds its line and any remedy to an error.
+    fn run_in_file(&mut self, piece: &Piece) -> anyhow::Result<Flow> {
+        let ran = self.run_piece(piece).map_err(|error| {
+            if piece.is_command() {
+                error
+            } else {
+                foreign_keys::explain(&mut self.session, &piece.text, error)
+            }
+        });
+        ran.with_context(|| place(piece.line))
     }
 
     fn run_piece(&mut self, piece: &Piece) -> anyhow::Result<Flow> {
@@ -175,8 +171,8 @@ impl Interpreter {
     }
 
     fn print(&mut self, sql: &[u8]) -> anyhow::Result<()> {
-        if self.is_plain_insert(sql) {
-            return self.session.execute_all(sql, "INSERT");
+        if let Some(write) = self.session.state().plain_write(sql) {
+            return self.session.execute_all(sql, write.verb());
         }
         if integrity::is_check(&String::from_utf8_lossy(sql)) {
             integrity::require_database(&self.session).context("nothing was checked")?;
@@ -276,52 +272,4 @@ fn last_piece(splitter: &mut Splitter) -> anyhow::Result<Option<Piece>> {
         "*/ expected, found the end of the input inside a comment: close it"
     );
     Ok(splitter.take())
-}
-
-/// Bounds the server's work for one request. Servers of the C library may use stack for each statement.
-const STATEMENTS_MAX: usize = 200;
-
-/// Batches the INSERTs of a dump into few round trips, because loading a dump holds the write lock until it ends.
-///
-/// The server does not report which statement of a batch failed. So each batch has a savepoint, and the statements of a
-/// failed batch are run again one by one.
-#[derive(Default)]
-struct Inserts(Vec<Piece>);
-
-impl Inserts {
-    fn push(&mut self, insert: Piece) {
-        self.0.push(insert);
-    }
-
-    fn is_full(&self) -> bool {
-        self.0.len() >= STATEMENTS_MAX
-    }
-
-    /// Runs the waiting statements together. Returns those that must be run one by one instead.
-    fn send(&mut self, session: &mut Session) -> anyhow::Result<Vec<Piece>> {
-        let pieces = std::mem::take(&mut self.0);
-        let [first, .., last] = pieces.as_slice() else { return Ok(pieces) };
-        let lines = |error: anyhow::Error| error.context(format!("lines {} to {}", first.line, last.line));
-        let mut refused = run_all(session, pieces.iter().map(|piece| piece.text.clone())).map_err(lines)?;
-        if refused == Some(Reason::NoUnistr) {
-            let plain = |it: &Piece| literal::without_unistr(&it.text).unwrap_or_else(|| it.text.clone());
-            refused = run_all(session, pieces.iter().map(plain)).map_err(lines)?;
-        }
-        Ok(if refused.is_some() { pieces } else { Vec::new() })
-    }
-}
-
-/// Runs the statements atomically. If the server refuses one, rolls them back and returns the reason. Fails if the
-/// transaction cannot continue.
-fn run_all(session: &mut Session, inserts: impl Iterator<Item = Vec<u8>>) -> anyhow::Result<Option<Reason>> {
-    let batch = sql!("SAVEPOINT dqlite_node;", inserts.collect::<Vec<_>>().concat(), "RELEASE dqlite_node");
-    let Err(error) = session.execute_all(&batch, "INSERT") else { return Ok(None) };
-    match refusal(&error) {
-        Some((_, reason))
-            if session.execute_all(b"ROLLBACK TO dqlite_node; RELEASE dqlite_node", "").is_ok() =>
-        {
-            Ok(Some(reason))
-        }
-        _ => Err(error),
-    }
 }

@@ -10,7 +10,7 @@ use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
 use super::reason::Reason;
-use super::state::{ConnectionState, may_commit, pragma_name, tokens};
+use super::state::{ConnectionState, is_one_select, may_commit, pragma_name, tokens};
 use crate::connect;
 use crate::terminal::warn;
 
@@ -206,6 +206,11 @@ impl Session {
                 none.insert(connection)
             }
         };
+        // A query can be repeated on the next leader until its first rows arrive, so it need not be prepared first.
+        if text.as_bytes() == sql && is_one_select(text) && self.state.lost_function(text).is_none() {
+            let mut rows = connection.query(text).map_err(Failed::before)?;
+            return consumer(&mut rows).map_err(Failed::within);
+        }
         let precaution = match c_leader_precaution(text, &self.state) {
             Some(needed) if !connection.has_extensions().map_err(Failed::before)? => Some(needed),
             _ => None,
@@ -517,7 +522,7 @@ mod tests {
     #[test]
     fn a_server_of_the_c_library_does_not_tell_null_from_an_empty_date() {
         let row = [&1u64.to_le_bytes()[..], b"d\0\0\0\0\0\0\0", &10u64.to_le_bytes(), &[0; 8], &[0xff; 8]];
-        let mut session = session(&[prepared("SELECT"), answer(7, &row.concat()), finalized()]);
+        let mut session = session(&[answer(7, &row.concat())]);
         let mut found = None;
         let ran = session.run(b"SELECT", &mut |rows| {
             found = Some((rows.next_row()?, rows.has_guessed()));

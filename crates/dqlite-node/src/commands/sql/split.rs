@@ -5,6 +5,7 @@
 
 use anyhow::ensure;
 
+use super::scan;
 use super::source::{HAS_NUL, append};
 
 /// SQLite's own limit.
@@ -133,16 +134,11 @@ impl Splitter {
     /// The number of leading bytes that cannot change the state, and so can be copied in bulk. That covers nearly all
     /// of a script.
     fn plain_bytes(&self, bytes: &[u8]) -> usize {
-        if !matches!((self.lexeme, self.place), (Lexeme::Quoted(_), _) | (Lexeme::Code, Place::Ordinary)) {
-            return 0;
+        match (self.lexeme, self.place) {
+            (Lexeme::Quoted(end), _) => scan::until(bytes, [0, b'\n', end]),
+            (Lexeme::Code, Place::Ordinary) => scan::until(bytes, *b"\0\n;'\"`[-/"),
+            _ => 0,
         }
-        let mut rest = bytes;
-        while let [byte, more @ ..] = rest
-            && !matches!(byte, 0 | b'\n' | b';' | b'\'' | b'"' | b'`' | b'[' | b']' | b'-' | b'/')
-        {
-            rest = more;
-        }
-        bytes.len() - rest.len()
     }
 
     /// Returns whether the byte ends a piece.
@@ -203,8 +199,10 @@ impl Splitter {
             return Ok(false);
         }
         if !self.word.is_empty() {
-            let word = std::mem::take(&mut self.word);
+            let mut word = std::mem::take(&mut self.word);
             self.handle_token(&word);
+            word.clear();
+            self.word = word;
         }
         match byte {
             b'.' if self.place == Place::Start => self.lexeme = Lexeme::Command,

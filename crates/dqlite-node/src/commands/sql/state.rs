@@ -47,12 +47,32 @@ enum Counter {
     Lost,
 }
 
+/// A write that returns no rows, reads no counter of the connection, and has no ROLLBACK clause. It needs no
+/// preparation, and has the same effect when it is rolled back to a savepoint and run again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlainWrite {
+    Insert,
+    /// An UPDATE or a DELETE, which leaves `last_insert_rowid()` as it is.
+    Other,
+}
+
+impl PlainWrite {
+    /// A verb that changes the state of the connection as this write does.
+    pub fn verb(self) -> &'static str {
+        match self {
+            Self::Insert => "INSERT",
+            Self::Other => "UPDATE",
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct ConnectionState {
     transaction: Transaction,
     has_settings: bool,
     /// `PRAGMA count_changes` was used, with which an INSERT returns a row.
     counts_changes: bool,
+    defines_rollback: bool,
     counters: [Counter; COUNTERS.len()],
 }
 
@@ -89,18 +109,30 @@ impl ConnectionState {
         self.transaction.has_writes()
     }
 
-    /// Whether the statement is an INSERT in a transaction that returns no rows and reads no counter of the connection.
-    /// Such a statement needs no preparation, and has the same effect when it is rolled back and run again.
-    pub fn is_plain_insert(&self, sql: &str) -> bool {
-        let is_special = |word: String| {
-            ["RETURNING", "TOTAL_CHANGES"].contains(&word.as_str())
-                || COUNTERS.iter().any(|(name, _)| *name == word)
+    /// The kind of the statement, if it is a plain write in a transaction.
+    pub fn plain_write(&self, sql: &[u8]) -> Option<PlainWrite> {
+        if !self.in_transaction() || self.counts_changes {
+            return None;
+        }
+        let mut tokens = Tokens::new(sql);
+        let write = match tokens.next()? {
+            verb if verb.is(&["INSERT", "REPLACE"]) => PlainWrite::Insert,
+            verb if verb.is(&["UPDATE", "DELETE"]) => PlainWrite::Other,
+            _ => return None,
         };
-        let mut words = tokens(sql);
-        self.in_transaction()
-            && !self.counts_changes
-            && matches!(words.next().as_deref(), Some("INSERT" | "REPLACE"))
-            && !words.any(is_special)
+        let mut previous = Token::Symbol(b' ');
+        let is_special = tokens.any(|token| {
+            let name = std::mem::replace(&mut previous, token).unquoted();
+            let reads_counter =
+                || name.is(&["TOTAL_CHANGES"]) || COUNTERS.iter().any(|(it, _)| name.is(&[it]));
+            token.is(&["RETURNING", "ROLLBACK"]) || token == Token::Symbol(b'(') && reads_counter()
+        });
+        (!is_special).then_some(write)
+    }
+
+    /// Whether this connection has created a table, column or trigger with a ROLLBACK clause.
+    pub fn defines_rollback(&self) -> bool {
+        self.defines_rollback
     }
 
     /// Whether writes may return a row with their count.
@@ -138,6 +170,8 @@ impl ConnectionState {
         if may_write(sql, &tokens) {
             self.transaction.handle_write();
         }
+        self.defines_rollback |=
+            matches!(*tokens, ["CREATE" | "ALTER", ..]) && has_rollback_clause(sql.as_bytes());
         match *tokens {
             ["PRAGMA", name, "=" | "(", ..] | ["PRAGMA", _, ".", name, "=" | "(", ..] => {
                 self.has_settings |= !STATELESS_PRAGMAS.contains(&name);
@@ -182,6 +216,16 @@ fn verb_after_with(sql: &str) -> Option<String> {
 /// Whether the first statement of the text may commit a transaction.
 pub fn may_commit(sql: &str) -> bool {
     matches!(tokens(sql).next().as_deref(), Some("COMMIT" | "END" | "RELEASE"))
+}
+
+/// Whether the definition of a table or trigger lets a failed write end its transaction.
+pub fn has_rollback_clause(sql: &[u8]) -> bool {
+    let mut previous = Token::Symbol(b' ');
+    Tokens::new(sql).any(|token| {
+        // ROLLBACK is also allowed as a name.
+        let before = std::mem::replace(&mut previous, token);
+        token.is(&["ROLLBACK"]) && (before.is(&["CONFLICT", "OR"]) || before == Token::Symbol(b'('))
+    })
 }
 
 /// Whether the text is a single SELECT.
@@ -267,7 +311,26 @@ impl Transaction {
 
 #[cfg(test)]
 mod tests {
-    use super::{ConnectionState, Reason, is_one_select};
+    use super::{ConnectionState, PlainWrite, Reason, is_one_select};
+
+    #[test]
+    fn a_write_is_plain_unless_its_result_or_a_repetition_matters() {
+        let mut state = ConnectionState::default();
+        assert_eq!(state.plain_write(b"DELETE FROM t"), None);
+        state.handle_success("BEGIN");
+        for (sql, expected) in [
+            ("replace into t values('returning', 'changes', 'rollback')", Some(PlainWrite::Insert)),
+            ("UPDATE t SET changes = 1", Some(PlainWrite::Other)),
+            ("DELETE FROM t returning a", None),
+            ("UPDATE OR ROLLBACK t SET a = 1", None),
+            ("UPDATE t SET a = \"changes\" /**/ ()", None),
+            ("INSERT INTO t VALUES(total_changes())", None),
+            ("INSERT INTO t VALUES(last_insert_rowid())", None),
+            ("SELECT 1", None),
+        ] {
+            assert_eq!(state.plain_write(sql.as_bytes()), expected, "{sql}");
+        }
+    }
 
     #[test]
     fn a_quoted_semicolon_hides_no_statement() {

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -90,19 +91,20 @@ fn a_transaction_that_only_reads_needs_no_commit() {
     }
 }
 
-/// A dump with the keys 1 to 1000 on lines 4 to 1003, in which `line` stands before key 500.
-fn dump_with(line: &str) -> String {
+/// How a dump begins, and another script with as many lines.
+const STARTS: [&str; 2] = ["PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n", "-- A script\nBEGIN;\n"];
+
+/// A script with the keys 1 to 1000 on lines 4 to 1003, in which `line` stands before key 500.
+fn script_with(start: &str, line: &str) -> String {
     let row = |key| {
         format!("{}INSERT INTO t VALUES({key},unistr('\\u000a'));\n", if key == 500 { line } else { "" })
     };
     let rows: String = (1..=1000).map(row).collect();
-    format!(
-        "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t(k INTEGER PRIMARY KEY, v);\n{rows}COMMIT;\n"
-    )
+    format!("{start}CREATE TABLE t(k INTEGER PRIMARY KEY, v);\n{rows}COMMIT;\n")
 }
 
-#[test]
-fn a_dump_takes_far_fewer_requests_than_it_has_rows() {
+/// A node behind a relay, and the number of requests that have passed it.
+fn counted_scene() -> (Scene, Arc<AtomicUsize>) {
     let own = address();
     let inside = address();
     let relay = TcpListener::bind(&own).unwrap();
@@ -122,10 +124,43 @@ fn a_dump_takes_far_fewer_requests_than_it_has_rows() {
     });
     let node =
         Node::start(&place.path().join("data"), &["--address", &own, "--bind", &inside, "--new-cluster"]);
-    let scene = Scene { node, place };
-    quiet(&scene.script("app", dump_with("")));
-    assert!(requests.load(Ordering::Relaxed) < 100, "{requests:?}");
-    assert_eq!(scene.csv("SELECT count(*) AS n, hex(v) AS v FROM t GROUP BY v"), "n,v\n1000,0A\n");
+    (Scene { node, place }, requests)
+}
+
+#[test]
+fn a_transaction_takes_far_fewer_requests_than_it_has_writes() {
+    let (scene, requests) = counted_scene();
+    let change = |key| format!("UPDATE t SET v = 'a' WHERE k = {key}; DELETE FROM t WHERE k = {key} + 200;");
+    let changes: String = (1..=200).map(change).collect();
+    for start in STARTS {
+        scene.csv(
+            "CREATE TABLE IF NOT EXISTS log(id, rollback, \"on conflict rollback\"); DROP TABLE IF EXISTS t",
+        );
+        requests.store(0, Ordering::Relaxed);
+        quiet(&scene.script("app", script_with(start, &changes)));
+        assert!(requests.load(Ordering::Relaxed) < 100, "{requests:?}");
+        assert_eq!(scene.csv("SELECT count(*) AS n, hex(v) AS v FROM t GROUP BY v"), "n,v\n600,0A\n200,61\n");
+    }
+}
+
+#[test]
+fn a_query_takes_one_request() {
+    let (scene, requests) = counted_scene();
+    requests.store(0, Ordering::Relaxed);
+    assert_eq!(quiet(&scene.script("app", "SELECT 1 AS a;\n".repeat(100))), "a\n1\n".repeat(100));
+    assert!(requests.load(Ordering::Relaxed) < 150, "{requests:?}");
+}
+
+#[test]
+fn piped_writes_run_before_more_input_comes() {
+    let scene = Scene::new();
+    let mut command = scene.command("sql", &["app"]);
+    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    let inserts: String = (0..20).map(|key| format!("INSERT INTO t VALUES({});\n", key % 19)).collect();
+    input.write_all(format!("BEGIN; CREATE TABLE t(a UNIQUE);\n{inserts}INSERT INTO").as_bytes()).unwrap();
+    wait_for("the failure", || child.try_wait().unwrap().ok_or("it runs".to_owned()));
+    assert!(refused(&child.wait_with_output().unwrap()).contains("line 21: UNIQUE"));
 }
 
 /// Forwards a client's requests until it closes the connection.
@@ -142,20 +177,45 @@ fn count_requests(mut client: TcpStream, mut server: TcpStream, count: &AtomicUs
 }
 
 #[test]
-fn the_statements_of_a_dump_keep_their_order_their_rows_and_their_lines() {
-    let scene = Scene::new();
-    for (line, expected) in [
-        ("INSERT INTO t VALUES(499,0);\n", "line 503: UNIQUE constraint failed"),
-        ("INSERT INTO t VALUES(;\n", "line 503: near"),
-        ("INSERT INTO t VALUES(1,0);\n\0", "line 503: UNIQUE constraint failed"),
-        ("INSERT OR ROLLBACK INTO t VALUES(499,0);\n", ": UNIQUE constraint failed"),
-    ] {
-        let error = refused(&scene.script("app", dump_with(line)));
-        assert!(error.contains(expected), "{error}");
-        assert_eq!(scene.csv(".tables"), "name,type\n");
+fn batched_statements_keep_their_order_their_rows_and_their_lines() {
+    for start in STARTS {
+        let scene = Scene::new();
+        for (line, expected) in [
+            ("INSERT INTO t VALUES(499,0);\n", "line 503: UNIQUE constraint failed"),
+            ("UPDATE t SET k = 1 WHERE k = 499;\n", "line 503: UNIQUE constraint failed"),
+            ("DELETE FROM missing;\n", "line 503: no such table"),
+            ("INSERT INTO t VALUES(;\n", "line 503: near"),
+            ("INSERT INTO t VALUES(1,0);\n\0", "line 503: UNIQUE constraint failed"),
+            ("INSERT OR ROLLBACK INTO t VALUES(499,0);\n", "line 503: UNIQUE constraint failed"),
+        ] {
+            let error = refused(&scene.script("app", script_with(start, line)));
+            assert!(error.contains(expected), "{error}");
+            assert_eq!(scene.csv(".tables"), "name,type\n");
+        }
+        let lines = "INSERT INTO t VALUES(-1,last_insert_rowid()); \
+                     INSERT INTO t SELECT -2,v FROM t WHERE k=-1 RETURNING v; \
+                     UPDATE t SET v = 0 WHERE k < 0; SELECT changes() AS n;";
+        assert_eq!(quiet(&scene.script("app", script_with(start, lines))), "v\n499\nn\n2\n");
     }
-    let lines = "INSERT INTO t VALUES(-1,last_insert_rowid()); INSERT INTO t SELECT -2,v FROM t WHERE k=-1 RETURNING v;";
-    assert_eq!(quiet(&scene.script("app", dump_with(lines))), "v\n499\n");
+}
+
+#[test]
+fn an_error_names_its_line_and_its_remedy_whatever_the_schema_does_with_it() {
+    let scene = Scene::new();
+    let trigger = "CREATE TABLE t(a); CREATE TRIGGER g BEFORE INSERT ON t WHEN new.a = 20 BEGIN \
+                   SELECT raise(rollback, 'not 20'); END;";
+    let constraint = "CREATE TABLE t(a UNIQUE ON CONFLICT ROLLBACK); INSERT INTO t VALUES(20);";
+    let key = "CREATE TABLE t(a UNIQUE, b AS (nullif(a = 20, 0) - 2) REFERENCES t(a));";
+    let inserts: String = (2..40).map(|line| format!("INSERT INTO t VALUES({line});\n")).collect();
+    for (schema, expected) in [(trigger, "not 20"), (constraint, "UNIQUE"), (key, "--no-foreign-keys")] {
+        // The script creates the schema itself, and then finds it there.
+        for own in [schema, ""] {
+            let error =
+                refused(&scene.script(expected.trim_matches('-'), format!("BEGIN; {own}\n{inserts}COMMIT;")));
+            assert!(error.contains("line 20: ") && error.contains(expected), "{error}");
+            quiet(&scene.script(expected.trim_matches('-'), own));
+        }
+    }
 }
 
 /// With work that grows with the square of the length, neither script would end while the test waits.

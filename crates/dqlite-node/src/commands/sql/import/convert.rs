@@ -4,6 +4,7 @@
 //! Invariant: a value that `--format csv` has printed without a warning returns unchanged to a column of the same type,
 //! or a message names that column. The exception is a word such as `TRUE` in a boolean column, which becomes 1 or 0.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
@@ -138,7 +139,9 @@ impl<'a> Converter<'a> {
             let stays_text = self.options.as_is || kind == Kind::Text;
             return Ok(if stays_text { (unchanged, Some(Doubt::Blob)) } else { (field.text.clone(), None) });
         }
-        let text = String::from_utf8_lossy(&field.text);
+        // The first conversion is much faster, and fails only with `--encoding bytes`.
+        let text =
+            str::from_utf8(&field.text).map_or_else(|_| String::from_utf8_lossy(&field.text), Cow::from);
         let trimmed = text.trim_ascii();
         let is_bare_number = || !field.is_quoted && is_printed_number(&text);
         let (value, doubt) = match kind {

@@ -5,6 +5,7 @@
 
 use anyhow::{Context, bail, ensure};
 
+use crate::commands::sql::scan;
 use crate::commands::sql::source::{HAS_NUL, Source, append};
 
 /// The size limit for a row, far above any realistic one. Converting a row to SQL takes several times its size in
@@ -122,6 +123,9 @@ impl Reader {
                 Some(byte) => {
                     is_blank &= byte == b' ';
                     push(&mut field.text, byte)?;
+                    if let Some(separator) = self.separator.filter(|_| !is_blank) {
+                        self.copy_until(separator, &mut field.text)?;
+                    }
                 }
             }
         }
@@ -134,6 +138,7 @@ impl Reader {
     fn quoted(&mut self) -> anyhow::Result<Vec<u8>> {
         let mut text = Vec::new();
         loop {
+            self.copy_until(b'"', &mut text)?;
             let byte = self.next_byte()?.context("a closing quote expected before the end of the file")?;
             if byte == b'"' {
                 if !self.source.peek()?.starts_with(b"\"") {
@@ -143,6 +148,17 @@ impl Reader {
             }
             push(&mut text, byte)?;
         }
+    }
+
+    /// Copies the bytes that have been read, up to `end` or any other that [`Self::next_byte`] must see.
+    fn copy_until(&mut self, end: u8, text: &mut Vec<u8>) -> anyhow::Result<()> {
+        let bytes = self.source.peek()?;
+        let room = ROW_BYTES_MAX.saturating_sub(self.row_bytes);
+        let count = scan::until(bytes, [0, b'\r', b'\n', end]).min(room);
+        append(text, bytes.split_at(count).0, "a row", ROW_BYTES_MAX)?;
+        self.source.consume(count);
+        self.row_bytes += count;
+        Ok(())
     }
 
     fn next_byte(&mut self) -> anyhow::Result<Option<u8>> {
