@@ -4,24 +4,32 @@ The node's table has more than 1 GiB by default, so that the page that SQLite lo
 node makes no snapshots, which would come by chance. The first backup is made at a stretch: how much does the node's memory grow? The
 second is halted and continued in turns: how many commits are there with and without it? The first becomes a node of its own; a
 backup of that is compared with it row by row.
+
+Without writers a backup runs at full speed. So one more is made after they have ended, and the last one beside a client that commits
+so rarely that the backup speeds up in between: how long do those commits take, with and without it?
 """
 
 from __future__ import annotations
 
 import itertools
+import shutil
 import signal
 import sqlite3
 import statistics
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 from driver import OUT, Bench, Build, Figures, Parser, Results
-from harness import Cluster, Failure, Process, probes
+from harness import Cluster, Failure, Node, Process, probes
 
 ROW_BYTES = 3600
+# The pause between rare commits: a backup needs at most 0.5 s to find that nobody writes.
+RARE_SECONDS = 0.7
 
 
 def arguments(parser: Parser) -> None:
@@ -63,6 +71,27 @@ def rates(bench: Bench, cluster: Cluster, backup: Process) -> Figures:
     return {"commits/s alone": alone, "commits/s beside a backup": beside, "% lost": 100 * (1 - beside / alone) if alone else None}
 
 
+def rare_commits(node: Node, start: Callable[[], Process]) -> Figures:
+    with closing(node.open("rare")) as db:
+
+        def commit() -> float:
+            time.sleep(RARE_SECONDS)
+            began = time.monotonic()
+            db.execute("INSERT INTO t VALUES(1)")
+            return 1000 * (time.monotonic() - began)
+
+        db.execute("CREATE TABLE t(a)")
+        backup = start()
+        beside = [commit()]
+        while backup.is_running():
+            beside.append(commit())
+        if backup.exit_status():
+            raise Failure(f"the backup failed: {backup.output()}")
+        alone = [commit() for _ in beside]
+    return {"median ms alone": statistics.median(alone), "median ms beside a backup": statistics.median(beside),
+            "longest ms alone": max(alone), "longest ms beside a backup": max(beside)}
+
+
 def differences(*paths: Path) -> tuple[int, int]:
     """Compares the tables of two SQLite files row by row; returns how many rows there are, and how many differ."""
     cursors = [sqlite3.connect(f"file:{path}?mode=ro", uri=True).execute("SELECT rowid, key, value FROM load ORDER BY rowid") for path in paths]
@@ -82,6 +111,10 @@ def measure(bench: Bench, build: Build) -> Results:
                 yield "a backup at a stretch", growth(start(f"{to}/0"), node.pid)
                 yield "writers", rates(bench, cluster, start(f"{to}/1"))
                 over.touch()
+            yield "a backup without writers", growth(start(f"{to}/2"), node.pid)
+            shutil.rmtree(f"{to}/2")
+            yield "rare commits", rare_commits(node, partial(start, f"{to}/2"))
+            shutil.rmtree(f"{to}/2")
         servers.patience = 1800
         restored, command = servers.new(), partial(subprocess.run, env=servers.program.environment, stdout=subprocess.DEVNULL, check=True)
         command([*servers.program.command, "restore", "--new", restored.directory, "--address", restored.address, f"{to}/0"])

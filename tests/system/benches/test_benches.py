@@ -26,6 +26,7 @@ COMMANDS = {
     "crowd": ("crowd --clients 1,8 --runs 1 --seconds 1", "8 | this library"),
     "debian": ("debian --workers 2 --rtt 1 --runs 1 --seconds 1", "1 | 2 | writes | this library"),
     "idle": ("idle sid --seconds 1", "leader | wake-ups/s"),
+    "jobs": ("jobs/run LAST --only shell,many,Rust,go --rows 2500 --databases 10 --runs 1", "sql: read a dump |"),
     "large": ("large LAST --mib 24 --memory 16 --operations 200 --pairs 1 --seconds 1", "bulk load of 12 MiB, 10 in a transaction | peak MiB"),
     "latency": ("latency sid --seconds 1", "beside a SELECT that counts | commits/s"),
     "latency-large": ("latency sid --mib 4 --seconds 0.05", "a dump | peak MiB"),
@@ -42,7 +43,7 @@ COMMANDS = {
     "ordinary": ("ordinary/run LAST --only '1 node: lone commit$|node: stop' --rounds 1", "1 node: lone commit |"),
 }
 # These install what they need.
-DOWNLOADING = {"litestream": "micromamba", "kubernetes": "go", "ordinary": "go"}
+DOWNLOADING = {"litestream": "micromamba", "jobs": "go", "kubernetes": "go", "ordinary": "go"}
 
 
 def run(program, *words, **variables):
@@ -98,6 +99,11 @@ def test_benchmark(name, dist, program_path, examples, earlier_release, online, 
 )
 def test_web(command, row, installation, dist, private_network):
     check_report(run(*shlex.split(command), "--runs", "1", "--seconds", "1", installation, LD_LIBRARY_PATH=str(dist)), row)
+
+
+def test_jobs_in_python(installation, dist):
+    done = run("jobs/run", installation, "--only", "Python", "--rows", "2500", "--runs", "1", LD_LIBRARY_PATH=str(dist))
+    check_report(done, "Python: backup API |")
 
 
 def test_adverse(dist, debian, private_network):

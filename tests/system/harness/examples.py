@@ -9,7 +9,7 @@ from .tools import ROOT, TARGET
 from .waiting import Failure
 
 # The package and the profile of each.
-EXAMPLES = {"load": ("dqlite-lib", "load"), "relay": ("dqlite-lib", "load"), "writers": ("dqlite-wire", "program")}
+EXAMPLES = {"load": ("dqlite-lib", "load"), "relay": ("dqlite-lib", "load"), "steps": ("dqlite-embed", "program"), "writers": ("dqlite-wire", "program")}
 
 
 @functools.cache
