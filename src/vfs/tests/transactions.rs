@@ -319,9 +319,15 @@ fn a_large_transaction_logs_a_free_page_that_it_fills_with_its_old_content() {
     let fill = "WITH RECURSIVE n(i) AS (SELECT 3 UNION ALL SELECT i + 1 FROM n LIMIT 400) \
         INSERT INTO t SELECT i, printf('%.900c%d', 'x', i) FROM n";
     let index = "CREATE INDEX by_b ON t(b)";
-    for statement in
-        ["PRAGMA secure_delete = OFF", "PRAGMA cache_size = 10", fill, index, "DROP INDEX by_b", index, "DROP INDEX by_b"]
-    {
+    for statement in [
+        "PRAGMA secure_delete = OFF",
+        "PRAGMA cache_size = 10",
+        fill,
+        index,
+        "DROP INDEX by_b",
+        index,
+        "DROP INDEX by_b",
+    ] {
         sql.run(statement);
         commit(&db, &follower);
     }
