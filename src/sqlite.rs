@@ -33,7 +33,6 @@ pub use codes::SqlError;
 pub use columns::Row;
 pub use conn::{Conn, ConnOptions, Interrupter, set_progress_hook};
 pub use effects::Boundary;
-pub use imports::warn_of_stray_calls;
 pub use interrupt::{is_step_interrupted, set_slice_hook};
 pub use stack::set_stack;
 pub use statements::StmtId;

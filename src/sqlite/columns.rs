@@ -8,7 +8,7 @@ use std::slice;
 use libsqlite3_sys as ffi;
 
 use super::codes::{self, SqlError};
-use super::{Conn, StmtId, ValueRef, imports, threads};
+use super::{Conn, StmtId, ValueRef, threads};
 use crate::base::memory;
 use crate::base::sql_tokens::Tokens;
 
@@ -90,10 +90,6 @@ impl<'a> Row<'a> {
         let (Some(raw), Ok(column)) = (self.raw, c_int::try_from(column)) else {
             return Ok(ValueRef::Null);
         };
-        if !imports::has_value_functions() {
-            // SAFETY: as below.
-            return unsafe { read_column(raw, column) };
-        }
         // SAFETY: the statement is live. SQLite keeps the bytes of a text or blob until the statement is
         // stepped, reset or finalized, all of which need `&mut Conn`. Texts are stored as UTF-8, so asking
         // twice converts nothing; the length is asked after the pointer, as SQLite demands.
@@ -124,31 +120,8 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Reads a value with the functions for columns alone, each of which looks it up again.
-///
 /// # Safety
 /// The statement is live, and keeps its row for `'a`.
-unsafe fn read_column<'a>(raw: *mut ffi::sqlite3_stmt, column: c_int) -> Result<ValueRef<'a>, SqlError> {
-    // SAFETY: the caller's contract. The length is asked after the pointer.
-    Ok(unsafe {
-        match ffi::sqlite3_column_type(raw, column) {
-            ffi::SQLITE_INTEGER => ValueRef::Integer(ffi::sqlite3_column_int64(raw, column)),
-            ffi::SQLITE_FLOAT => ValueRef::Float(ffi::sqlite3_column_double(raw, column)),
-            ffi::SQLITE_TEXT => {
-                let start = ffi::sqlite3_column_text(raw, column);
-                if start.is_null() {
-                    return Err(no_memory());
-                }
-                ValueRef::Text(bytes(start, ffi::sqlite3_column_bytes(raw, column)))
-            }
-            ffi::SQLITE_BLOB => return read_blob(raw, column),
-            _ => ValueRef::Null,
-        }
-    })
-}
-
-/// # Safety
-/// As for [`read_column`].
 #[inline]
 unsafe fn read_blob<'a>(raw: *mut ffi::sqlite3_stmt, column: c_int) -> Result<ValueRef<'a>, SqlError> {
     // SAFETY: the caller's contract. The length is asked after the pointer.

@@ -8,10 +8,9 @@
 //! represent some by its PLT. A SQLite is located by a string constant that it returns, which passes through both.
 #![expect(unsafe_code, reason = "asks the dynamic linker, and calls SQLite")]
 
-use std::ffi::{CStr, c_char, c_void};
+use std::ffi::{c_char, c_void};
 use std::mem::{MaybeUninit, transmute};
 use std::ptr;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use libsqlite3_sys as ffi;
 
@@ -23,68 +22,39 @@ macro_rules! with_names {
     ($($name:ident)*) => { [$((stringify!($name), ffi::$name as *const c_void)),*] };
 }
 
-/// The functions that all our releases import, so that any host which was linked with one of them exports them if it has them.
-/// No release of the C library imports the first.
-fn common_imports() -> impl IntoIterator<Item = (&'static str, *const c_void)> {
+/// All functions of SQLite that this library calls. No release of the C library imports the first.
+fn imports() -> impl IntoIterator<Item = (&'static str, *const c_void)> {
     with_names! {
         sqlite3_prepare_v3 sqlite3_bind_blob64 sqlite3_bind_double sqlite3_bind_int64 sqlite3_bind_null
         sqlite3_bind_parameter_count sqlite3_bind_text64 sqlite3_changes sqlite3_clear_bindings sqlite3_close
         sqlite3_column_blob sqlite3_column_bytes sqlite3_column_count sqlite3_column_decltype sqlite3_column_name
-        sqlite3_column_text sqlite3_column_type sqlite3_config sqlite3_context_db_handle sqlite3_create_function_v2
-        sqlite3_db_config sqlite3_db_mutex sqlite3_db_release_memory sqlite3_errmsg sqlite3_extended_errcode
+        sqlite3_column_text sqlite3_column_type sqlite3_column_value sqlite3_config sqlite3_context_db_handle
+        sqlite3_create_function_v2 sqlite3_database_file_object sqlite3_db_config sqlite3_db_handle sqlite3_db_mutex
+        sqlite3_db_release_memory sqlite3_db_status sqlite3_errmsg sqlite3_exec sqlite3_extended_errcode
         sqlite3_extended_result_codes sqlite3_finalize sqlite3_free sqlite3_get_autocommit sqlite3_interrupt
-        sqlite3_last_insert_rowid sqlite3_libversion_number sqlite3_limit sqlite3_malloc64 sqlite3_mprintf
-        sqlite3_open_v2 sqlite3_progress_handler sqlite3_reset sqlite3_result_blob64 sqlite3_result_error
-        sqlite3_result_error_nomem sqlite3_result_error_toobig sqlite3_result_int64 sqlite3_set_authorizer
-        sqlite3_snprintf sqlite3_sql sqlite3_step sqlite3_stmt_busy sqlite3_stmt_isexplain sqlite3_stmt_readonly
-        sqlite3_threadsafe sqlite3_value_int64 sqlite3_vfs_register
+        sqlite3_keyword_check sqlite3_last_insert_rowid sqlite3_libversion_number sqlite3_limit sqlite3_malloc64
+        sqlite3_mprintf sqlite3_next_stmt sqlite3_open_v2 sqlite3_progress_handler sqlite3_reset sqlite3_result_blob64
+        sqlite3_result_error sqlite3_result_error_nomem sqlite3_result_error_toobig sqlite3_result_int64
+        sqlite3_set_authorizer sqlite3_snprintf sqlite3_sql sqlite3_status64 sqlite3_step sqlite3_stmt_busy
+        sqlite3_stmt_isexplain sqlite3_stmt_readonly sqlite3_stmt_status sqlite3_threadsafe sqlite3_total_changes
+        sqlite3_trace_v2 sqlite3_txn_state sqlite3_value_bytes sqlite3_value_double sqlite3_value_int64
+        sqlite3_value_text sqlite3_value_type sqlite3_vfs_register
     }
-}
-
-static HAS_VALUE_FUNCTIONS: AtomicBool = AtomicBool::new(true);
-
-/// Whether `sqlite3_column_value` and the functions that read its result may be called.
-///
-/// A host that was linked with release 9 exports these, but not `sqlite3_column_int64` and `sqlite3_column_double`.
-/// With an earlier release it is the other way round.
-pub(super) fn has_value_functions() -> bool {
-    HAS_VALUE_FUNCTIONS.load(Ordering::Relaxed)
 }
 
 /// Runs before the first connection is opened. It does not initialise SQLite.
 pub(super) fn check() -> Result<(), TwoSqlites> {
-    if let Some((name, _)) =
-        common_imports().into_iter().find(|(_, function)| other_sqlite(&[*function]).is_some())
-    {
-        return Err(TwoSqlites(name));
-    }
-    let of_values = [
-        ffi::sqlite3_column_value as _,
-        ffi::sqlite3_value_bytes as _,
-        ffi::sqlite3_value_double as _,
-        ffi::sqlite3_value_text as _,
-        ffi::sqlite3_value_type as _,
-    ];
-    HAS_VALUE_FUNCTIONS.store(other_sqlite(&of_values).is_none(), Ordering::Relaxed);
-    Ok(())
+    let stray = imports().into_iter().find(|(_, function)| is_of_other_sqlite(*function));
+    stray.map_or(Ok(()), |(name, _)| Err(TwoSqlites(name)))
 }
 
-/// For hosts of releases before 6, which work if both SQLites have the same structures.
-pub fn warn_of_stray_calls() {
-    // Each of those releases lacks one of these.
-    if let Some(other) = other_sqlite(&[ffi::sqlite3_db_status as _, ffi::sqlite3_txn_state as _]) {
-        log::warn!("the program has its own SQLite, but some calls reach {}: link it again", other.name());
-    }
-}
-
-/// A SQLite that has one of these functions, and is not the one that connections belong to.
-fn other_sqlite(functions: &[*const c_void]) -> Option<Object> {
+/// Whether the function belongs to a SQLite that is not the one that connections belong to.
+fn is_of_other_sqlite(function: *const c_void) -> bool {
     // SAFETY: a null handle is that of an open without memory, whose message is a constant.
     let constant = unsafe { ffi::sqlite3_errmsg(ptr::null_mut()) };
     // A static program has no objects, and only one SQLite.
-    let home = Object::containing(constant.cast())?;
-    let mut objects = functions.iter().filter_map(|&function| Object::containing(function));
-    objects.find(|object| !object.is(&home) && object.has_own_sqlite())
+    let objects = Object::containing(constant.cast()).zip(Object::containing(function));
+    objects.is_some_and(|(home, object)| !object.is(&home) && object.has_own_sqlite())
 }
 
 /// The program or a shared library. This library is bound to it, so it stays loaded.
@@ -100,11 +70,6 @@ impl Object {
 
     fn is(&self, other: &Self) -> bool {
         self.0.dli_fbase == other.0.dli_fbase
-    }
-
-    fn name(&self) -> String {
-        // SAFETY: not null, so a C string that lives as long as the object.
-        unsafe { CStr::from_ptr(self.0.dli_fname) }.to_string_lossy().into_owned()
     }
 
     /// Whether this is a shared library that implements SQLite, and does not just forward to it.

@@ -14,7 +14,7 @@ from harness import ROOT, Library, free_address, require
 pytestmark = [pytest.mark.check, pytest.mark.shipped]
 
 IMPORTS = {path.stem: set(path.read_text().split()) for path in sorted(Path(__file__).with_name("imports").glob("*.txt"))}
-RELEASES = [name for name in IMPORTS if name.startswith("release")]
+LAST = "release-11"
 LINKERS = ["bfd", "gold", "lld", "mold"]
 
 
@@ -49,30 +49,26 @@ def trap(dist, folder):
     return {"LD_PRELOAD": str(folder / "trap.so")}
 
 
-def test_the_imports_are_those_of_the_releases(dist):
-    """A function that some release lacks needs an alternative in src/sqlite/imports.rs. Dropping one would break the way back."""
-    assert imports_of(dist) == set().union(*(IMPORTS[name] for name in RELEASES))
+def test_the_imports_are_those_of_the_last_release_and_each_is_checked(dist):
+    """With a further import, hosts would have to be linked again. Dropping one would break the way back."""
+    checked = re.search(r"with_names! \{\n(.*?)\}", (ROOT / "src/sqlite/imports.rs").read_text(), re.DOTALL)[1]
+    assert imports_of(dist) == IMPORTS[LAST] == set(checked.split())
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_a_host_of_an_earlier_release_runs_on_its_own_sqlite(exporting, trap, folder, release):
-    keeps_a_row(exporting(IMPORTS[release]), folder, environment=trap)
+def test_a_host_of_the_last_release_runs_on_its_own_sqlite(exporting, trap, folder):
+    keeps_a_row(exporting(IMPORTS[LAST]), folder, environment=trap)
 
 
-@pytest.mark.parametrize("library", sorted(IMPORTS.keys() - RELEASES))
-def test_a_host_of_the_c_library_is_told_to_link_again(exporting, trap, dist, folder, library):
+@pytest.mark.parametrize("library", sorted(IMPORTS.keys() - {LAST}))
+def test_a_host_of_another_library_is_told_to_link_again(exporting, trap, dist, folder, library):
     exporting(IMPORTS[library])
     assert "link the program again" in refusal(trap, dist, folder)
 
 
-@pytest.mark.parametrize("function", ["sqlite3_progress_handler", "sqlite3_set_authorizer", "sqlite3_column_decltype"])
+@pytest.mark.parametrize("function", ["sqlite3_progress_handler", "sqlite3_set_authorizer", "sqlite3_column_decltype", "sqlite3_txn_state"])
 def test_a_host_whose_sqlite_was_built_without_a_function_is_told_its_name(exporting, trap, dist, folder, function):
     exporting(imports_of(dist) - {function})
     assert f"does not export {function}," in refusal(trap, dist, folder)
-
-
-def test_a_host_of_the_first_releases_need_not_export_what_they_did_not_import(exporting, folder):
-    keeps_a_row(exporting(IMPORTS["release-8"] - {"sqlite3_total_changes"}), folder)
 
 
 def refusal(trap, dist, folder):
@@ -81,11 +77,6 @@ def refusal(trap, dist, folder):
     done = subprocess.run(command, env=variables, input="", capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 1 and not list((folder / "data").iterdir())
     return done.stdout
-
-
-def test_a_host_that_may_work_with_two_sqlites_gets_only_a_warning(exporting, folder):
-    keeps_a_row(exporting(IMPORTS["release-8"] - {"sqlite3_txn_state"}), folder, environment={"LIBDQLITE_TRACE": "1"})
-    assert any("libsqlite3.so.0: link it again" in log.read_text() for log in folder.rglob("*.log"))
 
 
 @pytest.mark.parametrize("linker", LINKERS)
