@@ -155,13 +155,12 @@ impl StatsSource {
             add_peers(page, id, report);
         }
         page.add_latencies("dqlite_loop_turn_seconds", node, &meters.turns.read());
-        add_disk(page, id, &["log"], &meters.log);
-        // Both labels are exposed, because each is used by some earlier release.
-        add_disk(page, id, &["preallocate", "ahead"], &meters.ahead);
-        add_disk(page, id, &["snapshot"], &meters.snapshots);
+        add_disk(page, id, "log", &meters.log);
+        add_disk(page, id, "preallocate", &meters.ahead);
+        add_disk(page, id, "snapshot", &meters.snapshots);
         if let Some(store) = report.as_ref().and_then(|report| report.page_store.as_deref()) {
             add_pages(page, id, store, &meters.page_reads);
-            add_disk(page, id, &["pages"], &meters.pages);
+            add_disk(page, id, "pages", &meters.pages);
         }
         if let Some(capacity) = capacity {
             page.add("dqlite_disk_size_bytes", node, capacity.size);
@@ -271,14 +270,10 @@ fn add_work(page: &mut Exposition, id: &str, report: &StatsReport) {
 }
 
 /// Adds the same counters under each of these values of the label `use`.
-fn add_disk(page: &mut Exposition, id: &str, uses: &[&str], disk: &DiskCounters) {
-    let syncs = disk.syncs.read();
-    let bytes = disk.bytes.get();
-    for what in uses {
-        let labels: &[(&str, &str)] = &[("node", id), ("use", what)];
-        page.add_latencies("dqlite_sync_seconds", labels, &syncs);
-        page.add("dqlite_written_bytes_total", labels, bytes);
-    }
+fn add_disk(page: &mut Exposition, id: &str, what: &str, disk: &DiskCounters) {
+    let labels: &[(&str, &str)] = &[("node", id), ("use", what)];
+    page.add_latencies("dqlite_sync_seconds", labels, &disk.syncs.read());
+    page.add("dqlite_written_bytes_total", labels, disk.bytes.get());
 }
 
 fn add_pages(page: &mut Exposition, id: &str, store: &PageStore, reads: &PageCounters) {

@@ -128,7 +128,7 @@ fn figures_move_with_what_a_node_does_as_they_must() {
 }
 
 #[test]
-fn the_names_of_earlier_releases_have_the_same_values() {
+fn leaders_rollbacks_and_written_bytes_are_counted_once() {
     let node = TestNode::start_with(|options| {
         options.settings.metrics = Some(own_address());
         options.settings.idle_transaction_timeout = Some(std::time::Duration::from_millis(1));
@@ -140,16 +140,11 @@ fn the_names_of_earlier_releases_have_the_same_values() {
         let found = scrape(&node);
         (found["dqlite_sync_seconds_count{node=\"1\",use=\"preallocate\"}"] > 0.0).then_some(found)
     });
-    for (old, new) in [
-        ("dqlite_leaders_total", "dqlite_leader_changes_total"),
-        ("dqlite_rolled_back_total", "dqlite_idle_transactions_aborted_total"),
-    ] {
-        assert_eq!([old, new].map(|name| found[&format!("{name}{{node=\"1\"}}")]), [1.0, 1.0], "{old}");
+    for name in ["dqlite_leader_changes_total", "dqlite_idle_transactions_aborted_total"] {
+        assert_eq!([found[&format!("{name}{{node=\"1\"}}")]], [1.0], "{name}");
     }
-    for name in ["dqlite_sync_seconds_count", "dqlite_sync_seconds_sum", "dqlite_written_bytes_total"] {
-        let value = |label| found[&format!("{name}{{node=\"1\",use=\"{label}\"}}")];
-        assert_eq!(value("ahead"), value("preallocate"), "{name}");
-    }
+    let uses = found.keys().filter_map(|key| key.strip_prefix("dqlite_written_bytes_total{node=\"1\",use="));
+    assert_eq!(Vec::from_iter(uses), ["\"log\"}", "\"preallocate\"}", "\"snapshot\"}"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::text::MetricKind::{Counter, Gauge, Histogram};
 use super::text::{Metric, MetricKind};
 
 const fn metric(name: &'static str, kind: MetricKind, help: &'static str) -> Metric {
-    Metric { name, kind, help, alias: None }
+    Metric { name, kind, help }
 }
 
 /// Metrics of `/metrics`.
@@ -36,8 +36,7 @@ pub const METRICS: &[Metric] = &[
     metric("dqlite_log_bytes", Gauge, "Bytes of the entries in the log."),
     metric("dqlite_log_cached_bytes", Gauge, "Bytes of log entries cached in memory."),
     metric("dqlite_elections_won_total", Counter, "Elections that the node won."),
-    metric("dqlite_leader_changes_total", Counter, "Leaders seen, the node itself included.")
-        .with_alias("dqlite_leaders_total"),
+    metric("dqlite_leader_changes_total", Counter, "Leaders seen, the node itself included."),
     metric("dqlite_applied_entries_total", Counter, "Total log entries applied."),
     metric("dqlite_applied_bytes_total", Counter, "Total bytes of applied log entries."),
     metric("dqlite_database_bytes", Gauge, "Bytes of the database."),
@@ -92,12 +91,11 @@ pub const METRICS: &[Metric] = &[
         "dqlite_idle_transactions_aborted_total",
         Counter,
         "Transactions rolled back for idling while others waited.",
-    )
-    .with_alias("dqlite_rolled_back_total"),
+    ),
     metric(
         "dqlite_local_reads_total",
         Counter,
-        "Reads confirmed without a round trip: by the lease, or by a sole voter.",
+        "Reads confirmed without a round trip: by the lease, a witness, or a sole voter.",
     ),
     metric("dqlite_read_lease_holders", Gauge, "Members with a read lease, for which commits wait."),
     metric("dqlite_quorum_reads_total", Counter, "Reads that waited for a round trip to a majority."),

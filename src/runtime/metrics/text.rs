@@ -22,16 +22,6 @@ pub struct Metric {
     pub name: &'static str,
     pub kind: MetricKind,
     pub help: &'static str,
-    /// The name in an earlier release. The page has all samples under both names.
-    pub alias: Option<&'static str>,
-}
-
-impl Metric {
-    /// The same metric with an alias.
-    #[must_use]
-    pub const fn with_alias(self, alias: &'static str) -> Self {
-        Self { alias: Some(alias), ..self }
-    }
 }
 
 /// Buckets of durations, as powers of two in nanoseconds: from 16 us to 8.6 s.
@@ -104,7 +94,7 @@ impl Exposition {
     /// The page as text: metrics in the order of `metrics`, without those that have no sample.
     pub fn render(&self, metrics: &[Metric]) -> String {
         let mut page = String::new();
-        for Metric { name, kind, help, alias } in metrics {
+        for Metric { name, kind, help } in metrics {
             let Some(samples) = self.samples.get(name) else { continue };
             let kind = match kind {
                 MetricKind::Gauge => "gauge",
@@ -113,10 +103,6 @@ impl Exposition {
             };
             // Writing to a string does not fail.
             let _ = write!(page, "# HELP {name} {help}\n# TYPE {name} {kind}\n{samples}");
-            if let Some(alias) = alias {
-                let _ = write!(page, "# HELP {alias} Alias of {name}.\n# TYPE {alias} {kind}\n");
-                page.extend(samples.split_inclusive('\n').map(|line| line.replacen(name, alias, 1)));
-            }
         }
         page
     }
@@ -156,10 +142,10 @@ mod tests {
     use crate::base::histogram::Latency;
 
     const TABLE: &[Metric] = &[
-        Metric { name: "b", kind: MetricKind::Counter, help: "Second.", alias: None },
-        Metric { name: "a", kind: MetricKind::Gauge, help: "First.", alias: None },
-        Metric { name: "h", kind: MetricKind::Histogram, help: "Third.", alias: None },
-        Metric { name: "unused", kind: MetricKind::Gauge, help: "Nobody added it.", alias: None },
+        Metric { name: "b", kind: MetricKind::Counter, help: "Second." },
+        Metric { name: "a", kind: MetricKind::Gauge, help: "First." },
+        Metric { name: "h", kind: MetricKind::Histogram, help: "Third." },
+        Metric { name: "unused", kind: MetricKind::Gauge, help: "Nobody added it." },
     ];
 
     #[test]
@@ -174,18 +160,6 @@ mod tests {
             "# HELP b Second.\n# TYPE b counter\nb{node=\"1\"} 18446744073709551615\n\
              b{node=\"2\"} 18446744073709551615\n# HELP a First.\n# TYPE a gauge\n\
              a{node=\"1\",database=\"x\\\"\\\\\\n\"} 7\na{node=\"2\",database=\"x\\\"\\\\\\n\"} 7\n"
-        );
-    }
-
-    #[test]
-    fn an_alias_repeats_the_samples_and_leaves_their_labels_alone() {
-        let mut page = Exposition::default();
-        page.add("b", &[("database", "b")], 1);
-        page.add("b", &[("database", "c")], 2);
-        assert_eq!(
-            page.render(&[TABLE[0].with_alias("old")]),
-            "# HELP b Second.\n# TYPE b counter\nb{database=\"b\"} 1\nb{database=\"c\"} 2\n\
-             # HELP old Alias of b.\n# TYPE old counter\nold{database=\"b\"} 1\nold{database=\"c\"} 2\n"
         );
     }
 
