@@ -209,10 +209,12 @@ fn line(format: LogFormat, now: Duration, pid: u32, thread: &str, record: &Recor
     let mut message = String::new();
     // Writing to a string cannot fail, but a Display of the message may; then the line ends there.
     let _ = write!(message, "{}", record.args());
+    // Only the list of events has several lines, and no client chooses any of its text.
+    let has_lines = format == LogFormat::Trace && record.target() == "dqlite::base::flight_recorder";
     let mut line = head;
     for (_, found) in message.char_indices().take_while(|(at, it)| at + it.len_utf8() <= MESSAGE_BYTES_MAX) {
         // Clients choose names and addresses, which must neither forge a line nor control a terminal.
-        if controls_display(found) && format != LogFormat::Trace {
+        if controls_display(found) && !has_lines {
             line.extend(found.escape_default());
         } else {
             line.push(found);
@@ -301,11 +303,12 @@ mod tests {
     }
 
     #[test]
-    fn short_lines_have_the_level_and_no_control_characters() {
+    fn lines_have_the_level_and_no_control_characters() {
         let now = Duration::new(1_700_000_000, 123_456_789);
         let record = Record::builder().args(format_args!("a\n<0>\u{1b}\u{202e}b")).level(Level::Warn).build();
         let line = |format| line(format, now, 42, "loop", &record);
         assert_eq!(line(LogFormat::Plain), "2023-11-14T22:13:20.123Z WARN  a\\n<0>\\u{1b}\\u{202e}b\n");
+        assert!(line(LogFormat::Trace).ends_with(" a\\n<0>\\u{1b}\\u{202e}b\n"));
         assert_eq!(line(LogFormat::Journal), "<4>a\\n<0>\\u{1b}\\u{202e}b\n");
     }
 
