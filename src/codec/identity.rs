@@ -1,5 +1,5 @@
 //! Encodes the cluster identity in messages. It is an item of a report, and follows the address in a CONNECT request,
-//! where the C library and earlier releases ignore it.
+//! where the C library ignores it.
 
 pub use dqlite_formats::cluster::{ClusterId, ClusterIdentity, Origin, REPORT_ITEM, Relation, SURVIVORS_MAX};
 use dqlite_formats::protocol::extension::{REPORT_AND_PARTS, decode_offers, decode_report};

@@ -81,7 +81,7 @@ impl CommonWrite {
         // A node takes a history's name before its snapshot, which may never have arrived. The leader of that term would
         // send it again, but a later one probes this log.
         let is_unproven = log.highest_term() < own.term && own.term < append.term;
-        let history = summary.history.filter(|it| *it != own.history || is_unproven)?;
+        let history = Some(summary.history).filter(|it| *it != own.history || is_unproven)?;
         // Raft refuses an append of an old term, and one that does not fit.
         if self.checked == Some((from, append.term))
             || append.term < replica.term()
@@ -124,7 +124,7 @@ fn last_comparable_write(log: &LogView, end: Index) -> Option<Index> {
 
 /// Whether both logs have a digest that reaches back to this write.
 fn has_digest_of(log: &LogView, append: &AppendEntries, summary: &LogSummary, write: Index) -> bool {
-    LogSummary::SPANS.into_iter().zip(summary.write_digests.unwrap_or_default()).any(|(span, theirs)| {
+    LogSummary::SPANS.into_iter().zip(summary.write_digests).any(|(span, theirs)| {
         append.prev_index.0 - write.0 < span
             && theirs.is_some()
             && log.fingerprints().write_digest(append.prev_index, span).is_some()

@@ -81,10 +81,10 @@ pub(super) fn summarize(
         last_index: replica.last_index(),
         configuration_index: replica.configurations().committed().index,
         digests: LogSummary::SPANS.map(|span| fingerprints.digest(append.prev_index, span)),
-        write_digests: Some(LogSummary::SPANS.map(|span| fingerprints.write_digest(append.prev_index, span))),
+        write_digests: LogSummary::SPANS.map(|span| fingerprints.write_digest(append.prev_index, span)),
         offers_lease: false,
         grant: None,
-        history: Some(history),
+        history,
     })
 }
 
@@ -172,13 +172,9 @@ pub(super) fn differs_after_writes(
     last.is_some_and(|index| index > last_write(replica))
 }
 
-/// Whether the digests show different writes before the append. Release 6 sends no write digests, so every entry has to
-/// count as a write.
+/// Whether the digests show different writes before the append.
 pub(super) fn has_other_writes(log: &LogView, append: &AppendEntries, summary: &LogSummary) -> bool {
-    match summary.write_digests {
-        Some(theirs) => differ(theirs, |span| log.fingerprints().write_digest(append.prev_index, span)),
-        None => differ(summary.digests, |span| log.fingerprints().digest(append.prev_index, span)),
-    }
+    differ(summary.write_digests, |span| log.fingerprints().write_digest(append.prev_index, span))
 }
 
 /// Whether this entry of a leader is a write, or the log has one in its place.

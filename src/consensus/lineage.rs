@@ -6,8 +6,8 @@
 //! leader's. Any of these shows one:
 //!
 //! - The leader names another history. The first leader after a recovery draws a new ID, and its followers store that.
-//! - The leader's term reflects a different number of recoveries (see `recovery`). This covers releases before 8 and C
-//!   nodes, which name no history.
+//! - The leader's term reflects a different number of recoveries (see `recovery`). This covers C nodes, which
+//!   name no history.
 //! - This log has a recovery's entry after the point where the logs differ.
 //! - The leader's log has an older term in place of this node's last write. A leader of this library takes writes only after
 //!   it has committed an entry of its term, so no later leader of the same history has that. A C leader may take them
@@ -103,7 +103,7 @@ impl LineageGuard {
         if self.leaders.len() >= LEADERS_MAX {
             self.leaders.clear();
         }
-        self.leaders.insert(from, (append.term, append.summary.and_then(|summary| summary.history)));
+        self.leaders.insert(from, (append.term, append.summary.map(|summary| summary.history)));
     }
 
     /// Decides on an append of the accepted leader.
@@ -121,7 +121,7 @@ impl LineageGuard {
             return Verdict::Take(None);
         }
 
-        let history = append.summary.and_then(|summary| summary.history);
+        let history = append.summary.map(|summary| summary.history);
         let is_foreign = self.is_foreign(replica, append.term, history);
         let conflict = append
             .entries

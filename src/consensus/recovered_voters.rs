@@ -29,7 +29,7 @@ impl RecoveredVoters {
         from: NodeId,
         append: &AppendEntries,
     ) -> Decision {
-        let recovered = append.summary.and_then(|it| it.history).filter(|it| it.id != 0);
+        let recovered = append.summary.map(|it| it.history).filter(|it| it.id != 0);
         let own = replica.configurations().in_force();
         let is_in_doubt = recovered.is_some_and(|it| it != history || own.index == replica.last_index())
             && self.compared != Some((from, append.term))

@@ -7,7 +7,7 @@ use crate::base::{NodeId, Role};
 /// The members of a cluster and their roles.
 pub type MemberRoles = Vec<(NodeId, Role)>;
 
-/// The largest targets assumed for a leader that reports none. They are those of go-dqlite and earlier releases.
+/// The largest targets assumed for a leader that reports none. They are those of go-dqlite.
 const ASSUMED_TARGET_MAX: i32 = 3;
 
 /// A leader's answer to a node that asks for the members.

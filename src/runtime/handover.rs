@@ -152,7 +152,7 @@ impl Handover {
         };
         let mut is_needed = false;
         while let Ok(report) = client.node_report(&budget) {
-            // A stall that this node shares moves no vote. Earlier releases report only the contact.
+            // A stall that this node shares moves no vote.
             let storing = report.get(item::REPLICATING).filter(|ids| ids.contains(&self.id.0));
             let Some(heard) = storing.or_else(|| report.get(item::IN_CONTACT)) else { break };
             let others = members.voters().filter(|it| it.id != self.id && heard.contains(&it.id.0));

@@ -83,7 +83,7 @@ impl AppendResult {
     /// how its disk is doing. It cannot be mistaken for a log index or a read-index probe.
     pub const RECEIPT: u64 = 3 << 62;
 
-    /// The `features` value of a receipt whose sender waits for its disk. Releases before 10 ignore it.
+    /// The `features` value of a receipt whose sender waits for its disk.
     pub const AWAITS_DISK: u64 = 0;
 
     /// Whether this is a receipt whose sender waits for its disk.

@@ -1,7 +1,7 @@
 //! Negotiation of this library's extensions to the peer protocol: page deltas, and receipts for long appends.
 //!
-//! The connecting node offers them with one word at the end of CONNECT, which the C library and earlier releases
-//! ignore. A node that knows the word answers with one byte, the only one that ever travels backwards. The agreement
+//! The connecting node offers them with one word at the end of CONNECT, which the C library
+//! ignores. A node that knows the word answers with one byte, the only one that ever travels backwards. The agreement
 //! ends with its connection, so a peer that restarts on another library never gets an extension.
 
 use dqlite_formats::protocol::request;

@@ -1,8 +1,8 @@
 //! The intended receiver's ID in CONNECT and DESCRIBE. An address may temporarily lead to a different member, and Raft
 //! messages do not name their receiver, so a vote for one candidate could count for another.
 //!
-//! The text `to node ID` follows the request's fields and the cluster identity, and precedes the offer. The C library and
-//! releases before 7 ignore it.
+//! The text `to node ID` follows the request's fields and the cluster identity, and precedes the offer. The C library
+//! ignores it.
 
 use dqlite_formats::protocol::request;
 

@@ -1,14 +1,14 @@
 //! Log summaries. A leader of this library describes its log at the end of each append's header, so that a follower can
-//! detect that their histories differ. C nodes and releases before 6 ignore these bytes.
+//! detect that their histories differ. C nodes ignore these bytes.
 //!
 //! | Bytes | Content |
 //! |---|---|
 //! | 7 | `history` |
-//! | 1 | flags: 1 a majority answers, 2 the leader is the only voter, 4 read leases are offered, 8 a grant follows, 16 the history is named, 32 it follows |
+//! | 1 | flags: 1 a majority answers, 2 the leader is the only voter, 4 read leases are offered, 8 a grant follows, 16 always set, 32 the history follows |
 //! | 8 | the index of the leader's last entry |
 //! | 8 | the index of its newest applied configuration |
 //! | 4 times 4 | digests of the last 1, 4, 32 and 1,024 entries before the append; 0 where they are unknown |
-//! | 4 times 4 | the same for the writes among those entries; release 6 neither sends nor reads them |
+//! | 4 times 4 | the same for the writes among those entries |
 //! | 4, 4, 8, 4, 4 | with flag 8: the ID, stamp, index and length of a [`ReadLeaseGrant`], and 0 |
 //! | 5 times 8 | with flag 32: the ID, parent, and the base's term, index and fingerprint of the leader's [`History`], which otherwise are 0 |
 
@@ -38,13 +38,11 @@ pub struct LogSummary {
     /// One for each of [`Self::SPANS`].
     pub digests: Digests,
     /// Like `digests`, but all barriers and configurations count as equal.
-    pub write_digests: Option<Digests>,
+    pub write_digests: Digests,
     /// The receiver may ask for a read lease. Otherwise it has to return the one that it holds.
     pub offers_lease: bool,
-    /// Its place on the wire is after the write digests, so it cannot be sent without them.
     pub grant: Option<ReadLeaseGrant>,
-    /// `None` from releases before 8. Like the grant, it needs the write digests.
-    pub history: Option<History>,
+    pub history: History,
 }
 
 impl LogSummary {
@@ -52,24 +50,22 @@ impl LogSummary {
     pub const SPANS: [u64; 4] = [1, 4, 32, 1024];
 
     pub(super) fn encoded_bytes(&self) -> u64 {
-        let fixed = if self.write_digests.is_some() { 56 } else { 40 };
-        fixed + self.grant.map_or(0, |_| ReadLeaseGrant::BYTES) + self.sent_history().map_or(0, |_| 40)
+        56 + self.grant.map_or(0, |_| ReadLeaseGrant::BYTES) + self.sent_history().map_or(0, |_| 40)
     }
 
     /// The history, unless it is the default, which is encoded by a flag alone.
     fn sent_history(&self) -> Option<History> {
-        self.history.filter(|history| *history != History::default())
+        Some(self.history).filter(|history| *history != History::default())
     }
 
     pub(super) fn encode(&self, out: &mut Writer) {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let of_leader = flag(self.has_majority, HAS_MAJORITY) | flag(self.is_only_voter, IS_ONLY_VOTER);
         let of_lease = flag(self.offers_lease, OFFERS_LEASE) | flag(self.grant.is_some(), HAS_GRANT);
-        let of_history =
-            flag(self.history.is_some(), NAMES_HISTORY) | flag(self.sent_history().is_some(), HAS_HISTORY);
+        let of_history = NAMES_HISTORY | flag(self.sent_history().is_some(), HAS_HISTORY);
         out.bytes(MAGIC).u8(of_leader | of_lease | of_history);
         out.u64(self.last_index.0).u64(self.configuration_index.0);
-        for digest in self.digests.iter().chain(self.write_digests.iter().flatten()) {
+        for digest in self.digests.iter().chain(&self.write_digests) {
             out.u32(digest.map_or(0, NonZeroU32::get));
         }
         if let Some(grant) = &self.grant {
@@ -83,22 +79,16 @@ impl LogSummary {
     /// The summary in the rest of a header. Any other bytes there are allowed, and mean nothing.
     pub(super) fn decode(rest: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(rest.strip_prefix(MAGIC)?);
-        let flags = reader.u8("flags").ok()?;
+        let flags = reader.u8("flags").ok().filter(|flags| flags & NAMES_HISTORY != 0)?;
         let last_index = Index(reader.u64("last index").ok()?);
         let configuration_index = Index(reader.u64("configuration index").ok()?);
         let digests = decode_digests(&mut reader)?;
-        let write_digests = decode_digests(&mut reader);
+        let write_digests = decode_digests(&mut reader)?;
         let has_majority = flags & HAS_MAJORITY != 0;
         let is_only_voter = flags & IS_ONLY_VOTER != 0;
-        let has_grant = write_digests.is_some() && flags & HAS_GRANT != 0;
-        let grant = if has_grant { ReadLeaseGrant::decode(&mut reader) } else { None };
-        let history = if write_digests.is_none() || flags & NAMES_HISTORY == 0 {
-            None
-        } else if flags & HAS_HISTORY == 0 {
-            Some(History::default())
-        } else {
-            decode_history(&mut reader)
-        };
+        let grant = if flags & HAS_GRANT == 0 { None } else { Some(ReadLeaseGrant::decode(&mut reader)?) };
+        let history =
+            if flags & HAS_HISTORY == 0 { History::default() } else { decode_history(&mut reader)? };
         Some(Self {
             has_majority,
             is_only_voter,
@@ -141,10 +131,10 @@ mod tests {
         last_index: Index(9),
         configuration_index: Index(3),
         digests: [NonZeroU32::new(7), NonZeroU32::new(8), None, None],
-        write_digests: Some([NonZeroU32::new(5), None, None, None]),
+        write_digests: [NonZeroU32::new(5), None, None, None],
         offers_lease: false,
         grant: None,
-        history: None,
+        history: History { id: 0, parent: 0, base: (Term(0), Index(0)), base_fingerprint: 0 },
     };
 
     const RECOVERED: History = History { id: 7, parent: 6, base: (Term(5), Index(4)), base_fingerprint: 3 };
@@ -153,7 +143,7 @@ mod tests {
     fn only_a_history_with_a_recovery_takes_bytes() {
         let words = [7, 6, 5, 4, 3].map(u64::to_le_bytes).concat();
         for (history, flags, tail) in [(History::default(), 17, &[][..]), (RECOVERED, 49, &words)] {
-            let summary = LogSummary { history: Some(history), ..SUMMARY };
+            let summary = LogSummary { history, ..SUMMARY };
             let mut out = Writer::with_capacity(0);
             summary.encode(&mut out);
             let bytes = out.into_bytes();
@@ -166,12 +156,11 @@ mod tests {
     fn a_summary_has_the_documented_bytes_and_a_part_of_them_is_none() {
         let mut out = Writer::with_capacity(0);
         SUMMARY.encode(&mut out);
-        let words = [u64::from_le_bytes(*b"history\x01"), 9, 3, 8 << 32 | 7, 0, 5, 0];
+        let words = [u64::from_le_bytes(*b"history\x11"), 9, 3, 8 << 32 | 7, 0, 5, 0];
         let bytes = out.into_bytes();
         assert_eq!(bytes, words.map(u64::to_le_bytes).concat());
-        assert_eq!(LogSummary::decode(&bytes[..40]), Some(LogSummary { write_digests: None, ..SUMMARY }));
-        assert!((0..40).all(|len| LogSummary::decode(&bytes[..len]).is_none()));
-        assert_eq!(LogSummary::decode(&[1; 40]), None);
+        assert!((0..56).all(|len| LogSummary::decode(&bytes[..len]).is_none()));
+        assert_eq!(LogSummary::decode(&[1; 56]), None);
     }
 
     #[test]
@@ -181,7 +170,7 @@ mod tests {
         let payload = Payload::from_bytes(&[1; 4096]);
         let entries = vec![Entry { index: index.next(), term, kind: EntryKind::Command, payload }];
         let grant = Some(ReadLeaseGrant { id: 1, stamp: 2, index, millis: 800 });
-        let summary = Some(LogSummary { offers_lease: true, grant, history: Some(RECOVERED), ..SUMMARY });
+        let summary = Some(LogSummary { offers_lease: true, grant, history: RECOVERED, ..SUMMARY });
         let append = AppendEntries {
             term,
             prev_index: index,

@@ -37,15 +37,13 @@ fn from_log(stored: &Stored, prev: usize) -> AppendEntries {
     let summary = LogSummary {
         offers_lease: false,
         grant: None,
-        history: Some(History::default()),
+        history: History::default(),
         has_majority: true,
         is_only_voter: restored.configuration.voters().count() == 1,
         last_index,
         configuration_index: restored.configuration_index,
         digests: LogSummary::SPANS.map(|span| view.fingerprints().digest(before.index, span)),
-        write_digests: Some(
-            LogSummary::SPANS.map(|span| view.fingerprints().write_digest(before.index, span)),
-        ),
+        write_digests: LogSummary::SPANS.map(|span| view.fingerprints().write_digest(before.index, span)),
     };
     AppendEntries {
         term: stored.term,

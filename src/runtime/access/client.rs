@@ -96,7 +96,7 @@ fn explain_absence(directory: &Path) -> String {
     match lock_holder(directory).or_else(|| unlocked_writer(directory)) {
         Some(pid) => format!(
             "process {pid} uses {place}, but offers no local access. If it is starting, try again. {}If it has the C \
-             library, cowsql, a release before 5 or LIBDQLITE_LOCAL_ACCESS=0, restart it with this library and without that \
+             library, cowsql or LIBDQLITE_LOCAL_ACCESS=0, restart it with this library and without that \
              variable, or use --servers. Otherwise its log has the reason",
             if is_published(directory) {
                 format!("If it is in a container, use nsenter --net --target {pid}. ")

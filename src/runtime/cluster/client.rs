@@ -218,7 +218,7 @@ impl Client {
         report.map(Option::unwrap_or_default)
     }
 
-    /// Tells the leader that the member with this ID is alive. The C library and releases before 7 ignore
+    /// Tells the leader that the member with this ID is alive. The C library ignores
     /// that.
     pub fn announce(&mut self, member: NodeId, budget: &Budget) -> Result<(), AskError> {
         [extension::ASK, member.0]

@@ -326,7 +326,7 @@ impl DescribeClient {
     }
 
     /// Requests the voters' reports, from which a leader learns whether another voter should lead. Returns
-    /// those that arrive in time. Voters that run the C library or a release before 7 are left out. Blocks
+    /// those that arrive in time. Voters that run the C library are left out. Blocks
     /// meanwhile.
     pub fn voter_reports(&self, voters: &[Server], timeout: Duration) -> BTreeMap<NodeId, VoterReport> {
         let budget = self.budget(timeout);

@@ -39,7 +39,7 @@ impl PeerAdmission {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
     pub id: NodeId,
-    /// `None` on nodes of the C library and of releases before 3.
+    /// `None` on nodes of the C library.
     pub identity: Option<ClusterIdentity>,
     /// Empty on a spare that has never had a role.
     pub members: Vec<Member>,

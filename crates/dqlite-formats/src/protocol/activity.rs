@@ -192,7 +192,7 @@ impl Activity {
         for StatementTotals { database, sql, totals } in &self.statements {
             totals.encode(w.text(database).text(sql.as_bytes()));
         }
-        // At the end, where releases before 9 ignore them.
+        // Optional: they are left out if no connection has one.
         if self.connections.iter().any(|it| !it.process.is_empty()) {
             for connection in &self.connections {
                 w.text(connection.process.as_bytes());

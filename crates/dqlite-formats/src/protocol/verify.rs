@@ -88,11 +88,11 @@ pub enum VerifyRequest {
     Scrub,
     /// Computes the digests of all databases as they are after this entry, which may be a future one.
     Digest { index: u64 },
-    /// Replaces the stored findings of a check. Release 5 neither sends nor reads `outvoted`.
+    /// Replaces the stored findings of a check.
     Record { check: Check, findings: Vec<String>, outvoted: Option<Outvoted> },
     /// Asks for pages by number and checksum, for a repair.
     Fetch { database: Vec<u8>, pages: Vec<(u32, u32)> },
-    /// Checks the structure of the node's copy of a database. Releases up to 6 refuse it.
+    /// Checks the structure of the node's copy of a database.
     CheckStructure { database: Vec<u8> },
 }
 

@@ -39,11 +39,13 @@ fn in_own_history(stored: Stored) -> Node {
 fn append_of(history: Option<History>, content: u64, prev: usize, known: u64) -> AppendEntries {
     let mut append = from_log(&with_write(content, &[(STEPPED, 3), (LEADER_TERM, 0)]), prev);
     let summary = append.summary.as_mut().unwrap();
-    summary.history = history;
+    summary.history = history.unwrap_or_default();
     for (at, _) in LogSummary::SPANS.iter().enumerate().filter(|(_, span)| **span > known) {
         summary.digests[at] = None;
-        summary.write_digests.as_mut().unwrap()[at] = None;
+        summary.write_digests[at] = None;
     }
+    // A C leader names no history.
+    append.summary.take_if(|_| history.is_none());
     append
 }
 

@@ -15,12 +15,11 @@ pub(super) fn recovered(mut stored: Stored, ids: &[u64], entries: &[(u64, u64)])
 
 impl Node {
     /// Node 2 leads with this log, and reacts to refusals as raft-rs does. If deposed, it is elected again.
-    fn meet(&mut self, cluster: &mut Stored, time: Duration, is_release_6: bool) {
+    fn meet(&mut self, cluster: &mut Stored, time: Duration) {
         let end = self.now.after(time);
         let mut prev = cluster.last();
         while self.now < end {
-            let mut append = from_log(cluster, usize::try_from(prev).unwrap());
-            append.summary.as_mut().unwrap().write_digests.take_if(|_| is_release_6);
+            let append = from_log(cluster, usize::try_from(prev).unwrap());
             self.hear(2, &append);
             for message in self.sent_to(2) {
                 match message {
@@ -49,15 +48,10 @@ fn members_that_were_each_recovered_end_with_the_leaders_log() {
         (log(ALL, &[(1, 7)]), log(ALL, &[(1, 7), (1, 8)])),
         (changed, log(ALL, &[(2, 7)])),
     ] {
-        for is_release_6 in [false, true] {
-            let mut node = started(recovered(own.clone(), ALL, &[]));
-            let mut cluster = recovered(theirs.clone(), ALL, &[(4, 0), (4, 9)]);
-            node.meet(&mut cluster, ELECTION, is_release_6);
-            assert_eq!(
-                (&node.stored.entries, node.consensus.configuration()),
-                (&cluster.entries, &voters(ALL))
-            );
-        }
+        let mut node = started(recovered(own.clone(), ALL, &[]));
+        let mut cluster = recovered(theirs.clone(), ALL, &[(4, 0), (4, 9)]);
+        node.meet(&mut cluster, ELECTION);
+        assert_eq!((&node.stored.entries, node.consensus.configuration()), (&cluster.entries, &voters(ALL)));
     }
 }
 
@@ -65,7 +59,7 @@ fn members_that_were_each_recovered_end_with_the_leaders_log() {
 fn other_barriers_before_common_writes_do_not_count() {
     let mut node = started(recovered(log(ALL, &[(2, 7), (2, 0)]), ALL, &[(4, 8), (5, 0)]));
     let mut cluster = recovered(log(ALL, &[(2, 7), (3, 0)]), ALL, &[(4, 8), (5, 0), (5, 9), (5, 0)]);
-    node.meet(&mut cluster, 6 * ELECTION, false);
+    node.meet(&mut cluster, 6 * ELECTION);
     assert_eq!((node.applied_numbers(), node.consensus.leader()), (vec![7, 8, 9], Some(NodeId(2))));
 }
 
@@ -73,7 +67,7 @@ fn other_barriers_before_common_writes_do_not_count() {
 fn a_write_before_equal_barriers_is_found_and_kept() {
     let own = log(ALL, &[(2, 9), (2, 0)]);
     let mut node = started(own.clone());
-    node.meet(&mut log(ALL, &[(2, 7), (2, 0), (2, 8)]), 5 * ELECTION, false);
+    node.meet(&mut log(ALL, &[(2, 7), (2, 0), (2, 8)]), 5 * ELECTION);
     assert_eq!(
         (node.consensus.divergence().is_some(), node.applied_numbers(), node.stored),
         (true, vec![], own)
@@ -88,9 +82,9 @@ fn committed_barriers_of_higher_terms_go_only_for_a_leader_that_lasts() {
         let mut node = started(own.clone());
         node.hear(2, &from_log(&own, 4));
         node.take_sent();
-        node.meet(&mut cluster, 3 * ELECTION, false);
+        node.meet(&mut cluster, 3 * ELECTION);
         assert_eq!((node.consensus.last_index(), cluster.term), (Index(4), Term(2)));
-        node.meet(&mut cluster, 3 * ELECTION, false);
+        node.meet(&mut cluster, 3 * ELECTION);
         assert_eq!((node.applied_numbers(), node.stored.entries), (vec![7, 8], cluster.entries));
     }
 }
@@ -100,7 +94,7 @@ fn a_first_node_that_has_restarted_more_often_than_its_cluster_has_voted_catches
     for image in [log(&[1], &[(1, 7), (5, 0)]), log(&[1], &[(5, 0)])] {
         let mut node = started(image);
         let (_, mut cluster) = image_and_cluster(2);
-        node.meet(&mut cluster, 2 * ELECTION, false);
+        node.meet(&mut cluster, 2 * ELECTION);
         assert_eq!((node.applied_numbers(), node.stored.entries), (vec![7, 8], cluster.entries));
     }
 }
@@ -144,6 +138,6 @@ fn a_node_whose_disk_is_busy_takes_nothing_until_it_can_drop_its_differing_entri
     assert_eq!(node.queue.len(), 1, "its vote is being stored");
     node.hear(2, &from_log(&cluster, 2));
     assert_eq!(node.stored.entries, own.entries);
-    node.meet(&mut cluster, ELECTION, false);
+    node.meet(&mut cluster, ELECTION);
     assert_eq!(node.stored.entries, cluster.entries);
 }

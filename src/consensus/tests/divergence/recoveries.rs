@@ -46,7 +46,7 @@ impl Node {
     /// Node 2 sends a heartbeat that names this history, and then its snapshot.
     fn offer_in(&mut self, history: Option<History>, head: &InstallSnapshot) -> Offer {
         let mut heartbeat = from_log(&log(ALL, &[(head.term.0, 0); 60]), 61);
-        heartbeat.summary.as_mut().unwrap().history = history;
+        heartbeat.summary = heartbeat.summary.zip(history).map(|(it, history)| LogSummary { history, ..it });
         self.hear(2, &heartbeat);
         let offer = self.consensus.handle_snapshot_offer(NodeId(2), "node-2", head.clone(), self.now);
         self.poll();
@@ -235,7 +235,7 @@ fn a_follower_takes_the_voters_of_its_leaders_recovery() {
         // The leader continues after this log's end, and then where the node asks it to.
         for (prev, last) in [(5, 5), (4, 7)] {
             let mut append = from_log(&theirs, prev);
-            append.summary.as_mut().unwrap().history = Some(history(7, 0, (2, 4)));
+            append.summary.as_mut().unwrap().history = history(7, 0, (2, 4));
             node.hear(2, &append);
             assert_eq!(node.consensus.last_index(), Index(last), "{own:?}");
         }
@@ -250,7 +250,7 @@ fn a_snapshot_before_the_recovery_does_not_end_the_comparison_of_voters() {
     theirs.entries[4] = change(5, 1, &voters(ALL));
     let mut append = from_log(&theirs, 4);
     let summary = append.summary.as_mut().unwrap();
-    (summary.history, summary.write_digests) = (Some(history(7, 0, (2, 4))), Some([None; 4]));
+    (summary.history, summary.write_digests) = (history(7, 0, (2, 4)), [None; 4]);
     let mut node = recovered_node(&voters(&[1, 2, 4]));
     node.hear(2, &append);
     node.consensus.handle_snapshot_offer(NodeId(2), "node-2", snapshot(STEPPED, (2, 4)), node.now);
