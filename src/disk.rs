@@ -11,6 +11,7 @@ mod deferred;
 pub mod directory;
 mod pending;
 pub mod real;
+mod replacement;
 pub mod seam;
 pub mod shared;
 #[cfg(feature = "test-doubles")]
@@ -19,6 +20,7 @@ pub mod simulated;
 pub use deferred::open_or_create;
 pub use directory::{DirectoryError, DirectoryLock, LockError, check_directory, probe};
 pub use real::RealDisk;
+pub use replacement::{place, replace};
 pub use seam::{Disk, Folders, is_full, is_no_space, lacking_resource};
 pub use shared::{SharedDisk, SharedFile};
 #[cfg(feature = "test-doubles")]

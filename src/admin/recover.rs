@@ -144,21 +144,11 @@ fn change<D: Disk>(
 
 /// Writes a file; its name is not durable yet.
 fn place<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
-    write_and_rename(disk, name, bytes).map_err(|error| named(name, &error))
+    crate::disk::place(disk, &temporary_name(name), name, bytes).map_err(|error| named(name, &error))
 }
 
 fn named(name: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("write {name}: {error}"))
-}
-
-fn write_and_rename<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = temporary_name(name);
-    let mut file = disk.create(&temporary)?;
-    disk.write_at(&mut file, 0, bytes)?;
-    // Sync before the rename: otherwise a crash can leave an empty or torn segment at the end of the log, or
-    // an empty backup file or identity.
-    disk.sync(&mut file)?;
-    disk.rename(&temporary, name)
 }
 
 /// Loads the log and returns its last entry.

@@ -55,19 +55,7 @@ fn store<D: Disk>(disk: &mut D, name: &str, bytes: &[u8]) -> io::Result<()> {
         disk.sync(&mut file)?;
         return disk.sync_dir();
     }
-    let temporary = format!("{name}-tmp");
-    match disk.unlink(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = disk.create(&temporary)?;
-    disk.write_at(&mut file, 0, bytes)?;
-    // Sync before the rename: otherwise a crash can leave the file empty, which means a new server.
-    disk.sync(&mut file)?;
-    disk.rename(&temporary, name)?;
-    // Sync before the server joins a cluster under this id: otherwise a crash brings the old, empty file
-    // back.
-    disk.sync_dir()
+    crate::disk::replace(disk, &format!("{name}-tmp"), name, bytes)
 }
 
 #[cfg(test)]

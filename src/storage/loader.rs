@@ -349,9 +349,7 @@ fn load_for<D: Disk, P: LoadedPage>(
     let highest_term = highest_term(&plan.entries, snapshot.as_ref());
     let newest = (&logged, configuration_index);
     let found = FoundLog { files: &log, plan: &plan, configuration: newest, highest_term };
-    let history = History::find(disk, found)?;
-    let is_being_erased = purpose.is_start() && records::is_being_erased(disk, found, history)?;
-    let history = if is_being_erased && history.recovery().is_some() { History::Same } else { history };
+    let (history, is_being_erased) = History::find(disk, found, purpose.is_start())?;
     let marks = if history.recovery().is_some() { &[][..] } else { &listing.lacking };
     let remains = loss::Remains { marks, configuration: &logged, last_term, stored_term: stored.term };
     let lack = loss::check(disk, &remains, &mut plan, options, purpose)?;

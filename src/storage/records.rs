@@ -24,7 +24,7 @@ use super::identity::{self, LoadedLog};
 use crate::base::{self, Entry, EntryKind, Index, Lineage, NodeId, Payload, Term, crc};
 use crate::codec::client::verify::Outvoted;
 use crate::codec::membership::Configuration;
-use crate::disk::{Disk, is_no_space};
+use crate::disk::{self, Disk, is_no_space};
 use crate::format::names::{CLUSTER_ID, CLUSTER_ID_AFTER_RECOVER, FileName, MOVED_MEMBERS, temporary_name};
 use crate::format::outvoted;
 use crate::format::recovery::{Log, LogPlan};
@@ -163,8 +163,24 @@ pub(super) enum History {
 }
 
 impl History {
-    /// Compares the log with `last-recovery`, and changes nothing.
-    pub(super) fn find<D: Disk>(disk: &mut D, found: FoundLog<'_>) -> io::Result<Self> {
+    /// Finds the history, and whether a start has to continue an erasure of the log. It changes nothing.
+    ///
+    /// An erasure can shorten the log to an old recovery's entry, which must not count as a new recovery.
+    pub(super) fn find<D: Disk>(
+        disk: &mut D,
+        found: FoundLog<'_>,
+        is_start: bool,
+    ) -> io::Result<(Self, bool)> {
+        let history = Self::by_last_recovery(disk, found)?;
+        let is_being_erased = is_start && is_being_erased(disk, found, history)?;
+        Ok((
+            if is_being_erased && history.recovery().is_some() { Self::Same } else { history },
+            is_being_erased,
+        ))
+    }
+
+    /// Compares the log with `last-recovery`.
+    fn by_last_recovery<D: Disk>(disk: &mut D, found: FoundLog<'_>) -> io::Result<Self> {
         let own = identity::own_recovery(disk, found.loaded())?;
         let last = RecoveryEntry::at_end(&found, own);
         let Some(entry) = last.or(own) else { return Ok(Self::Same) };
@@ -273,17 +289,11 @@ pub(super) fn begin_erasure<D: Disk>(disk: &mut D, term: Term, member: NodeId) -
 
 /// Whether an erasure of this log has begun and not ended.
 ///
-/// An erasure can shorten the log to an old recovery's entry, which then looks like a new recovery. So only two
-/// recoveries end the erasure: one that has recorded itself here, and one that lists other members.
-pub(super) fn is_being_erased<D: Disk>(
-    disk: &mut D,
-    found: FoundLog<'_>,
-    history: History,
-) -> io::Result<bool> {
+/// Only two recoveries end the erasure: one that has recorded itself here, and one that lists other members.
+fn is_being_erased<D: Disk>(disk: &mut D, found: FoundLog<'_>, history: History) -> io::Result<bool> {
     let Some(text) = read(disk, ERASING)? else { return Ok(false) };
-    let Some((numbers, identity)) = text.split_once('\n') else { return Ok(false) };
-    let numbers: Vec<u64> = numbers.split(' ').map_while(|word| word.parse().ok()).collect();
-    let &[term, member] = numbers.as_slice() else { return Ok(false) };
+    let Some((line, identity)) = text.split_once('\n') else { return Ok(false) };
+    let Some([term, member]) = leading_numbers(line) else { return Ok(false) };
     let has_other_members =
         !matches!(found.configuration.0.servers.as_slice(), [only] if only.id == NodeId(member));
     let is_recovered = history.recovery().is_some()
@@ -308,14 +318,19 @@ pub(super) fn encode_lineage(lineage: Lineage) -> String {
 /// The history that the log belongs to. A damaged file names one that no other node has.
 pub fn read_lineage<D: Disk>(disk: &mut D) -> io::Result<Lineage> {
     let Some(text) = read(disk, LINEAGE)? else { return Ok(Lineage::default()) };
-    let numbers: Vec<u64> = text.split_whitespace().map_while(|word| word.parse().ok()).collect();
-    let &[id, parent, base_term, base_index, fingerprint, term, ..] = numbers.as_slice() else {
+    let Some([id, parent, base_term, base_index, fingerprint, term]) = leading_numbers(&text) else {
         let history = base::History { id: u64::MAX, ..Default::default() };
         return Ok(Lineage { history, term: Term(0) });
     };
     let base_fingerprint = u32::try_from(fingerprint).unwrap_or(0);
     let history = base::History { id, parent, base: (Term(base_term), Index(base_index)), base_fingerprint };
     Ok(Lineage { history, term: Term(term) })
+}
+
+/// The numbers with which a record begins. A later release may add further words.
+fn leading_numbers<const N: usize>(text: &str) -> Option<[u64; N]> {
+    let numbers: Vec<u64> = text.split_whitespace().map_while(|word| word.parse().ok()).collect();
+    numbers.first_chunk().copied()
 }
 
 /// What verifications have found; `None` if there has been none.
@@ -371,19 +386,7 @@ pub(super) fn read<D: Disk>(disk: &mut D, name: &str) -> io::Result<Option<Strin
 
 /// Replaces a record durably. After a failure its file is the old or the new one.
 pub(super) fn write<D: Disk>(disk: &mut D, name: &str, text: &str) -> io::Result<()> {
-    let temporary = temporary_name(name);
-    // A killed process may have left one.
-    delete(disk, |file| file == temporary)?;
-    let mut file = disk.create(&temporary)?;
-    let written = disk.write_at(&mut file, 0, text.as_bytes());
-    // Sync before the rename. Otherwise a crash can leave an empty file in place of the record.
-    let placed = written.and_then(|()| disk.sync(&mut file)).and_then(|()| disk.rename(&temporary, name));
-    if placed.is_err() {
-        // The disk has failed already; the first error is more informative.
-        let _ = disk.unlink(&temporary);
-    }
-    // Sync before the node acts on the record. Otherwise a crash brings the old one back.
-    placed.and_then(|()| disk.sync_dir())
+    disk::replace(disk, &temporary_name(name), name, text.as_bytes())
 }
 
 fn named(operation: &str, name: &str, error: &io::Error) -> io::Error {
