@@ -241,8 +241,7 @@ impl Elections {
             // can win. So its request stands in for the refusal that would have named its term. A stray machine can send
             // such requests too, and must not pass its term off as a recovery of this cluster.
             let hidden = Term(request.term.0.saturating_sub(1));
-            let is_ahead = hidden.0 > term.0.saturating_add(1) && steps(hidden) == steps(term);
-            if !refused && !granted && is_ahead {
+            if !refused && !granted && steps(hidden) == steps(term) && hidden > pre_vote_term(term) {
                 let refusal = VoteResult { term: hidden, granted: false, pre_vote: Some(true) };
                 self.handle_vote_result(replica, from, refusal, now);
             }
@@ -290,7 +289,7 @@ impl Elections {
 
         let me = replica.id();
         let term = Term(raw.raft.term);
-        let asked = Term(term.0.saturating_add(1));
+        let asked = pre_vote_term(term);
         let kind = if pre_vote {
             MessageType::MsgRequestPreVoteResponse
         } else {
@@ -316,6 +315,11 @@ impl Elections {
         }
         replica.step(message);
     }
+}
+
+/// The term that a pre-candidate of this term asks for. Only a refusal above it shows that some node has a later term.
+fn pre_vote_term(term: Term) -> Term {
+    Term(term.0.saturating_add(1))
 }
 
 /// Whether the candidate may lack committed entries that this node has lost too.

@@ -258,7 +258,7 @@ fn a_server_with_a_leader_refuses_votes_and_keeps_its_term() {
 }
 
 #[test]
-fn a_pre_vote_is_answered_by_the_log_alone_and_changes_nothing() {
+fn a_pre_vote_is_granted_by_the_log_and_its_answer_echoes_the_term() {
     let mut node = pre_candidate(4);
     for (term, last, granted) in [(5, (1, 1), true), (5, (0, 0), false), (9, (7, 1), true), (4, (1, 1), true)]
     {
