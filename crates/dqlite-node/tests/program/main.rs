@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod disk;
+mod leader_search;
 mod manage;
 mod serve;
 mod sql;
