@@ -135,7 +135,7 @@ pub enum Reads {
     /// By its lease, which relies on clocks. Without one, as with `Quorum`.
     #[default]
     Lease,
-    /// By a round trip to a majority. The node neither asks for promises nor makes any.
+    /// By a round trip to a majority. The node asks for no promises, but makes them for a leader that does.
     Quorum,
 }
 

@@ -25,8 +25,8 @@ from pathlib import Path
 from typing import Any
 
 ROWS, OTHER_TABLES, WORKERS, THREADS_MAX, PORT, TIMEOUT = 20_000, 30, 4, 16, 9001, 60
-OPTIONS: dict[str, dict[str, object]] = {"ours": {}, "provisional": {"provisional": True}, "stale": {"stale": 1}, "local": {}, "tuned": {"provisional": True}}
-WITH_LEASES = ("local", "tuned")
+OPTIONS: dict[str, dict[str, object]] = {"ours": {}, "provisional": {"provisional": True}, "stale": {"stale": 1}, "lease": {}, "local": {}, "tuned": {"provisional": True}}
+READS = {"lease": "lease", "local": "local", "tuned": "local"}
 LARGE_ROWS = 30_000
 
 # The seconds of each request, and the number of added orders.
@@ -192,7 +192,7 @@ class Machine:
 
     def _start_node(self, kind: str, number: int, hosts: list[str]) -> str:
         peers, files = [f"{host}:{PORT}" for host in hosts], {"cert": f"certs/{number}.crt", "key": f"certs/{number}.key"}
-        reads = {"reads": "local"} if kind in WITH_LEASES else {}
+        reads = {"reads": READS[kind]} if kind in READS else {}
         self._node = import_module("dqlite_embed").Node(f"data{number}", address=peers[number - 1], peers=peers, **files, **reads)
         self._node.wait_until_ready(TIMEOUT)
         return self._node.database("app", **OPTIONS[kind])

@@ -168,7 +168,7 @@ impl Node {
     /// The reason as text. After that the node cannot be used any more, unless it runs already.
     pub fn start(&mut self) -> Result<(), AdminError> {
         logging::install_from_environment();
-        crate::sqlite::warn_of_stray_calls();
+        crate::runtime::settings::warn_of_unknown_variables();
         match &self.phase {
             Phase::Created(Some(_)) => {}
             Phase::Running(_) => return Err(self.in_use()),

@@ -15,9 +15,9 @@
 
 use std::time::Duration;
 
+use super::lease;
 use super::replica::RaftReplica;
 use super::seeded_bugs::SeededBug;
-use super::{Reads, lease};
 use crate::base::{Index, NodeId, Term, Time, limits};
 use crate::codec::peer::{AppendEntries, AppendResult, LeaseRequest, LeaseTag};
 
@@ -108,9 +108,7 @@ impl Promise {
             }
             LeaseRequest::Promise => {
                 // A restart waits only for `PROMISE_MAX`, and would break a longer promise.
-                let granted = replica.config().reads == Reads::Lease
-                    && self.withdrawal.is_none()
-                    && tag.length() <= limits::PROMISE_MAX;
+                let granted = self.withdrawal.is_none() && tag.length() <= limits::PROMISE_MAX;
                 // The leader computes its lease from the tag's length. With a shorter one, this node could
                 // help to elect a successor while that leader still serves reads.
                 let own = replica.has_bug(SeededBug::OwnPromiseLength);

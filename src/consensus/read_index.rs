@@ -52,6 +52,8 @@ pub(super) struct ReadIndexRounds {
     waiting: Option<ReadIndexId>,
     /// The last round that probes confirmed, and when. The nodes that answered it are up, and quick.
     confirmed: Option<(u64, Time)>,
+    /// When the last round that has ended began.
+    confirmed_at: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -73,7 +75,16 @@ impl ReadIndexRounds {
     pub(super) fn new(term: Term, random: u64) -> Self {
         // The offset is at most a quarter of the index range, which leaves as much again for probe numbers.
         let base = READ_PROBES_FROM + (random >> 2);
-        Self { term, base, seq: 0, answered: BTreeMap::new(), round: None, waiting: None, confirmed: None }
+        Self {
+            term,
+            base,
+            seq: 0,
+            answered: BTreeMap::new(),
+            round: None,
+            waiting: None,
+            confirmed: None,
+            confirmed_at: None,
+        }
     }
 
     /// The reads up to `id` need a confirmation.
@@ -133,7 +144,12 @@ impl ReadIndexRounds {
         if round.barrier.is_none() {
             self.confirmed = Some((round.seq, now));
         }
+        self.confirmed_at = Some(round.began);
         Some(Effect::ReadsReady { up_to: round.up_to })
+    }
+
+    pub(super) fn confirmed_at(&self) -> Option<Time> {
+        self.confirmed_at
     }
 
     /// The time at which a round that has asked a few voters asks all of them.

@@ -91,7 +91,7 @@ pub enum SeededBug {
     UncheckedReceiver,
     /// A node treats any difference from a leader's log as a write that the leader lacks.
     BarriersCountAsWrites,
-    /// A node drops writes for another history's leader without a copy, as up to release 7.
+    /// A node drops writes for another history's leader without a copy.
     DroppedWithoutCopy,
     /// A node treats the log of a lone node with another ID as its own.
     InheritedLogIsOwn,
@@ -101,6 +101,13 @@ pub enum SeededBug {
     LocalLeaseWithoutClock,
     /// A reader in a follower's process takes what is applied when the leader answers.
     LocalReadWithoutWait,
+    /// A witness confirms a read whatever its term.
+    WitnessOfAnyTerm,
+    /// Any witness counts as a majority, also a stand-by or one of five voters.
+    WitnessIsMajority,
+    /// A reader names a witness that it has seen before its read began.
+    #[cfg(test)]
+    RememberedWitness,
     /// A read lease counts from the arrival of its grant.
     ReadLeaseFromGrant,
     /// A read lease outlasts the leader's lease.

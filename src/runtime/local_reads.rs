@@ -3,8 +3,8 @@
 //! The loop publishes the core's state in a [`LocalReplica`], and each connection of the program has a [`LocalReader`].
 //! For each connection of another process, a thread of `processes` has one.
 //!
-//! Invariant: the state is published before any message leaves that frees a follower, acknowledges an entry or reports a
-//! commit.
+//! Invariant: the state is published before any message leaves that frees a follower, acknowledges an entry, reports a
+//! commit or casts a vote.
 
 mod addresses;
 mod processes;

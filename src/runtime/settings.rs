@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dqlite_formats::settings::{self as table, Setting};
+use dqlite_formats::settings::{self as table, Setting, Values};
 
 use super::net::address::parse_bind;
 use crate::base::{SLOT_BYTES, limits};
@@ -212,6 +212,23 @@ impl Settings {
     }
 }
 
+/// Logs each variable that looks like one of this library's, but is none. That is no reason to refuse a start: the prefix is
+/// also used for other purposes, such as a version in a container's build.
+pub fn warn_of_unknown_variables() {
+    for (name, _) in std::env::vars_os() {
+        let name = name.to_string_lossy();
+        if is_unknown(&name) {
+            log::warn!("{name} is no variable of this library, and is ignored");
+        }
+    }
+}
+
+fn is_unknown(variable: &str) -> bool {
+    let is_own = |rest: &str| matches!(rest, "TRACE" | "LOG_FORMAT") || rest.starts_with("TEST_");
+    variable.strip_prefix("LIBDQLITE_").is_some_and(|rest| !is_own(rest))
+        && table::ALL.iter().all(|setting| setting.variable != variable)
+}
+
 /// Values of settings that have an environment variable. The caller has validated each against the settings
 /// table.
 #[derive(Clone, Debug, Default)]
@@ -236,7 +253,7 @@ impl SettingValues {
         }
     }
 
-    /// Sets a number, or a switch to 0 or 1.
+    /// Sets a number, a switch to 0 or 1, or a word by its position.
     pub fn set_number(&mut self, setting: &Setting, number: u64) {
         self.values.insert(setting.variable, Value::Number(number));
     }
@@ -247,9 +264,10 @@ impl SettingValues {
     }
 
     pub fn text(&self, setting: &Setting) -> Option<&str> {
-        match self.values.get(setting.variable)? {
-            Value::Text(text) => Some(text),
-            Value::Number(_) => None,
+        match (self.values.get(setting.variable)?, setting.values) {
+            (Value::Text(text), _) => Some(text),
+            (Value::Number(at), Values::Words(words)) => words.get(usize::try_from(*at).ok()?).copied(),
+            (Value::Number(_), _) => None,
         }
     }
 
@@ -365,30 +383,22 @@ mod tests {
     }
 
     #[test]
-    fn the_names_of_earlier_releases_still_work() {
-        let settings = read(&[
-            ("LIBDQLITE_WRITER_PATIENCE_MS", "201"),
-            ("LIBDQLITE_SLOT_IDLE_MS", "202"),
-            ("LIBDQLITE_READER_AGE_MS", "203"),
-            ("LIBDQLITE_READER_OLD_MIB", "3"),
-        ])
-        .unwrap();
-        assert_eq!(settings.timeouts(None).wait, Duration::from_millis(201));
-        assert_eq!(settings.idle_transaction_timeout, Some(Duration::from_millis(202)));
-        assert_eq!(
-            (settings.core.readers.age, settings.core.readers.bytes),
-            (Duration::from_millis(203), 3 << 20)
-        );
-        assert_eq!(
-            read(&[("LIBDQLITE_READER_AGE_MS", "99")]).unwrap_err(),
-            "LIBDQLITE_READER_AGE_MS: a number from 100 to 86400000 expected, found '99'"
-        );
+    fn hosts_read_by_lease_and_servers_by_quorum() {
+        use dqlite_formats::settings::READS;
+        assert_eq!(read(&[]).unwrap().reads, super::Reads::Lease);
+        let mut given = super::SettingValues::default();
+        given.set_number(&READS, READS.server_default.unwrap());
+        assert_eq!(Settings::complete(&given, |_| None).unwrap().reads, super::Reads::Quorum);
     }
 
     #[test]
-    fn the_current_name_overrides_its_alias() {
-        let both = [("LIBDQLITE_WRITER_PATIENCE_MS", "1"), ("LIBDQLITE_BUSY_TIMEOUT_MS", "2")];
-        assert_eq!(read(&both).unwrap().timeouts(None).wait, Duration::from_millis(2));
+    fn a_misspelt_variable_is_noticed() {
+        let is_unknown = |rest| super::is_unknown(&["LIBDQLITE", rest].join("_"));
+        assert_eq!(
+            ["READ", "SLOT_IDLE_MS", "READS", "TRACE", "LOG_FORMAT"].map(is_unknown),
+            [true, true, false, false, false]
+        );
+        assert!(!super::is_unknown("PATH"));
     }
 
     #[test]

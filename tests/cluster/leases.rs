@@ -24,8 +24,8 @@ fn client_with_rows(cluster: &Cluster) -> Client {
 }
 
 #[test]
-fn reads_use_the_lease_only_where_a_majority_has_that_setting() {
-    for (in_quorum_mode, by_lease) in [(&[][..], true), (&[3], true), (&[2, 3], false), (&[1], false)] {
+fn reads_use_the_lease_only_where_the_leader_has_that_setting() {
+    for (in_quorum_mode, by_lease) in [(&[][..], true), (&[3], true), (&[2, 3], true), (&[1], false)] {
         let mut cluster = Cluster::with(3, |options| {
             patient(options);
             if in_quorum_mode.contains(&options.id.0) {

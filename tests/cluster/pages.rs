@@ -20,6 +20,7 @@ fn begin(client: &mut Client) -> PageSet {
         images_max: 0,
         releases: false,
         deltas: false,
+        witness: None,
     };
     PageSet::decode(&ask(client, &begin).1).unwrap().0
 }

@@ -159,6 +159,7 @@ impl PageClient {
                     images_max: 4 * prng.below(2),
                     releases: self.conn.0.is_multiple_of(2),
                     deltas: !self.conn.0.is_multiple_of(3),
+                    witness: None,
                 };
                 self.send(node, &request, Asked::Begin(shown.then(|| commits.history.mark()), access));
             }
@@ -181,6 +182,7 @@ impl PageClient {
             images_max: 1,
             releases: false,
             deltas: false,
+            witness: None,
         };
         self.send(node, &request, Asked::Begin(Some(commits.history.mark()), access));
     }

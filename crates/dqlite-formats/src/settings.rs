@@ -38,13 +38,13 @@ table! {
     SQLITE_THREADS = words(&["auto", "keep", "lock", "free"]).variable("LIBDQLITE_SQLITE_THREADS");
     SQLITE_MEMORY_STATISTICS = words(&["keep", "off"]).variable("LIBDQLITE_SQLITE_MEMORY_STATISTICS");
     BUSY_TIMEOUT_MS = number(0, HOUR_MS).unit(Unit::Milliseconds).default(10_000)
-        .variable("LIBDQLITE_BUSY_TIMEOUT_MS").alias("LIBDQLITE_WRITER_PATIENCE_MS");
+        .variable("LIBDQLITE_BUSY_TIMEOUT_MS");
     IDLE_TRANSACTION_TIMEOUT_MS = number(0, DAY_MS).unit(Unit::Milliseconds).default(60_000)
-        .variable("LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS").alias("LIBDQLITE_SLOT_IDLE_MS");
+        .variable("LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS");
     OLD_READER_GRACE_MS = number(100, DAY_MS).unit(Unit::Milliseconds).default(60_000)
-        .variable("LIBDQLITE_OLD_READER_GRACE_MS").alias("LIBDQLITE_READER_AGE_MS");
+        .variable("LIBDQLITE_OLD_READER_GRACE_MS");
     OLD_READER_MIB_MAX = number(1, 1 << 20).unit(Unit::Mib).default(64)
-        .variable("LIBDQLITE_OLD_READER_MIB_MAX").alias("LIBDQLITE_READER_OLD_MIB");
+        .variable("LIBDQLITE_OLD_READER_MIB_MAX");
     STATEMENT_STATISTICS = switch().default(1).variable("LIBDQLITE_STATEMENT_STATISTICS");
     SQL_WORKERS = number(1, 64).default(2).variable("LIBDQLITE_SQL_WORKERS");
     /// For tests, in place of [`MEMORY_MIB`]: the pages of the cache. All snapshots then have page tables.
@@ -69,10 +69,11 @@ table! {
         "Let databases be larger than memory: keep this much in memory (MiB, or as in 1G; at least 16M) and read \
          the rest from disk. 0 keeps all pages in memory again. Under a cgroup's memory limit the default is \
          nearly half of that");
-    READS = words(&["lease", "quorum", "local"]).variable("LIBDQLITE_READS").option("reads", "MODE", Key,
-        "How reads are confirmed; lease by default. A lease needs no round trip, but relies on clocks that \
-         keep running. Choose quorum on all nodes where a virtual machine may be frozen together with its clocks. \
-         With local this node also holds a lease as a follower, for programs on its directory, and commits wait for it");
+    READS = words(&["lease", "quorum", "local"]).server_default(1)
+        .variable("LIBDQLITE_READS").option("reads", "MODE", Key,
+        "How reads are confirmed; quorum by default, which takes a round trip to a majority. A lease needs none, but \
+         returns old rows after a virtual machine was frozen together with its clocks. With local a follower also \
+         holds a lease, for programs on its directory, and commits wait for it. Set it on all nodes");
     DEFENSIVE = switch().variable("LIBDQLITE_DEFENSIVE").option("defensive", "BOOL", Key,
         "Refuse SQL that could damage its database: writes to the schema table, and to the shadow tables of \
          virtual tables. Set it on all nodes: the leader runs the SQL");

@@ -30,7 +30,7 @@ pub use dqlite_formats::protocol::sql_tokens;
 pub use error::{Error, code};
 pub use files::{CopyError, Files, Parts};
 pub use identity::NodeView;
-pub use pages::{Access, CommitId, Identity, PageSet};
+pub use pages::{Access, CommitId, Identity, PageSet, Witness};
 pub use parallel::{pause, together};
 pub use rows::Rows;
 pub use small_file::read_small_file;

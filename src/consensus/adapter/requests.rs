@@ -2,6 +2,7 @@
 
 use super::Consensus;
 use crate::base::{EntryKind, Index, NodeId, Payload, Role, Term, Time, limits};
+use crate::codec::client::pages::Witness;
 use crate::codec::membership::{Configuration, Server};
 use crate::codec::moves::Moves;
 use crate::codec::peer::ReadLeaseRequest;
@@ -79,6 +80,32 @@ impl Consensus {
             return Ok(None);
         }
         self.leader.queue_read(&self.replica).map(Some).ok_or(ConsensusError::NotLeader)
+    }
+
+    /// What this node's answer to a read-index probe would prove now. The caller must publish any change to its readers
+    /// before it sends another message.
+    pub fn witness(&self) -> Option<Witness> {
+        let term = self.term();
+        let follows =
+            !self.is_leader() && self.leader().is_some() && self.persistence.durable_term() == Some(term);
+        follows.then(|| Witness { node: self.replica.id().0, term: term.0 })
+    }
+
+    /// Whether this leader may answer a read at once whose client has seen the witness after the read began. If the two
+    /// are a majority, no later leader was elected before the read.
+    pub fn is_confirmed_by(&self, witness: Witness) -> bool {
+        let is_of_term = Term(witness.term) == self.term() || self.has_bug(SeededBug::WitnessOfAnyTerm);
+        let agrees = |id| id == NodeId(witness.node) || self.has_bug(SeededBug::WitnessIsMajority);
+        is_of_term
+            && self.is_leader()
+            && self.has_applied_own_term()
+            && !self.has_pending_change()
+            && self.replica.is_majority(agrees)
+    }
+
+    /// When this leader's last confirmed read-index round began. All that was committed by then is applied here.
+    pub fn confirmed_at(&self) -> Option<Time> {
+        self.leader.current()?.confirmed_at()
     }
 
     /// While `gathers` is set, no read-index round begins, so that the reads that are about to arrive can share one.

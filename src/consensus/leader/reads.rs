@@ -20,6 +20,10 @@ impl Leadership {
         self.lease.as_ref()?.promise_end(replica, &self.known, id)
     }
 
+    pub(in crate::consensus) fn confirmed_at(&self) -> Option<Time> {
+        self.rounds.confirmed_at()
+    }
+
     /// Whether the peer is known to be free to vote in a transfer.
     pub(in crate::consensus) fn is_free(&self, id: NodeId) -> bool {
         self.known.is_free(id)

@@ -250,14 +250,20 @@ pub(super) fn a_follower_with_shorter_timeouts_promises_as_long_as_its_leader_as
 }
 
 #[test]
-fn nothing_is_promised_in_quorum_mode_or_for_longer_than_a_start_waits() {
+fn nothing_is_promised_for_longer_than_a_start_waits() {
     let long = LeaseTag::new((NodeId(2), Term(2)), LeaseRequest::Promise, PROMISE_MAX + MS, 77);
-    for (config, tag) in [(config(1), tag(LeaseRequest::Promise)), (with_leases(1), long)] {
-        let mut node = follower(config);
-        node.receive(2, tagged(Some(tag), append(2, (2, 2), 1, &[])));
-        assert_eq!(node.features(), [tag.echo(false)]);
-        assert!(node.grants_vote());
-    }
+    let mut node = follower(with_leases(1));
+    node.receive(2, tagged(Some(long), append(2, (2, 2), 1, &[])));
+    assert_eq!(node.features(), [long.echo(false)]);
+    assert!(node.grants_vote());
+}
+
+#[test]
+fn a_follower_in_quorum_mode_promises_so_that_its_leader_keeps_the_lease() {
+    let mut node = follower(config(1));
+    node.receive(2, heartbeat(LeaseRequest::Promise, 2));
+    assert_eq!(node.features(), [tag(LeaseRequest::Promise).echo(true)]);
+    assert!(!node.grants_vote());
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod scenario;
 pub(in crate::consensus::tests::simulation) mod seeded_bugs;
 mod slowness;
 mod steps;
+mod witnesses;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -24,6 +25,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use super::c_node::CNode;
 use super::harness::{Stored, voters};
 use crate::base::{Index, NodeId, Prng, Time};
+use crate::codec::client::pages::Witness;
 use crate::consensus::ReadIndexId;
 use crate::consensus::seeded_bugs::SeededBug;
 use checker::{Referee, Verdict, must};
@@ -101,6 +103,8 @@ struct Done {
     lease_reads: u64,
     /// Checks at which a follower could read by its lease.
     holder_reads: u64,
+    /// Checks at which a witness confirmed a read.
+    witnessed_reads: u64,
     /// The largest difference between the real and the reported age of a follower's data.
     follower_late: u64,
     writes: u64,
@@ -125,6 +129,8 @@ struct Simulation {
     /// The highest index that a leader has acknowledged.
     acknowledged: u64,
     acknowledgements: Vec<followers::Acknowledgement>,
+    /// For each witness, what was acknowledged at the last moment at which a reader could see it.
+    witnesses: BTreeMap<Witness, u64>,
     calm: bool,
     /// The node whose messages are printed; 0 is none.
     traced: u64,
@@ -154,6 +160,7 @@ impl Simulation {
             seeded_bugs,
             acknowledged: 1,
             acknowledgements: Vec::new(),
+            witnesses: BTreeMap::new(),
             calm: false,
             traced: 0,
             sent: None,

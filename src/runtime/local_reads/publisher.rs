@@ -168,6 +168,10 @@ impl ReplicaPublisher {
         let epochs = u64::from(has_switched) + 2 * u64::from(status.applied < applied);
         self.set(Field::Epoch, self.replica.state.get(Field::Epoch) + epochs);
         self.publish_lease(core, &status, now);
+        if let Some(witness) = status.witness {
+            self.set(Field::NodeId, witness.node);
+        }
+        self.set(Field::FollowedTerm, status.witness.map_or(0, |witness| witness.term));
         if status.applied != applied || has_switched {
             self.wake();
         }
@@ -212,7 +216,7 @@ impl ReplicaPublisher {
         self.set(Field::LeaseEnd, status.lease.map_or(0, |it| if is_timeless { u64::MAX } else { it.end.0 }));
         known = known.max(status.up_to_date_at.unwrap_or_default().0);
         self.set(Field::UpToDateAt, known);
-        if known > 0 {
+        if known > 0 || status.is_ready_leader {
             self.admission = self.admission.max(Admission::Open);
         }
         self.set(Field::AdmitsProcesses, u64::from(self.admission == Admission::Open));

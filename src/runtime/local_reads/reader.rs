@@ -10,6 +10,7 @@ use dqlite_os::access::replica::{Bucket, PinState, PinnedVersion, VersionId, Ver
 use super::slot::{OpenDatabase, Slot};
 use super::{APPLY_WAIT, LocalReplica, has_tables};
 use crate::base::{Index, PageNo, VersionSeq, lock};
+use crate::codec::client::pages::Witness;
 use crate::pages::{CommittedVersion, Database, ReplacedVersions, Version, View};
 
 /// A committed version, in the terms of the pages request.
@@ -86,6 +87,11 @@ impl LocalReader {
         let still_has_lease =
             self.replica.state.leased_entry(self.bucket, self.replica.clock.now().0).is_some();
         still_has_lease.then_some(found)
+    }
+
+    /// The node and its term at this moment, if it follows a leader.
+    pub fn witness(&self) -> Option<Witness> {
+        self.replica.state.witness().map(|(node, term)| Witness { node, term })
     }
 
     /// Call this before asking the leader for its version. Returns whether [`Self::pin_matching`] can succeed.

@@ -96,6 +96,7 @@ fn a_read_only_client_reads_pages_and_writes_none() {
         images_max: 0,
         releases: false,
         deltas: false,
+        witness: None,
     };
     for request in [
         begin(pages::Access::Write { provisional: false }),

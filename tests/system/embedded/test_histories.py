@@ -36,7 +36,7 @@ class Writers:
     """Four processes on three directories: the first and the last share one."""
 
     # The last arguments of the program.
-    MODE = ("lease", "false")
+    MODE = ("quorum", "false")
 
     def __init__(self, program, server, folder, seed, threads=2, has_groups=False, is_provisional=False):
         """`has_groups`: each directory's processes get a group ID, by which the packet filter knows their sockets."""
@@ -246,6 +246,7 @@ def transactions(events, refusals=(), is_provisional=False):
 @pytest.mark.parametrize("is_provisional", [False, True], ids=["exact", "provisional"])
 def test_histories_of_embedded_writers_are_strictly_serialisable(examples, server, folder, seed, chance, size, is_provisional):
     with closing(Writers(examples / "history_writer", server, folder, seed, is_provisional=is_provisional)) as writers:
+        writers.MODE = (chance.choice(["quorum", "lease"]), "false")
         everyone = writers.processes
         writers.start(everyone)
         faults = [
@@ -301,6 +302,8 @@ def test_all_processes_go_on_while_one_disk_hangs_or_is_full(examples, server, f
 def test_the_checker_finds_a_seeded_bug_of_local_reads(examples, server, folder, bug):
     server.environment[f"LIBDQLITE_TEST_LOCAL_{bug}"] = "1"
     with closing(Writers(examples / "history_writer", server, folder, 1, threads=4)) as writers:
+        if bug == "LEASE":
+            writers.MODE = ("lease", "false")
         writers.start(writers.processes)
 
         def find():

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dqlite::admin::{LocalReader, LocalReplica, LocalVersion};
 use dqlite_os::access::replica::VersionId;
 use dqlite_vfs_core::{LocalNode, Replica, ReplicaReader, ReplicaVersion};
+use dqlite_wire::Witness;
 
 pub fn own_node(replica: Arc<LocalReplica>) -> Option<Arc<LocalNode>> {
     LocalNode::new(Adapter(replica))
@@ -59,6 +60,10 @@ impl ReplicaReader for Adapter<LocalReader> {
 
     fn watch(&mut self) -> bool {
         self.0.watch()
+    }
+
+    fn witness(&mut self) -> Option<Witness> {
+        self.0.witness()
     }
 
     fn pin_matching(

@@ -1,6 +1,8 @@
 //! Reads from the own node. A slow machine may fall back to the leader, so tests repeat until a read was local.
 
 use std::fs;
+use std::io::{self, Write};
+use std::net::TcpStream;
 use std::path::Path;
 
 use dqlite_embed::{ErrorKind, Node, Role};
@@ -71,24 +73,61 @@ fn a_leader_reads_without_requests_and_a_transaction_keeps_its_version() {
     assert_eq!(sum(&reader), Ok(2000));
 }
 
-#[test]
-fn each_of_three_voters_reads_the_latest_commit_from_its_own_node() {
+/// How many reads have waited for a round trip between the nodes that have these addresses for metrics.
+fn quorum_reads(metrics: &[String]) -> u64 {
+    let of_node = |address| {
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        let page = io::read_to_string(stream).unwrap();
+        let line = page.lines().find(|line| line.starts_with("dqlite_quorum_reads_total"));
+        line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+    };
+    metrics.iter().map(of_node).sum()
+}
+
+/// Reads the latest commit on each of so many voters, until the reads have these costs in some order: the position requests, and
+/// the round trips between nodes that those wait for.
+fn wait_for_costs<const N: usize>(mode: Option<&str>, costs: [[u64; 2]; N]) {
     let place = tempdir().unwrap();
-    let peers = [(); 3].map(|()| address());
-    let nodes =
-        together(&peers, |own| start(Node::builder(place.path().join(own)).address(own).peers(&peers)));
-    wait_until(|| nodes[0].members().unwrap().iter().all(|it| it.role == Role::Voter));
+    let peers = [(); N].map(|()| address());
+    let metrics = [(); N].map(|()| address());
+    let nodes = together(&Vec::from_iter(0..N), |&at| {
+        let builder = Node::builder(place.path().join(&peers[at])).address(&peers[at]).peers(&peers);
+        let builder = builder.option("metrics", &metrics[at]).option("voters", N);
+        start(mode.into_iter().fold(builder, |builder, mode| builder.option("reads", mode)))
+    });
+    wait_until(|| nodes[0].members().unwrap().iter().filter(|it| it.role == Role::Voter).count() == N);
     let writer = open(&nodes[0]);
     let readers = nodes.iter().map(open).collect::<Vec<_>>();
     let mut last = 0;
     wait_until(|| {
         last += 1;
         insert(&writer, last);
-        let read = |db| requests(db, || assert_eq!(rows(db).last(), Some(&last)));
-        let mut sent: Vec<_> = readers.iter().map(read).collect();
-        sent.sort_unstable();
-        sent == [[0, 0, 0], [0, 0, 1], [0, 0, 1]]
+        let read = |db| {
+            let before = quorum_reads(&metrics);
+            let [begins, pages, positions] = requests(db, || assert_eq!(rows(db).last(), Some(&last)));
+            ([begins, pages], [positions, quorum_reads(&metrics) - before])
+        };
+        let mut found: Vec<_> = readers.iter().map(read).collect();
+        found.sort_unstable();
+        found == costs.map(|cost| ([0, 0], cost))
     });
+}
+
+/// The leader's position request does not leave its machine.
+#[test]
+fn by_default_a_read_on_any_of_three_voters_takes_one_round_trip() {
+    wait_for_costs(None, [[1, 0], [1, 0], [1, 1]]);
+}
+
+#[test]
+fn one_follower_of_five_voters_confirms_no_read() {
+    wait_for_costs(None, [[1, 1]; 5]);
+}
+
+#[test]
+fn with_leases_only_the_followers_take_a_round_trip() {
+    wait_for_costs(Some("lease"), [[0, 0], [1, 0], [1, 0]]);
 }
 
 #[test]

@@ -12,8 +12,6 @@ pub struct Setting {
     pub server_default: Option<u64>,
     /// The library's environment variable; empty if the library does not read the setting.
     pub variable: &'static str,
-    /// An earlier name of the variable, which is read if the variable is not set.
-    pub alias: Option<&'static str>,
     /// Another spelling of a word in options, and that word.
     pub synonym: Option<(&'static str, &'static str)>,
     /// The unit of a bare number, for a size or a duration.
@@ -81,16 +79,7 @@ impl Stored {
 }
 
 const fn with_values(values: Values) -> Setting {
-    Setting {
-        values,
-        default: 0,
-        server_default: None,
-        variable: "",
-        alias: None,
-        synonym: None,
-        unit: None,
-        flag: None,
-    }
+    Setting { values, default: 0, server_default: None, variable: "", synonym: None, unit: None, flag: None }
 }
 
 pub(crate) const fn switch() -> Setting {
@@ -138,10 +127,6 @@ impl Setting {
         Self { variable, ..self }
     }
 
-    pub(crate) const fn alias(self, alias: &'static str) -> Self {
-        Self { alias: Some(alias), ..self }
-    }
-
     pub(crate) const fn synonym(self, spelling: &'static str, word: &'static str) -> Self {
         Self { synonym: Some((spelling, word)), ..self }
     }
@@ -165,11 +150,13 @@ impl Setting {
         self.flag.map_or("", |flag| flag.name)
     }
 
-    /// Reads the variable or its alias through `lookup`. An error names the one that was set, and the valid values.
+    /// Reads the variable through `lookup`. An error names it, and the valid values.
     /// A size or a duration is returned as a bare number.
     pub fn read(&self, lookup: impl Fn(&str) -> Option<String>) -> Result<Option<String>, String> {
-        let mut names = [self.variable].into_iter().chain(self.alias).filter(|name| !name.is_empty());
-        let Some((name, value)) = names.find_map(|name| Some((name, lookup(name)?))) else { return Ok(None) };
+        let name = self.variable;
+        let Some(value) = Some(name).filter(|name| !name.is_empty()).and_then(lookup) else {
+            return Ok(None);
+        };
         let number = match self.unit {
             Some(unit) => {
                 Some(unit.parse(&value).map_err(|error| format!("{name}: {error}, found '{value}'"))?)

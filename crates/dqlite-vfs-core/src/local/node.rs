@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use dqlite_wire::Witness;
+
 use super::pace::Pace;
 use super::replica::{Replica, ReplicaReader};
 use super::shared;
@@ -29,7 +31,7 @@ const APPLY_WAIT: Duration = Duration::from_millis(250);
 pub trait Positions {
     fn target(&self) -> &Target;
     /// The leader's version and its address. Within its limits, the leader keeps the version until the release.
-    fn ask_position(&mut self) -> Option<(Version, &str)>;
+    fn ask_position(&mut self, witness: Option<Witness>) -> Option<(Version, &str)>;
     /// Lets the leader drop that version. This does not wait for a response.
     fn release_position(&mut self);
 }
@@ -115,7 +117,7 @@ impl LocalNode {
     }
 
     pub(crate) fn note_wait(&self, leader: &mut dyn Positions) {
-        match self.ask_position(leader) {
+        match self.ask_position(leader, None) {
             Some(version) => _ = self.awaited.fetch_max(version.position().0, SeqCst),
             None => self.note_commit(None),
         }
@@ -152,7 +154,7 @@ impl LocalNode {
     ) -> Option<(ReplicaVersion, Version)> {
         let unindexed = self.unindexed.load(SeqCst);
         let asked = Uptime::now();
-        let leader_version = self.ask_position(leader)?;
+        let leader_version = self.ask_position(leader, reader.witness())?;
         let pinned = self.pin_matching(&leader_version, reader, asked)?;
         self.resolve_unindexed(unindexed, leader_version.position().0);
         Some((pinned, leader_version))
@@ -209,8 +211,8 @@ impl LocalNode {
         self.replica.applied() >= index
     }
 
-    fn ask_position(&self, leader: &mut dyn Positions) -> Option<Version> {
-        let (version, address) = leader.ask_position()?;
+    fn ask_position(&self, leader: &mut dyn Positions, witness: Option<Witness>) -> Option<Version> {
+        let (version, address) = leader.ask_position(witness)?;
         self.hint(address, &version);
         Some(version)
     }

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use dqlite_os::access::replica::VersionId;
+use dqlite_wire::Witness;
 
 use crate::pages::version::ReplicaVersion;
 
@@ -48,6 +49,9 @@ pub trait ReplicaReader: Send {
     fn pin_leased(&mut self) -> Option<ReplicaVersion>;
     /// Keeps versions from now on for [`Self::pin_matching`]. Returns whether that can succeed.
     fn watch(&mut self) -> bool;
+    /// The node and its term at this moment, if it runs and follows a leader. It is good for the read that has begun, and
+    /// for no later one.
+    fn witness(&mut self) -> Option<Witness>;
     /// Pins the version that the leader had during these log entries, if the node gets it within `limit`.
     fn pin_matching(
         &mut self,

@@ -50,6 +50,8 @@ pub(super) struct Scenario {
     pub(super) hits_ahead: bool,
     /// Programs read at followers, which ask for read leases.
     pub(super) local_reads: bool,
+    /// Leaders use no lease, and programs at followers name witnesses.
+    pub(super) by_quorum: bool,
     /// Reads and writes only.
     pub(super) quiet: bool,
     pub(super) over: bool,
@@ -91,6 +93,7 @@ impl Scenario {
             restless: seed.is_multiple_of(3),
             hits_ahead: false,
             local_reads: false,
+            by_quorum: false,
             quiet: false,
             over: false,
             hasty_terms: BTreeSet::new(),
@@ -99,7 +102,8 @@ impl Scenario {
 
     /// The settings of one of our nodes at a start.
     pub(super) fn config(&self, id: u64, seed: u64) -> Config {
-        let usual = Config { seed, reads: Reads::Lease, ..config(id) };
+        let reads = if self.by_quorum { Reads::Quorum } else { Reads::Lease };
+        let usual = Config { seed, reads, ..config(id) };
         match seed % 4 {
             0 if self.settings_differ => Config { reads: Reads::Quorum, ..usual },
             1 if self.settings_differ => Config { heartbeat: usual.heartbeat / 4, ..usual },

@@ -410,6 +410,7 @@ impl Simulation {
         self.check_follower(id)?;
         self.check_leases()?;
         self.check_read_leases(id)?;
+        self.check_witnesses()?;
         self.check_reads(id)
     }
 

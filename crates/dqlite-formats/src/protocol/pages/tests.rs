@@ -13,6 +13,7 @@ fn samples() -> Vec<PagesRequest> {
         images_max: 16,
         releases: false,
         deltas: false,
+        witness: None,
     };
     vec![
         begin(Access::Read, None),
@@ -88,8 +89,15 @@ fn fields_that_earlier_releases_lack_follow_all_that_those_know() {
     let access = Access::Read;
     let wait = Duration::ZERO;
     let id = [6; 16];
-    let begin =
-        |releases| PagesRequest::Begin { access, known: None, wait, images_max: 1, releases, deltas: false };
+    let begin = |releases| PagesRequest::Begin {
+        access,
+        known: None,
+        wait,
+        images_max: 1,
+        releases,
+        deltas: false,
+        witness: None,
+    };
     let outcome = |leader| PagesRequest::Outcome { id, entry: 77, leader };
     for (short, long, added) in [
         (begin(false), begin(true), &[1_u64][..]),
@@ -135,5 +143,24 @@ fn any_bytes_are_a_request_or_an_error() {
         }
         let _request_or_error = PagesRequest::decode(&bytes);
         let _set_or_error = PageSet::decode(&bytes);
+    }
+}
+
+#[test]
+fn a_witness_follows_the_options_and_must_be_whole() {
+    let request = PagesRequest::Begin {
+        access: Access::Read,
+        known: None,
+        wait: Duration::ZERO,
+        images_max: 0,
+        releases: false,
+        deltas: false,
+        witness: Some(super::Witness { node: 7, term: 9 }),
+    };
+    let bytes = request.encode();
+    assert_eq!(bytes, [0, 0, u64::MAX, 0, 0, 0, 4, 7, 9].map(u64::to_le_bytes).concat());
+    assert_eq!(PagesRequest::decode(&bytes), Ok(request));
+    for len in [56, 64] {
+        PagesRequest::decode(&bytes[..len]).unwrap_err();
     }
 }

@@ -73,5 +73,5 @@ fn setting(row: &Setting) -> Value {
         // Without a value these are off, or depend on the machine.
         Values::ZeroOr(..) | Values::Name(_) | Values::Paths(_) | Values::Text => None,
     };
-    json!({ "variable": row.variable, "alias": row.alias, "option": row.key(), "default": default, "values": values.trim_end() })
+    json!({ "variable": row.variable, "option": row.key(), "default": default, "values": values.trim_end() })
 }

@@ -37,8 +37,12 @@ pub enum Field {
     /// The last log entry that may have changed any database.
     UnknownChange,
     /// It rises before a slot of the page file is used again, which invalidates all addresses. 0 if the node hands out none: it has
-    /// no page file, or is of a release before 8.
+    /// no page file.
     AddressGeneration,
+    /// The node's ID, once it has followed a leader. It is stored before [`Self::FollowedTerm`], and never changes.
+    NodeId,
+    /// The node's term while it follows a leader, or else 0. It changes before the node votes in a later term.
+    FollowedTerm,
 }
 
 /// The databases whose names have one hash. A change of one counts as a change of all.
@@ -86,6 +90,7 @@ impl ReadState {
 
     pub fn close(&self) {
         self.set(Field::LeaseEnd, 0);
+        self.set(Field::FollowedTerm, 0);
         self.set(Field::Epoch, CLOSED);
     }
 
@@ -124,6 +129,12 @@ impl ReadState {
     /// The log entry that a linearizable read has to include. `None` without a lease.
     pub fn leased_entry(&self, bucket: Bucket, now: u64) -> Option<u64> {
         (now < self.get(Field::LeaseEnd)).then(|| self.last_change(bucket, Field::LeaseIndex))
+    }
+
+    /// The ID and the term of a node that follows a leader.
+    pub fn witness(&self) -> Option<(u64, u64)> {
+        let term = self.get(Field::FollowedTerm);
+        (term > 0).then(|| (self.get(Field::NodeId), term))
     }
 
     /// A version that includes this log entry is the node's newest.

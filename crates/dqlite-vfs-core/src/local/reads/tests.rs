@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dqlite_os::access::replica::VersionId;
+use dqlite_wire::Witness;
 
 use super::{
     Attachment, Floor, Freshness, LocalNode, LocalReads, Positions, ReplicaReader, ReplicaVersion, Target,
@@ -66,6 +67,9 @@ impl ReplicaReader for Reader {
     fn watch(&mut self) -> bool {
         true
     }
+    fn witness(&mut self) -> Option<Witness> {
+        None
+    }
     fn pin_matching(&mut self, _: RangeInclusive<u64>, _: u64, _: Duration) -> Option<ReplicaVersion> {
         None
     }
@@ -85,7 +89,7 @@ impl Positions for NoLeader {
     fn target(&self) -> &Target {
         &self.0
     }
-    fn ask_position(&mut self) -> Option<(Version, &str)> {
+    fn ask_position(&mut self, _: Option<Witness>) -> Option<(Version, &str)> {
         None
     }
     fn release_position(&mut self) {}

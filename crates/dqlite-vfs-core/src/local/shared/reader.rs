@@ -8,6 +8,7 @@ use std::time::Duration;
 use dqlite_os::access::replica::{
     Bucket, Field, Newness, PinnedVersion, ReplicaAnswer, ReplicaCall, VersionId,
 };
+use dqlite_wire::Witness;
 
 use super::link::{Link, WRITER_TIMEOUT};
 use super::links::LinkSet;
@@ -99,6 +100,12 @@ impl ReplicaReader for SharedReader {
             Some(())
         };
         self.with_link(watch).is_some()
+    }
+
+    /// A killed node leaves its term in the shared state, and a successor may have voted since. So the socket must be open.
+    fn witness(&mut self) -> Option<Witness> {
+        let (node, term) = self.node.state().witness()?;
+        self.with_link(|link| link.channel().is_idle().then_some(Witness { node, term }))
     }
 
     /// Ignores the limit, since the node applies its own.
