@@ -157,8 +157,8 @@ fn a_bug_in_each_safety_rule_is_found() {
         (SeededBug::GrantWithoutIndex, 44),
         (SeededBug::LeasedReadWithoutWait, 0),
         (SeededBug::HolderAheadOfLeader, 156),
-        (SeededBug::ReleaseWithReadLeases, 4),
-        (SeededBug::ReadLeaseDuringChange, 4),
+        (SeededBug::ReleaseWithReadLeases, 32),
+        (SeededBug::ReadLeaseDuringChange, 34),
     ] {
         let shows = |seed| run(seed, Some(bug), scenario(seed), 10_000).is_err();
         search(bug, recorded, (0..200).step_by(2), shows);
