@@ -3,6 +3,7 @@
   ours          a node in each machine's first process; the loads with threads run in that process
   provisional   the same with provisional=True
   stale         the same with stale=1s
+  lease         the same with reads="lease"
   local         the same with reads="local"
   tuned         the same with reads="local" and provisional=True
   postgres      PostgreSQL, which answers all queries at the primary, and waits for one of two standbys

@@ -25,7 +25,10 @@ pub struct ReplicaStatus {
     pub applied: Index,
     pub term: Term,
     pub lease: Option<ReadLease>,
-    /// A follower has applied all that was committed by then.
+    pub witness: Option<crate::codec::client::pages::Witness>,
+    /// The node leads, and has applied all that its predecessors committed.
+    pub is_ready_leader: bool,
+    /// The node has applied all that was committed by then.
     pub up_to_date_at: Option<Time>,
 }
 

@@ -301,9 +301,10 @@ mod tests {
     }
 
     #[test]
-    fn quorum_reads_are_kept_until_a_start_asks_for_the_lease() {
+    fn every_named_mode_of_reads_is_kept() {
         let place = tempfile::tempdir().unwrap();
-        for (given, kept) in [("quorum", Some("quorum")), ("local", Some("local")), ("lease", None)] {
+        for (given, kept) in [("quorum", Some("quorum")), ("local", Some("local")), ("lease", Some("lease"))]
+        {
             Settings::parse(&format!("reads = '{given}'")).unwrap().keep(place.path()).unwrap();
             let stored = Settings::read(&place.path().join(KEPT), false).unwrap();
             assert_eq!(stored.options.text(&dqlite_formats::settings::READS), kept);

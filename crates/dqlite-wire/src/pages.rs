@@ -12,7 +12,7 @@ use crate::codec::answer;
 use crate::connection::{Connection, Encoded};
 use crate::error::Error;
 
-pub use dqlite_formats::protocol::pages::{Access, CommitId};
+pub use dqlite_formats::protocol::pages::{Access, CommitId, Witness};
 
 /// A larger commit is sent in parts of this size, so that it needs no second copy of its pages.
 const PART_BYTES: usize = 256 << 10;
@@ -89,7 +89,8 @@ fn begin(
     images_max: u64,
     releases: bool,
 ) -> Encoded {
-    PagesRequest::Begin { access, known, wait, images_max, releases, deltas: false }.encode_message()
+    PagesRequest::Begin { access, known, wait, images_max, releases, deltas: false, witness: None }
+        .encode_message()
 }
 
 impl Connection {
@@ -117,7 +118,30 @@ impl Connection {
         images: u64,
         releases: bool,
     ) -> Result<PageSet, Error> {
-        let request = PagesRequest::Begin { access, known, wait, images_max: images, releases, deltas: true };
+        let request = PagesRequest::Begin {
+            access,
+            known,
+            wait,
+            images_max: images,
+            releases,
+            deltas: true,
+            witness: None,
+        };
+        self.ask_pages(request.encode_message())
+    }
+
+    /// Begins a read without images, to learn the leader's version. The `witness` may save the leader a round trip, and
+    /// must have been seen after the read began.
+    pub fn ask_position(&mut self, witness: Option<Witness>) -> Result<PageSet, Error> {
+        let request = PagesRequest::Begin {
+            access: Access::Read,
+            known: None,
+            wait: Duration::ZERO,
+            images_max: 0,
+            releases: false,
+            deltas: false,
+            witness,
+        };
         self.ask_pages(request.encode_message())
     }
 

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | a statement, or a PREPARE that fails | unless it only begins a transaction, is [blind](Outcome::is_blind) under the write lock, or is covered by the confirmation of an earlier statement |
 //! | a PREPARE that succeeds | by the statement's execution |
-//! | the beginning or end of a program's transaction, a commit's outcome, a load | always |
+//! | the beginning or end of a program's transaction, a commit's outcome, a load | always; a read's witness can complete the majority |
 //! | a dump in parts | before it begins; a follower sends what it has |
 //! | DUMP | never: every node sends what it has |
 //! | OPEN by a client that may not create the database | before it is refused |
@@ -20,7 +20,7 @@
 use std::collections::VecDeque;
 
 use super::context::Context;
-use crate::codec::client::pages::PagesRequest;
+use crate::codec::client::pages::{Access, PagesRequest};
 use crate::consensus::{ReadIndexId, SeededBug};
 use crate::engine::class::StatementClass;
 use crate::engine::jobs::{Outcome, Stage};
@@ -161,6 +161,12 @@ impl Confirmation {
             | Sql::Pages(
                 PagesRequest::Read { .. } | PagesRequest::Stage { .. } | PagesRequest::Commit { .. },
             ) => Wait::Nothing,
+            Sql::Pages(PagesRequest::Begin { access: Access::Read, witness: Some(witness), .. })
+                if node.consensus.is_confirmed_by(*witness) =>
+            {
+                reads.at_once += 1;
+                Wait::Confirmed
+            }
             Sql::Pages(
                 PagesRequest::Begin { .. }
                 | PagesRequest::End

@@ -83,7 +83,9 @@ impl Core {
             } else {
                 None
             },
-            up_to_date_at: self.consensus.up_to_date_at(),
+            witness: self.consensus.witness(),
+            is_ready_leader: self.consensus.is_leader() && self.replica.is_ready(),
+            up_to_date_at: self.consensus.up_to_date_at().max(self.consensus.confirmed_at()),
         }
     }
 

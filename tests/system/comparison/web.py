@@ -20,7 +20,7 @@ IDLE_DESCRIPTORS, WORKER_DESCRIPTORS, REQUEST_DIALS = "descriptors with nothing 
 def live(run, has_leases):
     run.build.server(run.folder).require("certificate", "--dir", "certs", "127.0.0.1")
     addresses = [free_address() for _ in range(3)]
-    options = [*TLS, "--peers", ",".join(addresses), *(["--reads", "local"] if has_leases else [])]
+    options = [*TLS, "--peers", ",".join(addresses), "--reads", "local" if has_leases else "lease"]
     with Embedding(run.build, run.folder) as host, Cluster(host, None, *options, folder=run.folder) as cluster:
         for number, address in enumerate(addresses, 1):
             cluster.start(cluster.new("--metrics", cluster.metrics_address(number), address=address, wrapper=LIMIT), wait=False)

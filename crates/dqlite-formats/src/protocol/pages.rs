@@ -41,6 +41,9 @@ pub const RELEASES: u64 = 1;
 /// The option of [`BEGIN`] with which a client takes deltas: the changed blocks of a page instead of its image.
 pub const DELTAS: u64 = 2;
 
+/// The option of [`BEGIN`] after which a [`Witness`] follows.
+pub const WITNESSED: u64 = 4;
+
 /// In place of the number of changed pages: any page may have changed.
 pub const ALL_CHANGED: u32 = u32::MAX;
 
@@ -124,6 +127,20 @@ impl Leadership {
     }
 }
 
+/// A follower, and the term in which a client has seen it after the client's read began. The follower had then helped to
+/// elect no later leader, so it counts towards the majority that confirms the read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Witness {
+    pub node: u64,
+    pub term: u64,
+}
+
+impl Witness {
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { node: r.u64("witness")?, term: r.u64("witness's term")? })
+    }
+}
+
 /// A request of a client that runs SQLite itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PagesRequest {
@@ -139,6 +156,7 @@ pub enum PagesRequest {
         releases: bool,
         /// The client takes deltas in place of images.
         deltas: bool,
+        witness: Option<Witness>,
     },
     /// Sends pages of the version that the transaction began with.
     Read { pages: Vec<PageNo> },
@@ -227,7 +245,8 @@ impl PagesRequest {
                 let options = if r.rest().is_empty() { 0 } else { r.u64("options")? };
                 let releases = options & RELEASES != 0;
                 let deltas = options & DELTAS != 0;
-                Self::Begin { access, known, wait, images_max, releases, deltas }
+                let witness = if options & WITNESSED == 0 { None } else { Some(Witness::decode(&mut r)?) };
+                Self::Begin { access, known, wait, images_max, releases, deltas, witness }
             }
             READ => {
                 let count = r.count("pages", READ_PAGES_MAX, 4)?;
@@ -271,11 +290,15 @@ impl PagesRequest {
 
     fn encode_body(&self, w: &mut Writer) {
         match self {
-            Self::Begin { access, known, wait, images_max, releases, deltas } => {
+            Self::Begin { access, known, wait, images_max, releases, deltas, witness } => {
                 let (instance, version) = known.unwrap_or((0, NO_VERSION));
                 let wait = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
                 w.u64(BEGIN).u64(instance).u64(version).u64(access.flags()).u64(wait).u64(*images_max);
-                w.u64((u64::from(*releases) * RELEASES) | (u64::from(*deltas) * DELTAS));
+                let options = (u64::from(*releases) * RELEASES) | (u64::from(*deltas) * DELTAS);
+                match witness {
+                    Some(witness) => w.u64(options | WITNESSED).u64(witness.node).u64(witness.term),
+                    None => w.u64(options),
+                };
             }
             Self::Read { pages } => encode_numbers(w.u64(READ).u64(pages.len() as u64), pages),
             Self::Commit { id, n_pages, pages, images, keeps_lock } => {

@@ -306,7 +306,7 @@ mod tests {
     fn defaults_are_not_stored() {
         let given = parse(
             "voters = 3\nstandbys = 3\nfailure-domain = 0\nrole-grace = 60\nnetwork-latency = 0\nlog-level = 'info'\n\
-             reads = 'lease'\ndefensive = false",
+             defensive = false",
         );
         assert_eq!(given.stored_lines().unwrap(), "");
     }

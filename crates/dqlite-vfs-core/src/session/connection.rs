@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use dqlite_wire::{Access, Connection, Error, PageSet};
+use dqlite_wire::{Access, Connection, Error, PageSet, Witness};
 
 use crate::base::process;
 use crate::base::program::Probe;
@@ -159,16 +159,21 @@ impl SharedConnection {
 
     /// Makes a position request, which begins a read without pages. A read would release a lock held for the
     /// next statement, so in that case the lock's version is confirmed instead.
-    pub fn ask_position(&self) -> Option<Result<PageSet, Error>> {
+    pub fn ask_position(&self, witness: Option<Witness>) -> Option<Result<PageSet, Error>> {
         let mut state = self.state()?;
         state.early.take_if(|it| it.purpose != Early::Next || it.until <= Instant::now());
         let version = state.read_due_answer();
         let granted = if state.early.is_some() { version } else { None };
         let has_lock = granted.is_some();
-        let access = if has_lock { Access::Upgrade } else { Access::Read };
         // A reader does not promise a release. Otherwise a leader that is handing over would hold back its
         // writers for a read that does not need the leader.
-        let answer = state.ask(|leader| leader.begin_pages(access, None, Duration::ZERO, 0, has_lock));
+        let answer = state.ask(|leader| {
+            if has_lock {
+                leader.begin_pages(Access::Upgrade, None, Duration::ZERO, 0, true)
+            } else {
+                leader.ask_position(witness)
+            }
+        });
         if !has_lock {
             state.early = None;
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dqlite_wire::{Access, PageSet};
+use dqlite_wire::{Access, PageSet, Witness};
 
 use super::{LeaderSession, is_leader_lost};
 use crate::base::error::VfsError;
@@ -21,18 +21,18 @@ impl Positions for LeaderSession {
         &self.target
     }
 
-    fn ask_position(&mut self) -> Option<(Version, &str)> {
+    fn ask_position(&mut self, witness: Option<Witness>) -> Option<(Version, &str)> {
         self.leave_parents_connection();
         self.borrow_connection(true);
         // The leader keeps only one version for a connection.
         self.expire();
-        let set = self.request_position().or_else(|| {
+        let set = self.request_position(witness).or_else(|| {
             let connection =
                 self.recycle_connection(true).or_else(|| self.dialer.connect_once(SEARCH).ok())?;
             self.current.forget();
             self.set_connection(connection);
             self.leader.shared = Some(Arc::default());
-            self.request_position()
+            self.request_position(witness)
         })?;
         let version = Version::from(&set);
         self.leader.leadership = version.leadership();
@@ -75,8 +75,8 @@ impl LeaderSession {
     }
 
     /// After `None`, the session has no connection.
-    fn request_position(&mut self) -> Option<PageSet> {
-        match self.connection.ask_position()? {
+    fn request_position(&mut self, witness: Option<Witness>) -> Option<PageSet> {
+        match self.connection.ask_position(witness)? {
             Ok(set) => return Some(set),
             Err(error) if is_leader_lost(&error) => self.leave_leader(),
             Err(_) => self.drop_connection(),

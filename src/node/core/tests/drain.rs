@@ -58,6 +58,7 @@ impl World {
             images_max: 0,
             releases: true,
             deltas: false,
+            witness: None,
         };
         self.send(conn, &Request::Pages { body: &begin.encode() });
     }

@@ -13,7 +13,15 @@ fn world_with_programs(count: u64, access: Access, deltas: bool) -> World {
     for conn in (1..=count).map(ConnectionId) {
         world.open(conn);
         let wait = Duration::from_secs(60);
-        let begin = PagesRequest::Begin { access, known: None, wait, images_max: 0, releases: true, deltas };
+        let begin = PagesRequest::Begin {
+            access,
+            known: None,
+            wait,
+            images_max: 0,
+            releases: true,
+            deltas,
+            witness: None,
+        };
         world.send(conn, &Request::Pages { body: &begin.encode() });
     }
     world.run_write(true);

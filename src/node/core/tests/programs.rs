@@ -45,7 +45,15 @@ impl World {
         write_all(&database);
         let access = Access::Read;
         let wait = Duration::ZERO;
-        let begin = PagesRequest::Begin { access, known: None, wait, images_max: 0, releases, deltas: false };
+        let begin = PagesRequest::Begin {
+            access,
+            known: None,
+            wait,
+            images_max: 0,
+            releases,
+            deltas: false,
+            witness: None,
+        };
         self.send(conn, &Request::Pages { body: &begin.encode() });
         let place = database.register_pin(WriterId(conn.0));
         let version = database.pin(View::Committed);
@@ -195,8 +203,15 @@ fn a_pause_of_the_writers_refuses_a_begin_but_no_upgrade() {
     world.measure(1 << 20);
     for (access, answers) in [(Access::Write { provisional: false }, 1), (Access::Upgrade, 0)] {
         let wait = Duration::from_millis(50);
-        let begin =
-            PagesRequest::Begin { access, known: None, wait, images_max: 0, releases: true, deltas: false };
+        let begin = PagesRequest::Begin {
+            access,
+            known: None,
+            wait,
+            images_max: 0,
+            releases: true,
+            deltas: false,
+            witness: None,
+        };
         world.send(A, &Request::Pages { body: &begin.encode() });
         world.pass(2 * wait);
         assert_eq!((world.jobs.len(), world.answers(A).len()), (0, answers), "{access:?}");
@@ -220,8 +235,15 @@ fn the_attempts_of_a_program_count_as_one_wait_for_the_lock() {
 
         let access = Access::Write { provisional: false };
         let wait = Duration::from_millis(wait_ms);
-        let begin =
-            PagesRequest::Begin { access, known: None, wait, images_max: 0, releases: true, deltas: false };
+        let begin = PagesRequest::Begin {
+            access,
+            known: None,
+            wait,
+            images_max: 0,
+            releases: true,
+            deltas: false,
+            witness: None,
+        };
         for _ in 0..3 {
             world.send(B, &Request::Pages { body: &begin.encode() });
             world.pass(wait);

@@ -11,7 +11,8 @@ use crate::pages::View;
 fn begin(conn: &mut SqlConn, known: Option<(u64, u64)>, images_max: u64, deltas: bool) -> (PageSet, usize) {
     let access = Access::Read;
     let wait = Duration::ZERO;
-    let begin = PagesRequest::Begin { access, known, wait, images_max, releases: false, deltas };
+    let begin =
+        PagesRequest::Begin { access, known, wait, images_max, releases: false, deltas, witness: None };
     assert_eq!(PagesRequest::decode(&begin.encode()), Ok(begin.clone()));
     let reply = done(start(conn, Sql::Pages(begin))).reply;
     let Some(Reply::Pages { set, images }) = reply else { panic!("{reply:?}") };

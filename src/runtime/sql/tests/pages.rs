@@ -17,6 +17,7 @@ fn begin(conn: &mut SqlConn, access: Access) -> Outcome {
         images_max: 0,
         releases: false,
         deltas: false,
+        witness: None,
     };
     done(start(conn, Sql::Pages(begin)))
 }
@@ -58,8 +59,15 @@ fn a_write_that_cannot_begin_since_a_page_is_unreadable_keeps_no_lock() {
     lock(&file.bytes).clear();
     let access = HIDDEN;
     let wait = Duration::ZERO;
-    let begin =
-        PagesRequest::Begin { access, known: None, wait, images_max: 100, releases: false, deltas: false };
+    let begin = PagesRequest::Begin {
+        access,
+        known: None,
+        wait,
+        images_max: 100,
+        releases: false,
+        deltas: false,
+        witness: None,
+    };
     let outcome = done(start(&mut conn, Sql::Pages(begin)));
     assert!(!outcome.holds_lock);
     assert_eq!(failure_of(outcome), failure::UNREADABLE);
@@ -80,7 +88,15 @@ fn page_1_comes_along_with_a_transaction_even_if_too_many_pages_have_changed() {
     let mut images = |known, images_max| {
         let access = Access::Read;
         let wait = Duration::ZERO;
-        let begin = PagesRequest::Begin { access, known, wait, images_max, releases: false, deltas: false };
+        let begin = PagesRequest::Begin {
+            access,
+            known,
+            wait,
+            images_max,
+            releases: false,
+            deltas: false,
+            witness: None,
+        };
         let reply = done(start(&mut conn, Sql::Pages(begin))).reply;
         let Some(Reply::Pages { images, .. }) = reply else { panic!("{reply:?}") };
         images.iter().map(|image| image.starts_with(b"SQLite format 3")).collect::<Vec<_>>()
