@@ -169,10 +169,10 @@ fn neighbours(path: &Path) -> impl Iterator<Item = PathBuf> {
         .filter(|it| !it.as_os_str().as_encoded_bytes().ends_with(SUFFIX.as_bytes()))
 }
 
-/// Whether `other` has the content of the stub at `path`, and is not a link to it.
+/// Whether `other` has the content of the stub at `path`, and is not a link to it. It may be a link to another file.
 fn is_copy(other: &Path, path: &Path, content: &[u8]) -> bool {
     let identity = |found: &Metadata| (found.dev(), found.ino());
-    fs::symlink_metadata(other).is_ok_and(|found| {
+    fs::metadata(other).is_ok_and(|found| {
         found.is_file()
             && found.len() == content.len() as u64
             && fs::metadata(path).is_ok_and(|own| identity(&own) != identity(&found))
