@@ -122,6 +122,11 @@ impl MainFile {
         }
     }
 
+    /// Whether the database has only the page that a new one has.
+    pub fn is_empty(&self) -> bool {
+        self.source.version().is_some_and(|version| version.is_empty())
+    }
+
     fn n_stored_pages(&self) -> u32 {
         self.source.version().map_or(0, |version| version.n_pages)
     }

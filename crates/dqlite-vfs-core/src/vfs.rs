@@ -12,6 +12,7 @@ use libsqlite3_sys as ffi;
 use crate::base::messages;
 use crate::file::MainFile;
 use crate::sqlite;
+use crate::stubs::implicit::ImplicitStub;
 use crate::stubs::target::Target;
 use crate::stubs::{marker, node_folder, route, stub};
 
@@ -225,6 +226,8 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
         let target = target_of(name).transpose()?;
         let is_read_only = flags & ffi::SQLITE_OPEN_READONLY != 0;
         let target = target.map(|it| Target { is_read_only: it.is_read_only || is_read_only, ..it });
+        let is_embedded = target.as_ref().is_ok_and(|target| target.directory.is_some());
+        let implicit = if is_embedded { ImplicitStub::of(path_of(name), is_new_stub) } else { None };
         let opened = target.and_then(|target| MainFile::open(&target).map_err(|error| error.text));
         return Some(match opened {
             Ok(file) => Ok(File::Main {
@@ -235,7 +238,7 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
                 _name: names::note(name),
                 journal_owner: None,
                 has_locked: false,
-                new_stub: is_new_stub.then(|| path_of(name).into()),
+                implicit,
             }),
             Err(reason) => Err(refuse(name, &reason)),
         });

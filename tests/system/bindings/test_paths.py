@@ -50,6 +50,29 @@ def test_a_copy_to_a_new_name_in_the_folder_is_refused_and_leaves_nothing(python
     assert re.findall(r"(\w+)\.db would not be a backup", done.stderr) == ["vacuumed", *["copied"] * 4]
 
 
+def test_a_copy_to_a_name_that_was_only_opened_before_is_refused_until_the_node_is_asked_for_it(python):
+    done = python("""
+        node = Node("data")
+        path = "data/dqlite-embed/{}.db".format
+        run("source.db", "CREATE TABLE t AS SELECT 7")
+        source = sqlite3.connect("source.db")
+        for name in "backup", "tenant":
+            run(path(name), "SELECT * FROM sqlite_master")
+        target = sqlite3.connect(path("backup"))
+        failure(source.backup, target)
+        failure(source.backup, target)
+        assert "backup" not in str([os.listdir("data/dqlite-embed"), node.databases()])
+        source.backup(sqlite3.connect(node.database("backup")))
+        node.database("tenant")
+        run(path("configured"), "CREATE TABLE old (a)")
+        for name in "tenant", "configured":
+            source.backup(sqlite3.connect(path(name)))
+        for name in "backup", "tenant", "configured":
+            assert run(path(name), "SELECT * FROM t") == [7]
+    """)
+    assert re.findall(r"(\w+)\.db would not be a backup.*open that path again", done.stderr) == ["backup"] * 2
+
+
 def test_a_file_that_was_moved_over_a_path_is_refused_until_it_is_loaded(python):
     done = python("""
         node = Node("data")

@@ -3,7 +3,6 @@
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
 use std::ptr;
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use crate::base::messages;
 use crate::base::program::{Intent, Probe, Program};
 use crate::file::{Lock, MainFile};
 use crate::sqlite;
-use crate::stubs::node_folder;
+use crate::stubs::implicit::ImplicitStub;
 
 /// The state behind a file of this VFS.
 pub enum File {
@@ -33,8 +32,7 @@ pub enum File {
         journal_owner: Option<Arc<JournalOwner>>,
         /// SQLite has asked for a lock.
         has_locked: bool,
-        /// The stub's path if opening this file created it. Cleared at the first write that is not refused.
-        new_stub: Option<Box<Path>>,
+        implicit: Option<ImplicitStub>,
     },
     Journal(Journal),
     /// The list of journals of one transaction, beside a main database that is named by a URL.
@@ -74,27 +72,26 @@ impl File {
     /// will refuse it as an existing file.
     fn note_connection(&mut self) {
         let Some((_, Caller { db, .. })) = self.main() else { return };
-        if let Self::Main { new_stub: Some(path), .. } = self
+        if let Self::Main { implicit: Some(stub), .. } = self
+            && stub.is_new()
             // SAFETY: this runs within a method of the connection's main file.
             && unsafe { sqlite::runs_vacuum_into(db) }
         {
-            node_folder::refuse_copy(path);
+            stub.refuse_copy();
         }
     }
 
-    /// Called when SQLite requests the write lock. Returns false for a backup into a new stub, since the program may
+    /// Called when SQLite requests the write lock. Returns false for a backup into an implicit stub, since the program may
     /// expect a real file.
     fn admit_write(&mut self) -> bool {
         let Some((_, Caller { db, .. })) = self.main() else { return true };
-        let Self::Main { new_stub, .. } = self else { return true };
-        if let Some(path) = new_stub
-            // SAFETY: this runs within a method of the connection's main file.
-            && unsafe { sqlite::is_backup_target(db) }
-        {
-            node_folder::refuse_copy(path);
+        let Self::Main { file, implicit: Some(stub), .. } = self else { return true };
+        // SAFETY: this runs within a method of the connection's main file.
+        if unsafe { sqlite::is_backup_target(db) } && stub.refuses_copy(file.is_empty()) {
+            stub.refuse_copy();
             return false;
         }
-        *new_stub = None;
+        stub.note_write();
         true
     }
 
