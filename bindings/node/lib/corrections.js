@@ -11,6 +11,15 @@ const TOKENS = /--[^\n]*|\/\*[^]*?(?:\*\/|$)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|
 const PRAGMA_COLUMNS = new Map([["wal", "journal_mode"], ["off", "journal_mode"], ["exclusive", "locking_mode"]]);
 
 /**
+ * The codes with which a replicated commit fails, as better-sqlite3 and node:sqlite report them.
+ * @type {[string, number][]}
+ */
+const COMMIT_CODES = [["SQLITE_ABORT", 4], ["SQLITE_BUSY", 5], ["SQLITE_NOMEM", 7], ["SQLITE_IOERR", 10], ["SQLITE_FULL", 13]];
+
+/** The prototype of all iterators. */
+const ITERATOR = Object.getPrototypeOf(Object.getPrototypeOf([].values()));
+
+/**
  * It changes the class, since libraries open connections by path, and any connection can attach a replicated database.
  * @param {import("./types").Binding} Sqlite
  */
@@ -21,7 +30,7 @@ function correctBinding(Sqlite) {
   Sqlite.prototype.prepare = function (/** @type {string} */ sql, /** @type {unknown[]} */ ...options) {
     const statement = prepare.call(this, sql, ...options);
     // SQLite reserves that keyword, so only a write can have it.
-    if (/returning/i.test(sql) && !statement.readonly && [...words(sql)].includes("returning")) reportFailedCommit(statement);
+    if (/returning/i.test(sql) && !statement.readonly && [...words(sql)].includes("returning")) reportFailedCommit(this, statement);
     if (/(journal|locking)_mode/i.test(sql) && words(sql).next().value === "pragma") renameColumn(statement);
     return statement;
   };
@@ -51,10 +60,40 @@ function* words(sql) {
 /**
  * Outside a transaction, a write with RETURNING commits after its last row. In both bindings `get()` stops at the first
  * row and ignores the result of the commit, so it would report a write that a leader change has lost.
+ * @param {any} db
  * @param {any} statement
  */
-function reportFailedCommit(statement) {
+function reportFailedCommit(db, statement) {
+  const { all, run, iterate } = statement;
   statement.get = (/** @type {unknown[]} */ ...values) => statement.all(...values)[0];
+  statement.all = (/** @type {unknown[]} */ ...values) => acknowledgeFailure(db, () => all.apply(statement, values));
+  statement.run = (/** @type {unknown[]} */ ...values) => acknowledgeFailure(db, () => run.apply(statement, values));
+  statement.iterate = (/** @type {unknown[]} */ ...values) => {
+    const rows = iterate.apply(statement, values);
+    const wrapper = { next: () => acknowledgeFailure(db, () => rows.next()), return: () => rows.return() };
+    return Object.assign(Object.create(ITERATOR), wrapper);
+  };
+}
+
+/**
+ * Calls `work`. If that throws the failure of a commit, the program sees it, so its next statement need not repeat it.
+ * @param {any} db
+ * @param {() => unknown} work
+ */
+function acknowledgeFailure(db, work) {
+  try {
+    return work();
+  } catch (/** @type {any} */ error) {
+    // After another error, such as a wrong parameter, the failure of an earlier write may still be due.
+    if (COMMIT_CODES.some(([name, code]) => (error?.errcode & 0xff) === code || error?.code?.startsWith?.(name))) {
+      try {
+        db.exec("PRAGMA dqlite_last_code = keep");
+      } catch {
+        // The program gets the failure twice.
+      }
+    }
+    throw error;
+  }
 }
 
 /** @param {any} statement A PRAGMA. */

@@ -39,7 +39,7 @@ def check_the_first_example_with_a_restore(environment, folder):
     assert run(environment, folder, "node", "once.mjs") == "3\n"
 
 
-@pytest.mark.lasts(20)
+@pytest.mark.lasts(50)
 def test_the_installed_package_works_with_both_bindings(online, folder, loadable, program_path):
     """One scenario, since the installation takes most of the time."""
     project = folder / "project"

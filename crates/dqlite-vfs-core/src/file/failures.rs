@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::transaction::{Lock, Transaction};
 use crate::base::error::{VfsError, code};
-use crate::base::try_lock;
+use crate::base::{lock, try_lock};
 
 #[derive(Default)]
 pub struct Failures {
@@ -48,17 +48,17 @@ impl Failures {
 
     /// Makes the connection's next statement fail too.
     pub fn repeat(&mut self) {
-        self.siblings.shared.is_repeat_due.store(true, Relaxed);
+        *lock(&self.siblings.shared.to_repeat) = Some(self.text().to_owned());
     }
 
     /// Fails once after [`Self::repeat`].
     pub fn check_earlier_write(&mut self) -> Result<(), VfsError> {
-        if !self.siblings.shared.is_repeat_due.swap(false, Relaxed) {
-            return Ok(());
-        }
-        self.is_final = false;
-        let text = "this statement has not run, since the previous write with RETURNING or to a blob has failed, perhaps \
-                    unnoticed: look for its effect, and run such writes in a transaction";
+        let Some(reason) = self.siblings.shared.take_repeat() else { return Ok(()) };
+        self.note_begin();
+        let text = format!(
+            "this statement has not run, since the previous write with RETURNING or to a blob has failed, perhaps \
+             unnoticed ({reason}): look for its effect, and run such writes in a transaction"
+        );
         Err(VfsError::new(code::EARLIER_WRITE, text))
     }
 
@@ -107,8 +107,14 @@ struct Shared {
     last_code: AtomicI32,
     /// The last transaction has left a commit in doubt.
     is_in_doubt: AtomicBool,
-    /// The next statement has to fail, since the program may have discarded the failure of a write.
-    is_repeat_due: AtomicBool,
+    /// The reason of a write's failure that the program may have discarded. The next statement has to fail.
+    to_repeat: Mutex<Option<String>>,
+}
+
+impl Shared {
+    fn take_repeat(&self) -> Option<String> {
+        lock(&self.to_repeat).take()
+    }
 }
 
 /// One file's view of all main files of its SQLite connection, which a COMMIT commits one after the other. A
@@ -131,10 +137,12 @@ impl Siblings {
         {
             let mut all = CONNECTIONS.lock().unwrap_or_else(PoisonError::into_inner);
             all.retain(|_, shared| shared.strong_count() > 0);
-            let is_repeat_due = self.shared.is_repeat_due.swap(false, Relaxed);
+            let to_repeat = self.shared.take_repeat();
             self.shared = all.get(&key).and_then(Weak::upgrade).unwrap_or_default();
             // The state of the earlier connection may end here.
-            self.shared.is_repeat_due.fetch_or(is_repeat_due, Relaxed);
+            if to_repeat.is_some() {
+                *lock(&self.shared.to_repeat) = to_repeat;
+            }
             self.connection = connection;
             all.insert(key, Arc::downgrade(&self.shared));
         }
@@ -161,7 +169,7 @@ impl Siblings {
 
     /// Returns the last code. A program that asks has seen the failure, which is therefore not repeated.
     pub fn acknowledge(&self) -> i32 {
-        self.shared.is_repeat_due.store(false, Relaxed);
+        self.shared.take_repeat();
         self.shared.last_code.load(Relaxed)
     }
 

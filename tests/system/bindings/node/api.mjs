@@ -1,6 +1,7 @@
 // The installed package, with the binding that the argument names. Four free addresses follow.
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 import { Worker } from "node:worker_threads";
@@ -77,6 +78,25 @@ test("get() reports the failed commit of a write with RETURNING", async () => {
   assert.throws(() => byPath.prepare("INSERT INTO t VALUES(2, 99) RETURNING a").get(), /FOREIGN KEY/);
   assert.deepEqual(values(db), [1]);
   await node.stop();
+});
+
+test("the failure of a write with RETURNING that was thrown does not fail the next statement too", async () => {
+  for (const call of [(it) => it.get(), (it) => it.run(), (it) => [...it.iterate()]]) {
+    const node = await start("retried");
+    const db = node.connect("app", { connect: 1000 });
+    db.exec("CREATE TABLE IF NOT EXISTS t(a)");
+    db.function("stop_node", () => {
+      node.stop();
+      while (existsSync("retried/dqlite-access")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+      return 1;
+    });
+    assert.throws(() => call(db.prepare("INSERT INTO t VALUES(stop_node()) RETURNING a")), /disk I.O error/, `${call}`);
+    await node.stop();
+    const next = await start("retried");
+    await next.waitUntilReady();
+    assert.deepEqual(values(db), [], `${call}`);
+    await next.stop();
+  }
 });
 
 test("PRAGMAs name their columns as on a file", async () => {

@@ -97,9 +97,12 @@ class LostCommits(Case):
         print(code(explicit.commit), one(asking, "PRAGMA dqlite_last_code = keep"), one(asking, "PRAGMA dqlite_last_code = keep"))
         for db in all:
             print(code(lambda: db.execute("DELETE FROM t")), one(db, "SELECT count(*) FROM t"))
+        print(one(returning, "PRAGMA dqlite_status"))
         """
         out, err = self.lose(code, "returning", "blob", "asking", "explicit")
-        self.assertEqual(out.splitlines(), ["516 517 517", "1034 1", "1034 1", "0 0", "0 0"])
+        *codes, status = out.splitlines()
+        self.assertEqual(codes, ["516 517 517", "1034 1", "1034 1", "0 0", "0 0"])
+        self.assertRegex(status, "this statement has not run.*another program has written since")
         self.assertEqual(re.findall(r'"(\w+)": a write with RETURNING or to a blob has failed', err), ["returning", "asking", "blob"])
 
 
