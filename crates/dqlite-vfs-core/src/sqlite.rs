@@ -215,28 +215,9 @@ pub unsafe fn journal_name(main: ffi::sqlite3_filename) -> *const c_char {
 /// # Safety
 /// As for [`intent`], and no file is borrowed: SQLite may call it.
 pub unsafe fn schemas(db: *mut ffi::sqlite3) -> Vec<CString> {
-    unsafe extern "C" fn add(
-        names: *mut c_void,
-        count: c_int,
-        row: *mut *mut c_char,
-        _: *mut *mut c_char,
-    ) -> c_int {
-        // SAFETY: `names` is the vector below, and `row` has `count` strings.
-        unsafe {
-            if count > 1 && !row.add(1).read().is_null() {
-                (*names.cast::<Vec<CString>>()).push(CStr::from_ptr(row.add(1).read()).to_owned());
-            }
-        }
-        ffi::SQLITE_OK
-    }
-    let mut names = Vec::new();
-    if let Some(exec) = table_for(db).and_then(|table| table.exec) {
-        // SAFETY: by the contract above; the list outlives the call.
-        unsafe {
-            exec(db, c"PRAGMA database_list".as_ptr(), Some(add), (&raw mut names).cast(), ptr::null_mut())
-        };
-    }
-    names
+    // SAFETY: by the contract above.
+    let rows = unsafe { query_pragma(db, None, "database_list") }.unwrap_or_default();
+    rows.into_iter().filter_map(|row| Some(row.into_iter().nth(1)?.value)).collect()
 }
 
 /// The name and the value of the first column of a PRAGMA. `None` if it fails, or has no result.
@@ -244,29 +225,58 @@ pub unsafe fn schemas(db: *mut ffi::sqlite3) -> Vec<CString> {
 /// # Safety
 /// As for [`schemas`].
 pub unsafe fn ask(db: *mut ffi::sqlite3, schema: Option<&CStr>, pragma: &str) -> Option<(String, String)> {
-    unsafe extern "C" fn keep(
-        answer: *mut c_void,
+    // SAFETY: by the contract above.
+    let first = unsafe { query_pragma(db, schema, pragma) }.ok()?.into_iter().flatten().next()?;
+    Some((first.name.to_string_lossy().into_owned(), first.value.to_string_lossy().into_owned()))
+}
+
+/// A column of a row. NULL is an empty text.
+struct Column {
+    name: CString,
+    value: CString,
+}
+
+type Rows = Vec<Vec<Column>>;
+
+/// The rows of a PRAGMA, or SQLite's code and text. There are none if the connection is unknown.
+///
+/// # Safety
+/// As for [`schemas`].
+unsafe fn query_pragma(
+    db: *mut ffi::sqlite3,
+    schema: Option<&CStr>,
+    pragma: &str,
+) -> Result<Rows, (c_int, String)> {
+    unsafe extern "C" fn add(
+        rows: *mut c_void,
         count: c_int,
-        row: *mut *mut c_char,
+        values: *mut *mut c_char,
         names: *mut *mut c_char,
     ) -> c_int {
-        // SAFETY: `answer` is the variable below. Both arrays have `count` strings, of which any may be null.
+        // With `PRAGMA empty_result_callbacks`, SQLite reports an empty result in this way.
+        if values.is_null() {
+            return ffi::SQLITE_OK;
+        }
+        // SAFETY: `rows` is the vector below. Both arrays have `count` strings, of which any may be null.
         unsafe {
-            let first = |texts: *mut *mut c_char| {
-                let text =
-                    (count > 0 && !texts.is_null()).then(|| texts.read()).filter(|it| !it.is_null())?;
-                Some(CStr::from_ptr(text).to_string_lossy().into_owned())
-            };
-            *answer.cast::<Option<(String, String)>>() = first(names).zip(first(row));
+            let copy = |text: *mut c_char| if text.is_null() { c"" } else { CStr::from_ptr(text) }.to_owned();
+            let column = |at| Column { name: copy(names.add(at).read()), value: copy(values.add(at).read()) };
+            (*rows.cast::<Rows>()).push((0..usize::try_from(count).unwrap_or(0)).map(column).collect());
         }
         ffi::SQLITE_OK
     }
-    let exec = table_for(db)?.exec?;
+    let mut rows = Rows::new();
+    let Some(Functions { exec: Some(exec), errmsg: Some(message), .. }) = table_for(db) else {
+        return Ok(rows);
+    };
     let sql = pragma_text(schema, pragma);
-    let mut answer: Option<(String, String)> = None;
-    // SAFETY: by the contract above, and a C string; the answer outlives the call.
-    unsafe { exec(db, sql.as_ptr().cast(), Some(keep), (&raw mut answer).cast(), ptr::null_mut()) };
-    answer
+    // SAFETY: by the contract above, and C strings; the rows outlive the call.
+    unsafe {
+        match exec(db, sql.as_ptr().cast(), Some(add), (&raw mut rows).cast(), ptr::null_mut()) {
+            ffi::SQLITE_OK => Ok(rows),
+            code => Err((code, CStr::from_ptr(message(db)).to_string_lossy().into_owned())),
+        }
+    }
 }
 
 /// The statement, with a NUL at its end.
@@ -294,19 +304,10 @@ pub unsafe fn has_file(db: *mut ffi::sqlite3, schema: &CStr, file: *mut ffi::sql
 /// Runs a PRAGMA on one database of a connection. Fails with SQLite's code and text.
 ///
 /// # Safety
-/// As for [`schemas`], and `db` is not null.
+/// As for [`schemas`].
 pub unsafe fn run_pragma(db: *mut ffi::sqlite3, schema: &CStr, pragma: &str) -> Result<(), (c_int, String)> {
-    let Some(Functions { exec: Some(exec), errmsg: Some(message), .. }) = table() else {
-        return Ok(());
-    };
-    let sql = pragma_text(Some(schema), pragma);
-    // SAFETY: by the contract above, and C strings.
-    unsafe {
-        match exec(db, sql.as_ptr().cast(), None, ptr::null_mut(), ptr::null_mut()) {
-            ffi::SQLITE_OK => Ok(()),
-            code => Err((code, CStr::from_ptr(message(db)).to_string_lossy().into_owned())),
-        }
-    }
+    // SAFETY: by the contract above.
+    unsafe { query_pragma(db, Some(schema), pragma) }.map(drop)
 }
 
 /// Copies the text into memory from `sqlite3_malloc`, for SQLite to free. Returns null if out of memory.

@@ -167,6 +167,18 @@ class Layout(Case):
         """
         self.assertEqual(self.assert_as_on_a_file(code), "0 ok")
 
+    def test_a_stub_beside_a_main_database_in_memory_stays_current_if_the_locking_mode_names_its_schema(self):
+        code = """
+            db, writer = connect(":memory:"), connect()
+            writer.execute("CREATE TABLE t(a)")
+            db.execute("ATTACH ? AS stub", sys.argv[1:])
+            db.execute("PRAGMA main.locking_mode=EXCLUSIVE")
+            for _ in range(2):
+                writer.execute("INSERT INTO t VALUES (1)")
+                print(one(db, "SELECT count(*) FROM t"))
+        """
+        self.assertEqual(self.python(code, self.stub())[0], "1\n2")
+
     def test_a_connection_that_keeps_its_lock_mixes_no_converted_pages_with_its_own(self):
         self.make_source("old", ".filectrl reserve_bytes 8")
         commands = [f"ATTACH '{self.stub()}' AS s", "PRAGMA locking_mode=EXCLUSIVE", "PRAGMA s.cache_size=5", ".restore s old", "SELECT sum(length(v)) FROM w"]
