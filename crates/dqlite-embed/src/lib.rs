@@ -113,7 +113,3 @@ pub use dqlite_vfs_core::Outcome;
 #[doc(inline)]
 pub use error::{Error, ErrorKind};
 pub use node::{Builder, Cancellation, DatabaseOptions, Health, Member, Node, Role};
-
-// These paths exist for compatibility with release 6. The contents of the modules may change in any release.
-#[doc(hidden)]
-pub use dqlite_server::{archive, connect, directory, files, messages, platform, server, settings, sources};

@@ -19,8 +19,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dqlite_server::server::Options;
+
 use crate::error::{Error, ErrorKind};
-use crate::server::Options;
 pub use builder::{Builder, Cancellation};
 pub use database_options::DatabaseOptions;
 pub use status::{Health, Member, Role};

@@ -5,8 +5,8 @@ use std::sync::Once;
 use std::{io, panic};
 
 use dqlite::admin::{LogFormat, install_log};
-use dqlite_embed::messages::progress::Progress;
-use dqlite_embed::messages::{MessageKind, Sink};
+use dqlite_server::messages::progress::Progress;
+use dqlite_server::messages::{MessageKind, Sink};
 use log::{Level, LevelFilter};
 
 /// The default level, numbered as in `LIBDQLITE_TRACE`.
@@ -15,7 +15,7 @@ const WARN: u64 = 3;
 /// Installs the logger and the panic hook. Only the first call has an effect.
 pub fn install() {
     install_log(std::env::var_os("LIBDQLITE_TRACE").is_none().then_some(WARN), LogFormat::Plain);
-    dqlite_embed::messages::install(&LibraryLog);
+    dqlite_server::messages::install(&LibraryLog);
     static HOOK: Once = Once::new();
     HOOK.call_once(explain_closed_descriptors);
 }

@@ -1,11 +1,10 @@
 //! The options of a node and of a database, from JSON objects.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use dqlite_embed::settings::NamedOptions;
 use dqlite_embed::{Builder, ErrorKind, Node};
+use dqlite_server::settings::NamedOptions;
 use serde_json::{Map, Value};
 
 use crate::value::{Argument, Failure, duration};
@@ -50,21 +49,10 @@ pub fn query(options: Option<&Argument>) -> Result<String, Failure> {
         Some(time) => Ok(format!("{name}={}", time.as_millis())),
         None => Ok(format!("{name}={}", text(&name, &value)?)),
     };
-    let mut pairs = entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?;
-    if interfere(&pairs) {
-        pairs = pairs.iter().map(|it| it.replace('&', "%26").replace('#', "%23")).collect();
-    } else if let Some(pair) = pairs.iter().find(|it| it.contains(['&', '#'])) {
-        log::warn!(target: "dqlite", "{pair:?} is read as several options, or as one with a comment: give each option separately");
-    }
-    Ok(pairs.join("&"))
-}
-
-/// Whether a `&` in one of these options would override another, or a `#` would turn the later ones into a comment.
-/// Programs may rely on any other use of both.
-fn interfere(pairs: &[String]) -> bool {
-    let options: BTreeSet<_> = pairs.iter().flat_map(|it| it.split('&')).map(str::trim).collect();
-    let names: BTreeSet<_> = options.iter().map(|it| it.split('=').next()).collect();
-    names.len() < options.len() || pairs.iter().rev().skip(1).any(|it| it.contains('#'))
+    let pairs = entries(options)?.map(pair).collect::<Result<Vec<_>, Failure>>()?;
+    // No value may begin another option, or a comment.
+    let escaped: Vec<_> = pairs.iter().map(|it| it.replace('&', "%26").replace('#', "%23")).collect();
+    Ok(escaped.join("&"))
 }
 
 /// The options that are neither null nor an empty list. An empty list of peers is kept, so that the start can refuse

@@ -42,8 +42,6 @@ pub use base::messages::print;
 pub use host::register_linked;
 pub use host::{Embedder, try_hold_for_fork};
 pub use local::node::LocalNode;
-/// The name of [`LocalNode`] in release 6.
-pub use local::node::LocalNode as OwnNode;
 pub use local::replica::{Replica, ReplicaReader};
 pub use local::shared::set_page_checksum;
 pub use pages::version::ReplicaVersion;

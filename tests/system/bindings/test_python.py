@@ -40,7 +40,7 @@ def test_the_guides_pool_works_with_every_start_method(python, method):
         assert "file is not a database" in python(program.replace(", initializer=attach", ""), status=1).stderr
 
 
-def test_an_option_of_a_path_cannot_override_or_hide_another(python):
+def test_an_option_of_a_path_cannot_contain_or_hide_another(python):
     python("""
         node = Node("data")
         for name, value in ("stale", "1s&mode=rw"), ("connect", "5s #"):
@@ -48,9 +48,9 @@ def test_an_option_of_a_path_cannot_override_or_hide_another(python):
             assert error.kind == "invalid-option" and name in str(error), error
         db, evaluate = loading_connection()
         assert "invalid-option" in str(failure(evaluate, "dqlite_database(?, 'app', ?)", node._number, '{"mode": "ro", "provisional&mode": "rw"}'))
-        assert node.database("app", stale="1s&wait=2s") == node.database("app", stale="1s", wait="2s")
-        run(node.database("app", connect="5s&", wait="2s&"), "CREATE TABLE t(a)")
-        assert "readonly" in str(failure(run, node.database("app", connect="5s&mode=ro", mode="ro"), "DROP TABLE t"))
+        for value in "1s&wait=2s", "1s&", "1s # note":
+            assert failure(node.database, "app", stale=value).kind == "invalid-option"
+        assert "readonly" in str(failure(run, node.database("app", stale="1s", wait="2s", mode="ro"), "CREATE TABLE t(a)"))
     """)
 
 
@@ -150,6 +150,25 @@ def test_a_write_that_meets_another_writer_keeps_the_count_of_changes(python):
         db.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1), (2), (3)")
         other.executescript("BEGIN IMMEDIATE; DELETE FROM t")
         waiter = threading.Thread(target=db.execute, args=["INSERT INTO t SELECT changes()"])
+        waiter.start()
+        until(has_met)
+        other.commit()
+        waiter.join()
+        assert db.execute("SELECT a FROM t").fetchall() == [(3,)]
+    """)
+
+
+def test_a_view_keeps_the_count_of_changes_beside_another_writer_with_a_busy_timeout(python):
+    python("""
+        def has_met():
+            top = json.loads(subprocess.check_output(["dqlite-node", "top", "--data", "data", "--json"]))
+            return any(it["conflicts"] for it in top["statements"])
+
+        node = Node("data")
+        db, other = (node.connect("app", isolation_level=None, timeout=120, check_same_thread=False) for _ in range(2))
+        db.executescript("CREATE TABLE t (a); CREATE VIEW v AS SELECT changes(); INSERT INTO t VALUES (1), (2), (3)")
+        other.executescript("BEGIN IMMEDIATE; DELETE FROM t")
+        waiter = threading.Thread(target=db.execute, args=["INSERT INTO t SELECT * FROM v"])
         waiter.start()
         until(has_met)
         other.commit()

@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use dqlite::admin::LocalNode;
+use dqlite_server::connect::containers::{SOCKET_FILE_TIMEOUT, request_socket_file};
+use dqlite_server::messages::log;
+use dqlite_server::server::Options;
+use dqlite_server::settings::NamedOptions;
 
 use super::Node;
 use super::folder::{self, TransitionLock};
 use super::supervisor::{ATTACH_TIMEOUT, POLL, WaitCallback};
-use crate::connect::containers::{SOCKET_FILE_TIMEOUT, request_socket_file};
 use crate::error::{Error, ErrorKind};
-use crate::messages::log;
-use crate::server::Options;
-use crate::settings::NamedOptions;
 
 /// The delay before a waiting start first logs its reason, and the interval between repeats.
 const FIRST_NOTICE: Duration = Duration::from_secs(3);

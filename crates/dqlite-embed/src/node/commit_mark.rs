@@ -9,10 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dqlite::admin::{CommitMark, LocalReplica};
+use dqlite_server::files;
+use dqlite_server::messages::log;
 use twox_hash::XxHash3_64;
-
-use crate::files;
-use crate::messages::log;
 
 /// The read limit, which exceeds the length of any valid mark.
 const BYTES_MAX: u64 = 128;

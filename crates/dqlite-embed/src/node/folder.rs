@@ -6,10 +6,10 @@ use std::os::unix::fs::{MetadataExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+pub use dqlite_server::directory::transition::TransitionLock;
+use dqlite_server::directory::{self, Content, EMBED};
 use dqlite_vfs_core::{EmbeddedStub, STEM_BYTES_MAX, check_embedded_stub};
 
-pub use crate::directory::transition::TransitionLock;
-use crate::directory::{self, Content, EMBED};
 use crate::error::{Error, ErrorKind};
 
 /// Creates what is missing, and returns the data directory as SQLite resolves it.

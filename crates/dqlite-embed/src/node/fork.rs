@@ -17,15 +17,15 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use dqlite_server::connect::sockets;
+use dqlite_server::directory::LOCK;
+use dqlite_server::platform;
 use dqlite_vfs_core::LocalNode;
 use rustix::fs::{FileType, Mode, OFlags, fstat, open, stat};
 use rustix::net::{SocketAddrUnix, SocketType, getsockname, sockopt};
 use rustix::process::{Resource, getrlimit};
 
 use super::folder::TransitionLock;
-use crate::connect::sockets;
-use crate::directory::LOCK;
-use crate::platform;
 
 /// One of these is in the name of each Unix socket that a node listens on.
 const SOCKET_NAMES: [&[u8]; 2] = [b"dqlite-node-", b"dqlite-access-"];

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use dqlite::admin::LocalNode;
 use dqlite_os::dial::Dialed;
+use dqlite_server::connect::local::ThroughNode;
+use dqlite_server::directory::Content;
+use dqlite_server::messages::log;
+use dqlite_server::settings::addresses::NO_ADDRESS;
 use dqlite_wire::{Cluster, Connection, Connector, Error, Role, Stream};
 
 use super::fork;
-use crate::connect::local::ThroughNode;
-use crate::directory::Content;
-use crate::messages::log;
-use crate::settings::addresses::NO_ADDRESS;
 
 /// Makes the program's SQLite open stubs.
 pub fn register() -> Result<(), String> {
-    dqlite_vfs_core::record_sockets_with(|socket| crate::connect::sockets::record(socket));
+    dqlite_vfs_core::record_sockets_with(|socket| dqlite_server::connect::sockets::record(socket));
     dqlite_vfs_core::set_page_checksum(dqlite::admin::page_checksum);
     dqlite_vfs_core::register_linked(dqlite_vfs_core::Embedder {
         cluster_of: |directory| Ok(Route::to(directory).cluster()),
@@ -93,7 +93,7 @@ impl Connector for Dialer {
             // leader.
             if fork::has_handle(&self.directory) {
                 // A process in another container may have been the first to take over.
-                crate::connect::containers::request_socket_file(&self.directory);
+                dqlite_server::connect::containers::request_socket_file(&self.directory);
                 error
             } else if error.kind() == io::ErrorKind::ResourceBusy {
                 error

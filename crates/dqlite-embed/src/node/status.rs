@@ -7,12 +7,12 @@ use dqlite_archive::ownership::shell_word;
 use dqlite_formats::protocol::health::Problem;
 use dqlite_formats::protocol::report::{Report, item};
 use dqlite_formats::settings::ARCHIVE;
+use dqlite_server::archive::ArchiveState;
 use dqlite_server::health;
+use dqlite_server::settings::{KEPT, Settings};
 use dqlite_wire::{Connection, Error, Server};
 
 use super::route::Route;
-use crate::archive::ArchiveState;
-use crate::settings::{KEPT, Settings};
 
 /// The minimum and maximum timeout for responses of the local node.
 const ANSWER_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));

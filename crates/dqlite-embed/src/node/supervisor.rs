@@ -12,10 +12,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dqlite::admin::{LocalNode, ProcessMutex};
+use dqlite_server::messages::log;
+use dqlite_server::server::Options;
 
 use crate::error::{Classify, Error, ErrorKind};
-use crate::messages::log;
-use crate::server::Options;
 use state::Shared;
 use worker::Worker;
 
@@ -155,7 +155,7 @@ fn wait_for_node(
 fn attach(directory: &Path, options: Option<&Options>) -> anyhow::Result<Option<String>> {
     // `dqlite-node` may be starting, or a command may hold the directory's lock for a while.
     if let Err(error) = LocalNode::find(directory, ATTACH_TIMEOUT) {
-        crate::connect::containers::request_socket_file(directory);
+        dqlite_server::connect::containers::request_socket_file(directory);
         return Ok(Some(error.to_string()));
     }
     let place = directory.display();

@@ -77,7 +77,7 @@ fn a_removed_node_says_so_and_stays_out() {
     let spare = start(Node::builder(places[1].path()).address(address()).option("join", &first));
     insert(&open(&spare), 1);
     let id = node.members().unwrap().into_iter().find(|it| it.role == Role::Spare).unwrap().id;
-    let cluster = dqlite_embed::connect::local::cluster(places[0].path()).unwrap();
+    let cluster = dqlite_server::connect::local::cluster(places[0].path()).unwrap();
     cluster.leader(LIMIT).unwrap().remove(id).unwrap();
     wait_until(|| spare.health().is_err_and(|error| error.kind() == ErrorKind::Removed));
     assert_eq!(spare.stop().unwrap_err().kind(), ErrorKind::Removed);

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use dqlite_server::messages::log;
+use dqlite_server::server::Options;
+
 use crate::error::{Error, ErrorKind};
-use crate::messages::log;
 use crate::node::folder::Anchor;
-use crate::server::Options;
 
 /// The minimum and maximum backoff before a failed handle restarts the node. It doubles with each failure.
 const RESTART_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));

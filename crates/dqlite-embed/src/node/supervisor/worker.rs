@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use dqlite::admin::{LocalNode, ManagedServer, NodeId, with_signals_blocked};
 use dqlite_os::threads::Builder;
+use dqlite_server::messages::log;
+use dqlite_server::server::{self, Options, Process};
 use dqlite_vfs_core::TurnService;
 
 use super::POLL;
 use super::state::{Phase, Shared, State};
 use crate::error::{Classify, Error, ErrorKind};
-use crate::messages::log;
 use crate::node::commit_mark::MarkKeeper;
 use crate::node::folder::TransitionLock;
 use crate::node::fork::Registration;
 use crate::node::replica;
-use crate::server::{self, Options, Process};
 
 /// How long the local node may take to admit this process.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);

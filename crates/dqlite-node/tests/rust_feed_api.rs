@@ -1,5 +1,5 @@
-//! A program written against release 4 of `dqlite-changes` and `dqlite_wire::follow`, which the manual offers to Rust
-//! programs. It must keep compiling as it is: its patterns and literals name every variant and field on purpose.
+//! A program that uses `dqlite-changes` and `dqlite_wire::follow`, which the manual offers to Rust programs. Its patterns
+//! and literals name every variant and field on purpose: a change that breaks it needs an upgrade step in the changelog.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 

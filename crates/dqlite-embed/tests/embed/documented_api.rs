@@ -1,4 +1,4 @@
-//! Uses the whole API of release 6, and must keep compiling unchanged.
+//! Uses the API that programs may rely on. A change that breaks this file needs an upgrade step in the changelog.
 
 use std::{fmt::Debug, hash::Hash, path::Path, path::PathBuf, time::Duration};
 
