@@ -6,6 +6,7 @@
 pub mod caller;
 pub mod file;
 pub mod folder;
+pub mod frame;
 mod interrupts;
 pub mod message;
 pub mod replica;

@@ -75,12 +75,8 @@ enum Resumed {
 /// What is known of the other end of the connection.
 #[derive(Default)]
 struct Leader {
-    /// `None` until the leader has sent a version, and for leaders that do not support the release request.
+    /// `None` until the leader has sent a version.
     leadership: Option<Leadership>,
-    /// It can keep the write lock over a commit.
-    offers_flush: bool,
-    /// It can open another database on this connection.
-    offers_switch: bool,
     /// It may keep a version for this session.
     is_pinned: bool,
     /// It granted the write lock before the transaction began, and may have been replaced since.
@@ -110,9 +106,9 @@ pub struct LeaderSession {
 }
 
 impl LeaderSession {
-    /// A session without a connection, for one of the names that the target may stand for.
-    pub fn new(target: &Target, database: &str) -> Result<Self, VfsError> {
-        let (dialer, only_reads) = Dialer::new(target, database)?;
+    /// A session without a connection.
+    pub fn new(target: &Target) -> Result<Self, VfsError> {
+        let (dialer, only_reads) = Dialer::new(target)?;
         // A read-only certificate makes the target read-only. Otherwise a statement that writes another file,
         // such as VACUUM INTO, would request the write lock.
         let limited = Target { is_read_only: target.is_read_only || only_reads, ..target.clone() };
@@ -157,10 +153,6 @@ impl LeaderSession {
         self.connection.address().unwrap_or("none")
     }
 
-    pub fn database(&self) -> &str {
-        self.dialer.database()
-    }
-
     pub fn counts(&self) -> Counts {
         self.counts
     }
@@ -169,9 +161,9 @@ impl LeaderSession {
         &self.last_error
     }
 
-    /// `None` unless the leader can keep the write lock across a commit, which group commit requires.
+    /// `None` until the leader has sent a version.
     pub fn leadership(&self) -> Option<Leadership> {
-        if self.leader.offers_flush { self.leader.leadership } else { None }
+        self.leader.leadership
     }
 
     /// False once the write lock is known to be gone.
@@ -227,11 +219,7 @@ impl LeaderSession {
     }
 
     fn set_connection(&mut self, connection: Connection) {
-        self.leader = Leader {
-            offers_flush: connection.offers_flush(),
-            offers_switch: connection.offers_switch(),
-            ..Leader::default()
-        };
+        self.leader = Leader::default();
         self.connection.set(Some(connection));
         self.counts.connects += 1;
     }
@@ -245,7 +233,7 @@ impl LeaderSession {
     }
 
     /// `PRAGMA dqlite_wait`.
-    pub fn wait(&mut self, argument: &str) -> Result<Option<i64>, VfsError> {
+    pub fn wait(&mut self, argument: &str) -> Result<i64, VfsError> {
         let waited = self.waits.wait(&self.dialer, self.target.connect, argument);
         let position = waited.map_err(|error| self.failed(error.into()))?;
         CurrentVersion::note_wait();
@@ -476,7 +464,7 @@ impl LeaderSession {
     /// Makes the version in this response the current one. `written` has the pages of the commit that created
     /// it.
     fn advance(&mut self, set: &PageSet, written: Pages) {
-        self.leader.leadership = Version::from(set).leadership();
+        self.leader.leadership = Some(Version::from(set).leadership());
         self.current.advance(&self.target, self.connection.address().unwrap_or_default(), set, written);
     }
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use dqlite_formats::protocol::activity::PROCESS_PREFIX;
 use dqlite_formats::protocol::archived::{ArchiveHealth, Archived};
-use dqlite_formats::protocol::report::item;
+use dqlite_formats::protocol::report::{Report, item};
 use dqlite_formats::protocol::request::DATABASE_NAME_BYTES_MAX as NAME_BYTES_MAX;
 use dqlite_formats::protocol::{
     Context, DecodeError, Frame, Header, NodeId, Params, Part, Request, Response, Schema, ServerEntry,
@@ -56,8 +56,6 @@ pub struct Connection {
     interrupt_flag: Option<Arc<AtomicBool>>,
     /// The server is known to send NULL as such in columns of dates and booleans.
     has_exact_nulls: bool,
-    /// The extensions that [`Self::has_extensions`] has found.
-    offers: u64,
     node: KnownNode,
 }
 
@@ -66,6 +64,8 @@ pub struct Connection {
 #[derive(Default)]
 struct KnownNode {
     id: Option<u64>,
+    /// From its last report.
+    release: Option<u64>,
     /// Its address in the cluster.
     address: Option<String>,
 }
@@ -96,7 +96,6 @@ impl Connection {
             interrupting: false,
             interrupt_flag: None,
             has_exact_nulls: false,
-            offers: 0,
             node: KnownNode::default(),
         };
         let written = connection.stream.write_all(&VERSION.to_le_bytes());
@@ -142,11 +141,6 @@ impl Connection {
     /// Opens the connection's database. If it does not exist, the first write creates it.
     pub fn open(&mut self, database: &str) -> Result<(), Error> {
         self.open_with(database, open::NULLS)
-    }
-
-    /// Whether [`Self::has_extensions`] has found that the server supports [`Self::switch_to`].
-    pub fn offers_switch(&self) -> bool {
-        self.offers & open::SWITCH_OFFERED != 0
     }
 
     /// Opens another database in place of the open one. After an error, the previous one may be open or closed.
@@ -290,13 +284,7 @@ impl Connection {
     /// those requests to the C library: its release 1.11 never answers an unknown request.
     pub fn has_extensions(&mut self) -> Result<bool, Error> {
         let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
-        self.offers = self.decoded(extension::decode_offers(&answer.body))?;
-        Ok(self.offers & extension::REPORT_AND_PARTS != 0)
-    }
-
-    /// Whether [`Self::has_extensions`] has found that the server knows [`Self::flush_pages`].
-    pub fn offers_flush(&self) -> bool {
-        self.offers & dqlite_formats::protocol::pages::FLUSH_OFFERED != 0
+        Ok(self.decoded(extension::decode_offers(&answer.body))? & extension::REPORT_AND_PARTS != 0)
     }
 
     /// The server's state, as names and values.
@@ -525,6 +513,18 @@ impl Connection {
             self.node.id = self.node_report()?.get(item::ID);
         }
         Ok(self.node.id)
+    }
+
+    /// The server's release of this library. Nodes of the C library report none. This asks only if no report has told it.
+    pub fn release(&mut self) -> Result<Option<u64>, Error> {
+        if self.node.release.is_none() {
+            self.node.release = self.node_report()?.get(item::RELEASE);
+        }
+        Ok(self.node.release)
+    }
+
+    pub(crate) fn note_report(&mut self, report: &Report) {
+        self.node.release = report.get(item::RELEASE);
     }
 
     /// The server's address in the member list if a search recognised it as the leader, and otherwise the dialled

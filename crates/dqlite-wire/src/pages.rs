@@ -41,8 +41,7 @@ pub struct PageSet {
     pub page_size: u32,
     /// Pages that differ from the version that the program has; `None`: any page may.
     pub changed: Option<Vec<u32>>,
-    /// `None` from servers of earlier releases, which do not know [`Connection::release_pages`] either.
-    pub identity: Option<Identity>,
+    pub identity: Identity,
     images: Vec<PageNo>,
     /// In ascending order of their pages.
     deltas: Vec<Delta>,
@@ -75,8 +74,7 @@ impl PageSet {
         let pages::PageSet { entry, applied, n_pages, page_size, images, digest, leader, deltas, .. } = set;
         let version = (set.instance, set.version);
         let at = bytes.as_ptr().addr() - body.as_ptr().addr();
-        let has_identity = at + bytes.len() < body.len();
-        let identity = has_identity.then_some(Identity { digest, term: leader.term, run: leader.run });
+        let identity = Identity { digest, term: leader.term, run: leader.run };
         let changed = set.changed.map(|pages| pages.into_iter().map(|page| page.0).collect());
         Ok(Self { version, entry, applied, n_pages, page_size, changed, identity, images, deltas, at, body })
     }
@@ -108,7 +106,7 @@ impl Connection {
     }
 
     /// As [`Self::begin_pages`], for a program that applies deltas with [`PageSet::update`]. Many more changed pages
-    /// fit into the size of `images` that way. Servers of earlier releases send images.
+    /// fit into the size of `images` that way.
     pub fn begin_pages_with_deltas(
         &mut self,
         access: Access,
@@ -140,7 +138,7 @@ impl Connection {
         self.ask_pages(rest)
     }
 
-    /// As [`Self::commit_pages`], but keeps the write lock if it succeeds. Only if [`Self::offers_flush`].
+    /// As [`Self::commit_pages`], but keeps the write lock if it succeeds.
     pub fn flush_pages<'a>(
         &mut self,
         id: CommitId,
@@ -198,8 +196,7 @@ impl Connection {
         self.ask(PagesRequest::End.encode_message(), answer::EMPTY).map(drop)
     }
 
-    /// Lets the server unpin the version. This request has no response, and may only be sent to a server whose
-    /// responses include an [`Identity`].
+    /// Lets the server unpin the version. This request has no response.
     pub fn release_pages(&mut self) -> Result<(), Error> {
         self.send_deferred(Request::Pages { body: &RELEASE_BODY }.encode())
     }
@@ -236,6 +233,7 @@ mod tests {
         let words: [u64; 8] = [1, 2, 3, 5, 4 | 512 << 32, 1 | 1 << 32, 9, 7];
         let mut body: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
         body.extend([5; 512]);
+        body.extend([6_u64, 7, 8].map(u64::to_le_bytes).concat());
         let set = PageSet::decode(body.clone()).unwrap();
         assert_eq!((set.version, set.entry, set.applied), ((1, 2), 3, 5));
         assert_eq!((set.n_pages, set.page_size), (4, 512));
@@ -244,11 +242,7 @@ mod tests {
         for length in 0..body.len() {
             PageSet::decode(body[..length].to_vec()).unwrap_err();
         }
-        assert_eq!(set.identity, None);
-        body.extend([6_u64, 7, 8].map(u64::to_le_bytes).concat());
-        let longer = PageSet::decode(body.clone()).unwrap();
-        assert_eq!(longer.identity, Some(Identity { digest: 6, term: 7, run: 8 }));
-        assert!(longer.images().eq(set.images()));
+        assert_eq!(set.identity, Identity { digest: 6, term: 7, run: 8 });
         body[44..48].copy_from_slice(&u32::MAX.to_le_bytes());
         PageSet::decode(body).unwrap_err();
     }

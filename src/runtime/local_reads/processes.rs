@@ -125,7 +125,7 @@ impl Drop for Processes {
 }
 
 fn is_active(pin: &PinState, now: Time) -> bool {
-    pin.has_transaction() && pin.last_use().is_none_or(|at| now < Time(at).after(DRAIN_IDLE_MAX))
+    pin.has_transaction() && now < Time(pin.last_use()).after(DRAIN_IDLE_MAX)
 }
 
 /// Serves a connection until it ends. `new_session` returns `None` for a lane that does not exist.
@@ -265,7 +265,6 @@ mod tests {
         let limit = Time(5).after(DRAIN_IDLE_MAX);
         let active = || [Time(limit.0 - 1), limit].map(|now| is_active(&node, now));
         reader.begin();
-        assert_eq!(active(), [true, true], "a reader of release 7 tells no time");
         reader.note_use(5);
         assert_eq!(active(), [true, false]);
         reader.note_use(6);

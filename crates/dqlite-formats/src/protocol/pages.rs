@@ -378,8 +378,7 @@ impl PageSet {
         w.into_bytes()
     }
 
-    /// Decodes the body of a response, and returns the images with it. The digest and the leader are 0 if nothing
-    /// follows the images, as from release 2.
+    /// Decodes the body of a response, and returns the images with it.
     ///
     /// # Errors
     /// [`DecodeError`] when the body does not hold what it announces.
@@ -401,8 +400,8 @@ impl PageSet {
         let changed = if changed == ALL_CHANGED { None } else { Some(decode_listed(&mut r, changed)?) };
         let images = decode_listed(&mut r, images)?;
         let bytes = r.take("images", images.len().saturating_mul(page_size as usize))?;
-        let (digest, leader) =
-            if r.is_empty() { Default::default() } else { (r.u64("digest")?, Leadership::decode(&mut r)?) };
+        let digest = r.u64("digest")?;
+        let leader = Leadership::decode(&mut r)?;
         let deltas = delta::decode(&mut r, page_size)?;
         let set = Self {
             instance,

@@ -1,8 +1,8 @@
 //! The one request and the one answer on the access socket.
 //!
 //! The request is the token, the length of an address in two bytes (little-endian), and that address; an empty one
-//! means the node itself. The answer is one byte. The length 65,534 without an address asks for [`REPLICA`], which
-//! releases before 7 refuse at once. Likewise 65,533 asks for [`TURNS`], from release 8 on.
+//! means the node itself. The answer is one byte. The length 65,534 without an address asks for [`REPLICA`], and
+//! 65,533 for [`TURNS`].
 
 use std::hint::black_box;
 use std::io;

@@ -45,7 +45,7 @@ impl Exclusive {
         let companion = match &mut self.companion {
             Some(companion) => companion,
             None => {
-                let database = format!("{}{SUFFIX}", session.database());
+                let database = format!("{}{SUFFIX}", session.target().database);
                 self.companion.insert(LeaderSession::open(&Target {
                     database,
                     literal: None,
@@ -87,12 +87,7 @@ impl Exclusive {
     /// Called when a transaction begins on `version`. Fails once if the database has changed since the last
     /// transaction, which could not happen with an ordinary file.
     pub fn check_begin(&mut self, version: Option<Version>) -> Result<(), VfsError> {
-        let differs = |(last, now): (Version, Version)| match now.has_content_of(&last) {
-            Some(is_same) => !is_same,
-            // Leaders of earlier releases send no digest, and version numbers are only comparable on one
-            // leader.
-            None => last.id.instance == now.id.instance && last.id.number != now.id.number,
-        };
+        let differs = |(last, now): (Version, Version)| !now.has_content_of(&last);
         if !std::mem::replace(&mut self.last, version).zip(version).is_some_and(differs) {
             return Ok(());
         }

@@ -68,7 +68,7 @@ impl MainFile {
             return Err(VfsError::new(code::ERROR, text));
         }
         let position = self.source.session()?.wait(argument)?;
-        Ok(position.map_or(Answer::Pass, |position| Answer::Text(position.to_string())))
+        Ok(Answer::Text(position.to_string()))
     }
 
     /// In every mode, the journal is in memory and commits are atomic. Two modes are reported but never

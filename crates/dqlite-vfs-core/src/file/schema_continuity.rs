@@ -39,7 +39,7 @@ impl SchemaContinuity {
             (own == before && theirs.has_leadership_of(&version))
                 || (own == origin && theirs.has_leadership_of(&last))
         });
-        let continues = is_proven || self.twin == Some(origin) || version.has_content_of(&last) == Some(true);
+        let continues = is_proven || self.twin == Some(origin) || version.has_content_of(&last);
         self.twin = continues.then_some(before);
         continues
     }

@@ -60,6 +60,21 @@ fn no_other_failure_hides_a_commit_in_doubt_until_its_code_is_read() {
 }
 
 #[test]
+fn the_status_after_a_repeated_failure_has_its_first_reason() {
+    let (target, _) = leader(|_| PLAN);
+    let mut file = MainFile::open(&target).unwrap();
+    file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
+    file.note_failure(&VfsError::new(code::IN_DOUBT, "commit in doubt, no leader"));
+    file.note_return(|| true);
+    file.unlock(Lock::None);
+    let error = file.lock(Lock::Shared, &mut Intent::Read).unwrap_err();
+    assert_eq!(file.note_failure(&error), code::EARLIER_WRITE);
+    let status = file.failures.text();
+    assert!(status.starts_with("this statement has not run"), "{status}");
+    assert!(status.contains("(commit in doubt, no leader)"), "{status}");
+}
+
+#[test]
 fn sqlite_keeps_no_page_of_a_commit_that_failed() {
     // The database is locked.
     let (target, _) = leader(|_| Plan { last: None, refused: Some((COMMIT, 5)), ..PLAN });
@@ -196,7 +211,7 @@ fn the_version_is_released_when_the_last_lock_is_and_not_before() {
 
 #[test]
 fn another_content_on_another_connection_is_shown_with_a_new_schema_cookie() {
-    for (digest, is_new) in [(Some(5), false), (Some(6), true), (None, true)] {
+    for (digest, is_new) in [(5, false), (6, true)] {
         let (target, _) = leader(move |number| match number {
             0 => Plan { last: Some(END), ..PLAN },
             _ => Plan { digest, ..PLAN },
@@ -209,7 +224,7 @@ fn another_content_on_another_connection_is_shown_with_a_new_schema_cookie() {
             file.unlock(Lock::None);
             cookie
         });
-        assert_eq!(cookies[0] != cookies[1], is_new, "{digest:?}");
+        assert_eq!(cookies[0] != cookies[1], is_new, "{digest}");
     }
 }
 

@@ -38,7 +38,7 @@ impl Changes {
         kept: u64,
         pending: BTreeSet<u32>,
     ) -> Option<Self> {
-        let version = log.version().filter(|version| version.leadership() == Some(leadership))?;
+        let version = log.version().filter(|version| version.leadership() == leadership)?;
         Some(Self {
             number: version.id.number,
             n_pages: version.n_pages,

@@ -154,7 +154,7 @@ impl Writers {
         own: &mut LeaderSession,
         wait: Duration,
     ) -> Result<Option<Arc<Group>>, VfsError> {
-        if let Some(mut session) = self.connected_session(own) {
+        if let Some(mut session) = self.connected_session() {
             // The deadline has already passed, so this does not search for a new leader. Each session must
             // notice a leader change itself.
             let asked = Instant::now();
@@ -181,11 +181,11 @@ impl Writers {
         Ok(None)
     }
 
-    fn connected_session(&self, own: &LeaderSession) -> Option<LeaderSession> {
+    fn connected_session(&self) -> Option<LeaderSession> {
         let spare = lock(&self.spare).pop();
         let mut session = match spare.or_else(|| LeaderSession::take_idle(&self.target)) {
             Some(session) => session,
-            None => LeaderSession::new(&self.target, own.database()).ok()?,
+            None => LeaderSession::new(&self.target).ok()?,
         };
         session.stop_early_locks();
         if lock(&self.processes).has_seen_several() {

@@ -50,7 +50,7 @@ impl Floor {
             Self::OwnCommits => true,
             Self::Version(seen) => {
                 let entry = if seen.is_committed() { *seen.entries().start() } else { seen.position().0 };
-                local.entries.1 >= entry || seen.has_content_of(&(*local).into()) == Some(true)
+                local.entries.1 >= entry || seen.has_content_of(&(*local).into())
             }
             Self::Unknown => false,
         }

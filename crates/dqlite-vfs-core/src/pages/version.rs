@@ -32,8 +32,7 @@ pub struct Version {
     entry: u64,
     /// The last log entry that the leader had applied.
     applied: u64,
-    /// `None` from leaders of earlier releases.
-    identity: Option<Identity>,
+    identity: Identity,
     pub n_pages: u32,
     pub page_size: u32,
 }
@@ -49,7 +48,7 @@ impl From<ReplicaVersion> for Version {
     fn from(local: ReplicaVersion) -> Self {
         let ReplicaVersion { id, entries: (entry, applied), digest, n_pages, page_size, .. } = local;
         // No commit is based on this version, so nothing asks for its leadership.
-        Self { id, entry, applied, identity: Some(Identity { digest, term: 0, run: 0 }), n_pages, page_size }
+        Self { id, entry, applied, identity: Identity { digest, term: 0, run: 0 }, n_pages, page_size }
     }
 }
 
@@ -60,24 +59,23 @@ impl Version {
     }
 
     /// The database's instance, and the term and run of its leader.
-    pub fn leadership(&self) -> Option<(u64, u64, u64)> {
-        self.identity.map(|identity| (self.id.instance, identity.term, identity.run))
+    pub fn leadership(&self) -> (u64, u64, u64) {
+        (self.id.instance, self.identity.term, self.identity.run)
     }
 
     /// Whether both are of one database during one leadership.
     pub fn has_leadership_of(&self, other: &Self) -> bool {
-        self.identity.is_some() && self.leadership() == other.leadership()
+        self.leadership() == other.leadership()
     }
 
     /// Whether `other` is provably the same version. It may come from any node, and either node may be ahead.
     pub fn matches(&self, other: &Self) -> bool {
         self.id == other.id
-            || (self.has_content_of(other) == Some(true)
-                && (self.is_same_as(other) || other.is_same_as(self)))
+            || (self.has_content_of(other) && (self.is_same_as(other) || other.is_same_as(self)))
     }
 
     /// The leader's applied index and the version's identity, for requests about later entries.
-    pub fn position(&self) -> (u64, Option<Identity>) {
+    pub fn position(&self) -> (u64, Identity) {
         (self.applied, self.identity)
     }
 
@@ -90,31 +88,21 @@ impl Version {
         Self { id, entry: 0, n_pages, ..*self }
     }
 
-    /// Encodes the version for another process on this machine.
+    /// Encodes the version for another process on this machine. The fifth word is always 1.
     pub fn to_words(self) -> [u64; 10] {
-        let Identity { digest, term, run } = self.identity.unwrap_or(Identity { digest: 0, term: 0, run: 0 });
-        let Self { id, entry, applied, identity, n_pages, page_size } = self;
-        [
-            id.instance,
-            id.number,
-            entry,
-            applied,
-            identity.is_some().into(),
-            digest,
-            term,
-            run,
-            n_pages.into(),
-            page_size.into(),
-        ]
+        let Self { id, entry, applied, identity: Identity { digest, term, run }, n_pages, page_size } = self;
+        [id.instance, id.number, entry, applied, 1, digest, term, run, n_pages.into(), page_size.into()]
     }
 
     pub fn from_words(words: [u64; 10]) -> Option<Self> {
-        let [instance, number, entry, applied, has_identity, digest, term, run, n_pages, page_size] = words;
+        let [instance, number, entry, applied, 1, digest, term, run, n_pages, page_size] = words else {
+            return None;
+        };
         Some(Self {
             id: VersionId { instance, number },
             entry,
             applied,
-            identity: (has_identity == 1).then_some(Identity { digest, term, run }),
+            identity: Identity { digest, term, run },
             n_pages: n_pages.try_into().ok()?,
             page_size: page_size.try_into().ok().filter(|size| (512..=65536).contains(size))?,
         })
@@ -125,9 +113,14 @@ impl Version {
         self.entry != 0
     }
 
-    /// Whether both have the same digest; `None` if a leader gave none.
-    pub fn has_content_of(&self, other: &Self) -> Option<bool> {
-        Some(self.identity?.digest == other.identity?.digest)
+    /// Whether it has only the page that a new database has.
+    pub fn is_empty(&self) -> bool {
+        self.n_pages <= 1
+    }
+
+    /// Whether both have the same digest.
+    pub fn has_content_of(&self, other: &Self) -> bool {
+        self.identity.digest == other.identity.digest
     }
 
     /// Whether the database was changed by an entry that the previous leader had not applied.
@@ -146,7 +139,7 @@ impl Version {
             && last.is_committed()
             && (self.entry..=self.applied).contains(&last.applied)
             && (self.n_pages, self.page_size) == (last.n_pages, last.page_size)
-            && self.has_content_of(last) != Some(false)
+            && self.has_content_of(last)
     }
 }
 
@@ -156,8 +149,8 @@ mod tests {
 
     use super::{Identity, Version};
 
-    fn version((entry, applied): (u64, u64), digest: Option<u64>) -> Version {
-        let identity = digest.map(|digest| Identity { digest, term: 2, run: 3 });
+    fn version((entry, applied): (u64, u64), digest: u64) -> Version {
+        let identity = Identity { digest, term: 2, run: 3 };
         Version {
             id: VersionId { instance: 1, number: 2 },
             entry,
@@ -170,25 +163,23 @@ mod tests {
 
     #[test]
     fn a_cluster_that_was_restored_from_a_backup_is_not_taken_for_the_next_leader() {
-        for (last, digest) in [(None, None), (None, Some(7)), (Some(7), None), (Some(7), Some(7))] {
-            let last = version((40, 5000), last);
-            for (next, same) in [
-                ((40, 5000), true),
-                ((4000, 5001), true),
-                ((5001, 5001), false),
-                ((0, 5001), false),
-                // A log that was restarted.
-                ((1, 45), false),
-            ] {
-                assert_eq!(version(next, digest).is_same_as(&last), same, "{next:?}");
-            }
+        let last = version((40, 5000), 7);
+        for (next, same) in [
+            ((40, 5000), true),
+            ((4000, 5001), true),
+            ((5001, 5001), false),
+            ((0, 5001), false),
+            // A log that was restarted.
+            ((1, 45), false),
+        ] {
+            assert_eq!(version(next, 7).is_same_as(&last), same, "{next:?}");
         }
     }
 
     #[test]
     fn equal_entries_and_terms_do_not_make_another_content_the_same() {
-        assert!(!version((40, 5000), Some(8)).is_same_as(&version((40, 5000), Some(7))));
-        let without_digest = version((40, 5000), None);
-        assert!(!Version { n_pages: 2, ..without_digest }.is_same_as(&without_digest));
+        let last = version((40, 5000), 7);
+        assert!(!version((40, 5000), 8).is_same_as(&last));
+        assert!(!Version { n_pages: 2, ..last }.is_same_as(&last));
     }
 }

@@ -81,7 +81,6 @@ impl LeaderSession {
         let next = self.expects_next().then(|| self.write_access());
         let mut is_next_due = false;
         let sent = Instant::now();
-        let keeps_lock = keeps_lock && self.leader.offers_flush;
         let answer = self.connection.ask(|leader| {
             if keeps_lock {
                 return leader.flush_pages(id, n_pages, images);
@@ -174,13 +173,14 @@ impl LeaderSession {
         base: Option<Version>,
         limit: Duration,
     ) -> Result<bool, VfsError> {
-        let (entry, identity) = base.as_ref().map_or((0, None), Version::position);
+        let (entry, identity) = base.as_ref().map(Version::position).unzip();
         let deadline = LazyCell::new(|| Instant::now() + limit);
         loop {
             if !self.is_connected() {
                 self.connect(*deadline)?;
             }
-            let answer = self.connection.ask(|leader| leader.commit_outcome(id, entry, identity));
+            let answer =
+                self.connection.ask(|leader| leader.commit_outcome(id, entry.unwrap_or(0), identity));
             match answer.ok_or_else(|| self.lost())? {
                 Ok(committed) => return Ok(committed),
                 Err(again) if is_leader_lost(&again) && Instant::now() < *deadline => self.drop_connection(),

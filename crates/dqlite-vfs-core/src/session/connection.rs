@@ -323,7 +323,7 @@ impl State {
         if let Some((probe, at)) = self.probe.as_mut().filter(|(_, at)| *at <= now) {
             *at = now + KEEPALIVE;
             if was_used.swap(false, Ordering::Relaxed) || probe() {
-                // Any request restarts the leader's idle timeout, also in earlier releases.
+                // Any request restarts the leader's idle timeout.
                 self.failure = self.ask(|connection| connection.read_pages(&[])).and_then(Result::err);
             }
         }

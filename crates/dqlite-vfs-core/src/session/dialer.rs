@@ -14,21 +14,16 @@ pub(super) const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
 pub struct Dialer {
-    /// One of the two names that the target may stand for.
     database: String,
     cluster: Cluster,
 }
 
 impl Dialer {
     /// Also returns whether the target's certificate allows only reads.
-    pub fn new(target: &Target, database: &str) -> Result<(Self, bool), VfsError> {
+    pub fn new(target: &Target) -> Result<(Self, bool), VfsError> {
         let (cluster, only_reads) =
             route::cluster(target).map_err(|text| VfsError::new(code::CANTOPEN, text))?;
-        Ok((Self { database: database.to_owned(), cluster: cluster.with_brief_check() }, only_reads))
-    }
-
-    pub fn database(&self) -> &str {
-        &self.database
+        Ok((Self { database: target.database.clone(), cluster: cluster.with_brief_check() }, only_reads))
     }
 
     /// Finds the leader and opens the database there.

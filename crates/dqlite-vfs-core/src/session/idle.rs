@@ -16,7 +16,7 @@ use dqlite_wire::{Access, Connection};
 
 use super::{Leader, LeaderSession, NodeRun, is_leader_lost};
 use crate::base::error::{VfsError, code};
-use crate::base::{lock, messages};
+use crate::base::lock;
 use crate::local::node::LocalNode;
 use crate::stubs::target::Target;
 
@@ -94,15 +94,18 @@ impl LeaderSession {
         let mut session = Self::open_unconnected(target)?;
         if !session.current.cache().contains(1) {
             session.current.forget();
-            session.begin(Access::Read, Duration::ZERO)?;
-            session.release();
+            let found = session.is_database_empty();
+            if may_be_missing(&found) {
+                Self::check_literal_name(target)?;
+            }
+            found?;
         }
         Ok(session)
     }
 
     /// As [`Self::open`], for a file that has page 1 from the local node. A new session connects with its first transaction.
     pub fn open_unconnected(target: &Target) -> Result<Self, VfsError> {
-        Self::take_idle(target).map_or_else(|| Self::choose_database(target), Ok)
+        Self::take_idle(target).map_or_else(|| Self::new(target), Ok)
     }
 
     pub fn take_idle(target: &Target) -> Option<Self> {
@@ -112,33 +115,34 @@ impl LeaderSession {
     /// Between transactions: gives up the connection if this process has started another node at the path since.
     pub fn leave_earlier_node(&mut self) -> Result<(), VfsError> {
         if self.run.is_replaced(&self.target) {
-            *self = Self { counts: self.counts, ..Self::new(&self.target, self.database())? };
+            *self = Self { counts: self.counts, ..Self::new(&self.target)? };
         }
         Ok(())
     }
 
-    /// Creates a session. Earlier releases treated comments and escapes as part of the database name. If they
-    /// created a database under that literal name, the stub still opens it.
-    fn choose_database(target: &Target) -> Result<Self, VfsError> {
-        let new = || Self::new(target, &target.database);
-        let Some(literal) = &target.literal else { return new() };
-        let mut session = Self::new(target, literal)?;
-        match session.begin(Access::Read, Duration::ZERO) {
-            // The certificate does not allow this name, or it is read-only and the database does not exist.
-            Err(error) if [code::AUTH, code::CANTOPEN].contains(&error.code) => return new(),
-            begun => begun?,
+    /// Reads the newest version, and returns whether it is empty.
+    fn is_database_empty(&mut self) -> Result<bool, VfsError> {
+        self.begin(Access::Read, Duration::ZERO)?;
+        self.release();
+        Ok(self.current.get().is_none_or(|version| version.is_empty()))
+    }
+
+    /// Fails if the stub's data is stored under its name with escapes and comments taken literally, as release 2 read
+    /// them. An empty database must not open in its place.
+    fn check_literal_name(target: &Target) -> Result<(), VfsError> {
+        let Some(literal) = &target.literal else { return Ok(()) };
+        let found = Self::new(&Target { database: literal.clone(), ..target.clone() })?.is_database_empty();
+        if may_be_missing(&found) {
+            return Ok(());
         }
-        session.release();
-        if session.current.get().is_none_or(|version| version.n_pages <= 1) {
-            return new();
-        }
-        messages::print(format_args!(
-            "the database {literal:?} exists, so it is opened and not {:?}. To confirm that, write its name in the stub \
-             as {}",
+        found?;
+        let text = format!(
+            "expected the database {:?}, found only {literal:?}. To open that one, write its name in the stub as {}. To \
+             begin a new one, first create a table in it with dqlite-node sql",
             target.database,
             percent_encoding::utf8_percent_encode(literal, percent_encoding::NON_ALPHANUMERIC)
-        ));
-        Ok(session)
+        );
+        Err(VfsError::new(code::CANTOPEN, text))
     }
 
     /// The idle session to the target that was closed last: older ones may have given up their pages.
@@ -223,7 +227,7 @@ impl LeaderSession {
             return None;
         }
         let at = idle.iter().position(|other| {
-            other.leader.offers_switch
+            other.is_connected()
                 && competes(other)
                 && other.target.directory == self.target.directory
                 && other.run.is_same_as(&self.run)
@@ -231,7 +235,7 @@ impl LeaderSession {
         let oldest = idle.remove(at);
         drop(idle);
         let mut connection = oldest.connection.into_inner()?;
-        match connection.switch_to(self.database()) {
+        match connection.switch_to(&self.target.database) {
             Ok(()) => return Some(connection),
             Err(error) if is_leader_lost(&error) => self.close_idle_connections_to(connection.address()),
             // The caller dials, and reports the error if it recurs.
@@ -295,6 +299,14 @@ impl LeaderSession {
     /// Whether another session has a claim on the connection.
     fn is_claimed(&self) -> bool {
         self.leader.shared.as_ref().is_some_and(|shared| Arc::strong_count(shared) > 1)
+    }
+}
+
+/// Whether a database is empty, or the certificate hides it or may not create it.
+fn may_be_missing(is_empty: &Result<bool, VfsError>) -> bool {
+    match is_empty {
+        Ok(is_empty) => *is_empty,
+        Err(error) => [code::AUTH, code::CANTOPEN].contains(&error.code),
     }
 }
 

@@ -35,7 +35,7 @@ impl Positions for LeaderSession {
             self.request_position()
         })?;
         let version = Version::from(&set);
-        self.leader.leadership = version.leadership();
+        self.leader.leadership = Some(version.leadership());
         self.leader.position = Some(set);
         Some((version, self.leader()))
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use dqlite_formats::protocol::OLDEST_PEER_RELEASE;
 use dqlite_wire::Access;
 
 use super::commit::OFFERS_MAX;
@@ -23,7 +24,7 @@ fn a_forked_process_keeps_its_own_sessions_and_closes_the_copies() {
     let own = std::process::id();
     let parent = own + 1;
     let session_of = |pid| {
-        let mut session = LeaderSession::new(&target, "db").unwrap();
+        let mut session = LeaderSession::new(&target).unwrap();
         session.connection.pid = pid;
         session
     };
@@ -48,7 +49,7 @@ fn the_pool_is_bounded_but_keeps_the_connections_that_open_databases_rely_on() {
     for (is_host, shared_max) in [(false, 0), (true, HOST_SHARED_MAX)] {
         let mut idle = Vec::new();
         let mut keep = |shared: Option<Arc<()>>| {
-            let mut session = LeaderSession::new(&target("a:1"), "db").unwrap();
+            let mut session = LeaderSession::new(&target("a:1")).unwrap();
             session.leader.shared = shared;
             session.keep_in(&mut idle, is_host);
         };
@@ -65,7 +66,7 @@ fn databases_that_were_closed_keep_no_more_pages_than_one_that_is_open() {
     let target = target("a:1");
     let mut idle = Vec::new();
     for _ in 0..IDLE_MAX + 2 {
-        let mut session = LeaderSession::new(&target, "db").unwrap();
+        let mut session = LeaderSession::new(&target).unwrap();
         let mut cache = Cache::new(1000);
         (1..=4).for_each(|page| cache.insert(page, vec![0; 100].into()));
         session.current = CurrentVersion::new(cache);
@@ -102,8 +103,9 @@ pub struct Plan {
     pub images: u32,
     /// Whether it serves pages, unlike leaders of the C library.
     pub serves: bool,
-    /// `None` for a leader of an earlier release.
-    pub digest: Option<u64>,
+    /// What it reports.
+    pub release: Option<u32>,
+    pub digest: u64,
 }
 
 /// The leader is lost with the first commit, and those of earlier ones are lost.
@@ -113,7 +115,8 @@ pub const PLAN: Plan = Plan {
     refused: Some((OUTCOME, 4)),
     images: 0,
     serves: true,
-    digest: Some(5),
+    release: Some(OLDEST_PEER_RELEASE),
+    digest: 5,
 };
 
 /// Answers a client until the last operation of the plan, which each request asks for. Returns whether that came.
@@ -136,13 +139,18 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
                 (1, [words(&[1]), name].concat())
             }
             (1, _) => (2, words(&[15_000, u64::from(plan.serves)])),
+            (64, _) => match plan.release {
+                Some(release) => {
+                    (64, [words(&[1]), format!("release\0{release:\0<8}").into_bytes()].concat())
+                }
+                None => (64, words(&[0])),
+            },
             (3, _) => (4, words(&[0])),
             (66, operation) if Some(operation) == plan.last => return Ok(true),
             (66, operation) if plan.refused.is_some_and(|(refused, _)| operation == refused) => {
                 (0, words(&[plan.refused.unwrap().1, 0]))
             }
-            (66, RELEASE) if plan.digest.is_some() => continue,
-            (66, RELEASE) => (0, words(&[1005, 0])),
+            (66, RELEASE) => continue,
             (66, READ) => {
                 let head = words(&[1, 2, entry, applied, 1 | 4096 << 32, 1 << 32, 1]);
                 (66, [head, vec![7; 4096]].concat())
@@ -158,10 +166,9 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
             // A database of one page; any may have changed, and none comes along.
             _ => (66, words(&[1, 2, entry, applied, 1 | 4096 << 32, u64::from(u32::MAX)])),
         };
-        answer.extend(match plan.digest {
-            Some(digest) if kind == 66 => words(&[digest, 2, 3]),
-            _ => Vec::new(),
-        });
+        if kind == 66 {
+            answer.extend(words(&[plan.digest, 2, 3]));
+        }
         let mut message = u32::try_from(answer.len() / 8).unwrap().to_le_bytes().to_vec();
         message.extend([kind, 0, 0, 0]);
         message.extend(answer);
@@ -220,7 +227,7 @@ fn a_transaction_does_not_go_on_with_a_cluster_that_has_other_pages_at_the_same_
         let is_lost = Arc::clone(&has_begun);
         let (target, _) = leader(move |number| match number {
             0 => Plan { last: is_lost.load(Ordering::Relaxed).then_some(last), ..PLAN },
-            _ => Plan { last: None, digest: Some(digest), ..PLAN },
+            _ => Plan { last: None, digest, ..PLAN },
         });
         let mut session = LeaderSession::open(&target).unwrap();
         session.begin(Access::Read, Duration::ZERO).unwrap();
@@ -233,9 +240,22 @@ fn a_transaction_does_not_go_on_with_a_cluster_that_has_other_pages_at_the_same_
 }
 
 #[test]
-fn a_leader_is_told_to_release_a_version_if_it_knows_how_and_no_later_read_needs_that() {
-    for (digest, stale, is_told) in [(Some(5), 0, true), (None, 0, false), (Some(5), 100, false)] {
-        let (mut target, told) = leader(move |_| Plan { last: Some(RELEASE), digest, ..PLAN });
+fn a_leader_of_too_early_a_release_is_refused_until_it_is_upgraded() {
+    for (release, found) in [(Some(10), "found release 10"), (None, "found an earlier one")] {
+        let (target, _) = leader(move |number| if number == 0 { Plan { release, ..PLAN } } else { PLAN });
+        let text = LeaderSession::open(&target).err().unwrap().text;
+        assert!(
+            text.contains(&format!("expected release {OLDEST_PEER_RELEASE} or later, {found}")),
+            "{text}"
+        );
+        LeaderSession::open(&target).unwrap();
+    }
+}
+
+#[test]
+fn a_leader_is_told_to_release_a_version_if_no_later_read_needs_that() {
+    for (stale, is_told) in [(0, true), (100, false)] {
+        let (mut target, told) = leader(move |_| Plan { last: Some(RELEASE), ..PLAN });
         target.stale = Duration::from_millis(stale);
         let mut session = LeaderSession::open(&target).unwrap();
         session.begin(Access::Read, Duration::ZERO).unwrap();
@@ -306,7 +326,7 @@ fn a_transaction_that_a_leader_refuses_since_it_hands_over_is_offered_to_the_nex
 #[test]
 fn the_time_to_find_a_leader_begins_when_the_old_one_is_lost() {
     let (target, lost) = leader(|number| Plan { last: (number == 0).then_some(BEGIN), ..PLAN });
-    let mut session = LeaderSession::new(&target, "db").unwrap();
+    let mut session = LeaderSession::new(&target).unwrap();
     let deadline = || Instant::now() + target.connect;
     session.connect(deadline()).unwrap();
     let begun = session.begin_by(Access::Read, Duration::ZERO, || {

@@ -12,8 +12,8 @@ use super::dialer::{Dialer, PAUSE, is_leader_lost};
 pub struct WaitConnection(Option<(u32, Connection)>);
 
 impl WaitConnection {
-    /// The position of the database after the wait. `None` from a leader of an earlier release. `limit` is for finding a leader.
-    pub fn wait(&mut self, dialer: &Dialer, limit: Duration, argument: &str) -> Result<Option<i64>, Error> {
+    /// The position of the database after the wait. `limit` is for finding a leader.
+    pub fn wait(&mut self, dialer: &Dialer, limit: Duration, argument: &str) -> Result<i64, Error> {
         let mut argument = argument;
         let mut deadline = None;
         loop {
@@ -32,7 +32,7 @@ impl WaitConnection {
         }
     }
 
-    fn ask(&mut self, dialer: &Dialer, limit: Duration, argument: &str) -> Result<Option<i64>, Error> {
+    fn ask(&mut self, dialer: &Dialer, limit: Duration, argument: &str) -> Result<i64, Error> {
         let pid = std::process::id();
         let mut leader = match self.0.take() {
             Some((owner, leader)) if owner == pid => leader,
@@ -41,6 +41,9 @@ impl WaitConnection {
         let sql = format!("PRAGMA dqlite_wait('{}')", argument.replace('\'', "''"));
         let row = leader.query(&sql)?.next_row()?;
         self.0 = Some((pid, leader));
-        Ok(if let Some([Value::Integer(position)]) = row.as_deref() { Some(*position) } else { None })
+        match row.as_deref() {
+            Some([Value::Integer(position)]) => Ok(*position),
+            _ => Err(Error::Invalid(format!("dqlite_wait: expected a position, found {row:?}"))),
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dqlite_formats::protocol::OLDEST_PEER_RELEASE;
 use dqlite_os::access::file::AccessFile;
 use dqlite_os::access::{caller, stored_members};
 use dqlite_os::dial::Dialed;
@@ -49,15 +50,29 @@ pub fn cluster(target: &Target) -> Result<(Cluster, bool), String> {
 /// Opens the database on the first leader that is found within `limit`.
 pub fn open_on_leader(cluster: &Cluster, database: &str, limit: Duration) -> Result<Connection, Error> {
     let mut leader = cluster.leader(limit)?;
-    if !leader.has_extensions()? {
-        let text = format!(
-            "the leader at {} is a server of the C library, which serves no pages to programs",
-            leader.address()
-        );
-        return Err(Error::Invalid(text));
-    }
+    check_release(&mut leader)?;
     leader.open_as_program(database)?;
     Ok(leader)
+}
+
+/// Refuses a leader that may lack a part of the pages request, so that nothing else has to ask what it supports.
+fn check_release(leader: &mut Connection) -> Result<(), Error> {
+    let found = match leader.release()? {
+        Some(release) if release >= u64::from(OLDEST_PEER_RELEASE) => return Ok(()),
+        Some(release) => format!("release {release}"),
+        None if leader.has_extensions()? => "an earlier one".to_owned(),
+        None => {
+            return Err(Error::Invalid(format!(
+                "the leader at {} is a server of the C library, which serves no pages to programs",
+                leader.address()
+            )));
+        }
+    };
+    Err(Error::Invalid(format!(
+        "the leader at {}: expected release {OLDEST_PEER_RELEASE} or later, found {found}. Upgrade the nodes before their \
+         programs",
+        leader.address()
+    )))
 }
 
 /// One run of a target's embedded node. A connection to the leader outlives a follower, and the next node at the same

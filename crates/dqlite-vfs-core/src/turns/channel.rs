@@ -1,5 +1,4 @@
-//! Frames on a blocking Unix socket. A frame has a 32-bit word count and a 32-bit byte count, followed by the
-//! 64-bit words and then the bytes. All numbers are little-endian.
+//! The frames of turns on a blocking Unix socket.
 //!
 //! Unlike the channel of local reads, this one can be used again after a timeout, and a drop does not shut it down.
 
@@ -9,41 +8,19 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use dqlite_os::access::frame::{Counts, Frame, HEADER_BYTES};
 use dqlite_os::platform;
 
 use crate::pages::change_log;
 
-const HEADER_BYTES: usize = 8;
-
-/// Release 8 accepts 1,024 words. Only a list of changed pages needs more, and that release gets none.
-const WORDS_MAX: usize = 1024 + change_log::NUMBERS_MAX;
+/// Only a list of changed pages needs more than 1,024 words.
+const FRAME_MAX: Counts = Counts { words: 1024 + change_log::NUMBERS_MAX, bytes: BYTES_MAX };
 
 /// Limit for the bytes of a frame, and so for the pages of one call or answer.
 pub const BYTES_MAX: usize = 256 << 10;
 
 /// Enough to receive most frames with one system call.
 const BUFFER_BYTES: usize = 64 << 10;
-
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Frame {
-    pub words: Vec<u64>,
-    pub bytes: Vec<u8>,
-}
-
-impl Frame {
-    pub fn append_to(&self, out: &mut Vec<u8>) {
-        let counts = (self.bytes.len() as u64) << 32 | self.words.len() as u64;
-        out.reserve(HEADER_BYTES + 8 * self.words.len() + self.bytes.len());
-        out.extend([counts].iter().chain(&self.words).flat_map(|word| word.to_le_bytes()));
-        out.extend_from_slice(&self.bytes);
-    }
-
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        self.append_to(&mut bytes);
-        bytes
-    }
-}
 
 /// The receiving side of a socket.
 pub struct Receiver {
@@ -61,12 +38,11 @@ impl Receiver {
     pub fn receive(&mut self) -> io::Result<Option<Frame>> {
         loop {
             let received = self.buffer.get(..self.filled).unwrap_or_default();
-            let (n_words, n_bytes) = counts(received)?;
-            let length = HEADER_BYTES + 8 * n_words + n_bytes;
+            // Both counts are 0 while the header is incomplete.
+            let counts = Counts::decode(received.first_chunk().copied().unwrap_or_default(), FRAME_MAX)?;
+            let length = HEADER_BYTES + counts.body_bytes();
             if let Some(body) = received.get(HEADER_BYTES..length) {
-                let (words, bytes) = body.split_at(8 * n_words);
-                let words = words.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
-                let frame = Frame { words, bytes: bytes.to_vec() };
+                let frame = Frame::read_body(counts, body)?;
                 self.buffer.copy_within(length..self.filled, 0);
                 self.filled -= length;
                 return Ok(Some(frame));
@@ -79,15 +55,6 @@ impl Receiver {
                 Err(error) => return Err(error),
             }
         }
-    }
-}
-
-/// The numbers of words and of bytes in the frame that has begun. Both are 0 while its header is incomplete.
-fn counts(received: &[u8]) -> io::Result<(usize, usize)> {
-    let ([words, bytes, ..], _) = received.as_chunks() else { return Ok((0, 0)) };
-    match [words, bytes].map(|count| u32::from_le_bytes(*count) as usize) {
-        [n_words @ ..=WORDS_MAX, n_bytes @ ..=BYTES_MAX] => Ok((n_words, n_bytes)),
-        _ => Err(ErrorKind::InvalidData.into()),
     }
 }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dqlite_os::access::frame::Frame;
 use dqlite_wire::CommitId;
 
-use super::channel::Frame;
 use crate::base::error::VfsError;
 use crate::group_commit::{Changes, Grant};
 use crate::pages::Pages;
@@ -14,7 +14,7 @@ use crate::session::Leadership;
 use crate::stubs::target::Target;
 
 /// Precedes [`LockCall::kept`], which follows the expected pages in four parts of 16 bits. No page has this
-/// number. A node of release 8 takes all five for expected pages, and ignores those that do not exist.
+/// number.
 const KEPT_MARK: u64 = 0xffff_ffff;
 
 /// Set in each of those parts.
@@ -49,8 +49,8 @@ pub struct LockCall {
     pub wait: Duration,
     /// Pages that the statement is likely to read.
     pub pages: Vec<u32>,
-    /// The number of the version of which the worker has kept pages. `None` from a worker of release 8.
-    pub kept: Option<u64>,
+    /// The number of the version of which the worker has kept pages.
+    pub kept: u64,
 }
 
 /// A worker's request. The last three have no answer. `keeps_reading` means that SQLite may read before its
@@ -103,10 +103,8 @@ impl<'a> Call<'a> {
                 let times = [*wait, database.stale, database.wait, database.connect];
                 words.extend(times.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)));
                 words.extend(pages.iter().copied().map(u64::from));
-                if let Some(number) = kept {
-                    words.push(KEPT_MARK);
-                    words.extend([48, 32, 16, 0].map(|shift| PART_BITS | ((*number >> shift) & 0xffff)));
-                }
+                words.push(KEPT_MARK);
+                words.extend([48, 32, 16, 0].map(|shift| PART_BITS | ((*kept >> shift) & 0xffff)));
                 return Frame { words, bytes: database.name.clone().into_bytes() };
             }
             Self::Read(pages) => [1].into_iter().chain(pages.iter().copied().map(u64::from)).collect(),
@@ -124,13 +122,8 @@ impl<'a> Call<'a> {
     pub fn decode(frame: &'a Frame) -> Option<Self> {
         Some(match *frame.words {
             [0, instance, term, run, process, any_age, lock_wait, stale, wait, connect, ref pages @ ..] => {
-                let (pages, kept) = match pages.split_last_chunk::<5>() {
-                    Some((pages, [KEPT_MARK, parts @ ..])) => (
-                        pages,
-                        Some(parts.iter().fold(0_u64, |number, part| (number << 16) | (part & 0xffff))),
-                    ),
-                    _ => (pages, None),
-                };
+                let (pages, [KEPT_MARK, parts @ ..]) = pages.split_last_chunk::<5>()? else { return None };
+                let kept = parts.iter().fold(0_u64, |number, part| (number << 16) | (part & 0xffff));
                 let database = Database {
                     name: String::from_utf8(frame.bytes.clone()).ok()?,
                     stale: Duration::from_millis(stale),

@@ -25,7 +25,7 @@ use crate::stubs::target::{CONNECT_RANGE, Target};
 pub const IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// Limit for the pages that come with a grant.
-pub const PREFETCHED_MAX: usize = 16;
+const PREFETCHED_MAX: usize = 16;
 
 /// Limit for one wait for the leader's write lock.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -150,7 +150,7 @@ impl Proxy {
         self.stage = Stage::Writing(Ok(Pages::new()));
         // Only calls from the worker count as activity.
         member.watch(Some(Box::new(|| false)));
-        let changes = call.kept.and_then(|kept| member.changes_since(call.leadership, kept));
+        let changes = member.changes_since(call.leadership, call.kept);
         let is_needed = |page: &u32| !changes.as_ref().is_some_and(|changes| changes.is_unchanged(*page));
         let needed: Vec<_> = call.pages.into_iter().filter(is_needed).take(PREFETCHED_MAX).collect();
         Ok(Answer::Granted(grant, changes, cached_pages(member, Pages::new(), &needed)))
@@ -168,7 +168,7 @@ impl Proxy {
             connect: database.connect.clamp(CONNECT_RANGE.0, CONNECT_RANGE.1),
             ..Target::parse("dqlite://@../name?provisional", &stubs).ok()?
         };
-        LeaderSession::new(&target, &target.database).ok().map(GroupMember::new)
+        LeaderSession::new(&target).ok().map(GroupMember::new)
     }
 
     fn close_member(&mut self) {

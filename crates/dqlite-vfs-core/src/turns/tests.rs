@@ -6,8 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dqlite_os::access::frame::Frame;
+
 use super::TurnService;
-use super::channel::{self, BYTES_MAX, Frame, Receiver};
+use super::channel::{self, BYTES_MAX, Receiver};
 use super::choice::{AFTER_DECLINE, CONTENTION_MEMORY, Choice};
 use super::link::{Broken, Link};
 use super::message::{Answer, Call, Database, LockCall};
@@ -37,7 +39,7 @@ fn lock_call() -> Call<'static> {
         process: 7,
         wait,
         pages: vec![1, 8],
-        kept: Some(0xffff_0000_0001_0002),
+        kept: 0xffff_0000_0001_0002,
     })
 }
 
@@ -97,11 +99,11 @@ fn calls_and_answers_are_read_back_and_no_part_of_one_panics() {
 }
 
 #[test]
-fn a_lock_call_only_adds_page_numbers_to_that_of_release_8() {
+fn a_lock_call_has_the_words_that_the_last_release_speaks() {
     let mut frame = lock_call().encode();
     assert_eq!(frame.words.split_off(12), [0xffff_ffff, 0xffff_ffff, 0xffff_0000, 0xffff_0001, 0xffff_0002]);
     assert_eq!(frame.words, [0, 4, 5, 6, 7, 1, 50, 1000, 2000, 3000, 1, 8]);
-    assert!(matches!(Call::decode(&frame), Some(Call::Lock(LockCall { kept: None, .. }))));
+    assert_eq!(Call::decode(&frame), None);
 }
 
 #[test]

@@ -9,7 +9,6 @@ use super::channel::BYTES_MAX;
 use super::choice::{AFTER_DECLINE, AFTER_FAILURE, Choice, ProcessTurns};
 use super::link::{Broken, Link};
 use super::message::{Answer, Call, Database, LockCall};
-use super::proxy::PREFETCHED_MAX;
 use crate::base::error::VfsError;
 use crate::group_commit::{Grant, KeptPages, PAGES_MAX};
 use crate::local::node::LocalNode;
@@ -70,7 +69,7 @@ impl Turn {
         wait: Duration,
     ) -> Result<Option<Self>, VfsError> {
         let Some(leadership) = session.leadership() else { return Ok(None) };
-        let Some(mut pages) = process.next_turn(session.target()) else { return Ok(None) };
+        let Some(pages) = process.next_turn(session.target()) else { return Ok(None) };
         let Some(counted) = process.count_turn() else {
             process.handle(session.target(), |choice, now| choice.pause(AFTER_FAILURE, now));
             return Ok(None);
@@ -79,17 +78,13 @@ impl Turn {
         let target = session.target();
         let database = Database::of(target);
         let mut kept = process.take_pages(target);
-        if !kept.has_version() {
-            // A node of release 8 sends all that are expected.
-            pages.truncate(PREFETCHED_MAX);
-        }
         let call = Call::Lock(LockCall {
             database,
             leadership,
             process: process.number(),
             wait,
             pages,
-            kept: Some(kept.number_in(leadership)),
+            kept: kept.number_in(leadership),
         });
         let asked = take_link(process, target).and_then(|mut link| Some((link.ask(&call)?, link)));
         let pause = match asked {

@@ -43,13 +43,15 @@ class Stubs(Case):
             self.assertEqual(out, REFUSED)
             self.assertIn(cause, err)
 
-    def test_a_database_that_has_an_escape_or_a_comment_in_its_name_still_opens(self):
+    def test_no_empty_database_opens_in_place_of_one_with_an_escape_or_a_comment_in_its_name(self):
+        code = "print(attempt(lambda: one(connect(), 'SELECT count(*) FROM t')))"
         for suffix, escaped in [("%20a", "%2520a"), (" #1", "%20%231"), ("#2", "%232")]:
             self.client(self.name + suffix).execute("CREATE TABLE t(a)")
-            code = "print(one(connect(), 'SELECT count(*) FROM t'))"
             out, err = self.python(code, self.stub(self.url + suffix))
-            self.assertEqual((out, escaped in err), ("0", suffix != "#2"), err)
-            self.assertEqual(self.python(code, self.stub(self.url + escaped)), ("0", ""))
+            self.assertEqual((out, escaped in err), ("ok", False) if suffix == "#2" else (REFUSED, True), err)
+            self.assertEqual(self.python(code, self.stub(self.url + escaped)), ("ok", ""))
+        self.client(self.name + " a").execute("CREATE TABLE u(a)")
+        self.assertEqual(self.python(CREATE, self.stub(self.url + "%20a")), ("ok", ""))
 
     def test_a_url_in_a_comment_is_not_opened(self):
         self.client(self.name + "-old").execute("CREATE TABLE t(a)")
@@ -144,6 +146,16 @@ class Places(Case):
                 self.assertRegex(err, 'a copy of the stub ".*/app.db"')
         self.assertEqual(self.python(CREATE, "app.db")[0], "ok")
         self.assertEqual(self.python(CREATE, self.stub(f"{self.url}\n# twin", "app.db.trial")), ("table t already exists", ""))
+
+    def test_a_copy_beside_a_link_to_a_stub_is_refused(self):
+        (self.folder / "shared").mkdir()
+        (self.folder / "app.db").symlink_to(self.stub(name="shared/stub"))
+        self.assertEqual(self.python(CREATE, "app.db"), ("ok", ""))
+        shutil.copy(self.folder / "app.db", self.folder / "app.db.trial")
+        out, err = self.python(CREATE, "app.db.trial")
+        self.assertEqual(out, REFUSED)
+        self.assertRegex(err, 'a copy of the stub ".*/app.db"')
+        self.assertEqual(self.python(CREATE, "app.db")[0], "table t already exists")
 
     def test_a_stub_opens_through_links_and_after_a_rename(self):
         self.python("connect()", self.stub())

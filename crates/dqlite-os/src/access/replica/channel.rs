@@ -1,4 +1,4 @@
-//! Frames on a blocking Unix socket: two 32-bit counts, then that many 64-bit words and bytes. All are little-endian.
+//! The calls and answers of local reads, as [frames](frame) on a blocking Unix socket.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read};
@@ -12,11 +12,11 @@ use rustix::net::sockopt::Timeout;
 use rustix::net::{RecvFlags, recv};
 
 use super::message::{ReplicaAnswer, ReplicaCall};
+use crate::access::frame::{self, Counts, Frame, HEADER_BYTES};
 use crate::access::interrupts::retry_within_timeout;
 use crate::platform;
 
-const WORDS_MAX: usize = 8192;
-const BYTES_MAX: usize = 2 << 20;
+const FRAME_MAX: Counts = Counts { words: 8192, bytes: 2 << 20 };
 
 /// One end of a connection. After an error it is of no further use.
 pub struct ReplicaChannel {
@@ -57,8 +57,8 @@ impl ReplicaChannel {
         Self::on(Arc::clone(&self.socket.get_ref().0), None)
     }
 
-    pub fn with_lane(self, lane: Option<usize>) -> Self {
-        Self { lane, ..self }
+    pub fn with_lane(self, lane: usize) -> Self {
+        Self { lane: Some(lane), ..self }
     }
 
     pub fn socket(&self) -> &UnixStream {
@@ -87,10 +87,10 @@ impl ReplicaChannel {
         if let Some(lane) = self.lane
             && self.queued.is_empty()
         {
-            self.queue_frame(&ReplicaCall::Lane(lane).encode().0, &[]);
+            frame::append(&ReplicaCall::Lane(lane).encode().0, &[], &mut self.queued);
         }
         let (words, bytes) = call.encode();
-        self.queue_frame(&words, bytes);
+        frame::append(&words, bytes, &mut self.queued);
     }
 
     pub fn flush(&mut self) -> io::Result<()> {
@@ -109,42 +109,26 @@ impl ReplicaChannel {
     pub fn call(&mut self, call: &ReplicaCall) -> io::Result<(u64, ReplicaAnswer)> {
         self.queue(call);
         self.flush()?;
-        let (mut words, bytes) = self.read_frame()?;
+        let Frame { mut words, bytes } = self.read_frame()?;
         words.pop().zip(ReplicaAnswer::decode(&words, bytes)).ok_or(ErrorKind::InvalidData.into())
     }
 
     pub fn next_call(&mut self) -> io::Result<ReplicaCall> {
-        let (words, bytes) = self.read_frame()?;
+        let Frame { words, bytes } = self.read_frame()?;
         ReplicaCall::decode(&words, bytes).ok_or(ErrorKind::InvalidData.into())
     }
 
     pub fn answer(&mut self, answer: &ReplicaAnswer, now: u64) -> io::Result<()> {
         let (mut words, bytes) = answer.encode();
         words.push(now);
-        self.queue_frame(&words, bytes);
+        frame::append(&words, bytes, &mut self.queued);
         self.flush()
     }
 
-    fn queue_frame(&mut self, words: &[u64], bytes: &[u8]) {
-        self.queued.reserve(8 + 8 * words.len() + bytes.len());
-        let counts = (bytes.len() as u64) << 32 | words.len() as u64;
-        [counts].iter().chain(words).for_each(|word| self.queued.extend_from_slice(&word.to_le_bytes()));
-        self.queued.extend_from_slice(bytes);
-    }
-
-    fn read_frame(&mut self) -> io::Result<(Vec<u64>, Vec<u8>)> {
-        let mut counts = [[0; 4]; 2];
-        self.socket.read_exact(counts.as_flattened_mut())?;
-        let [n_words @ ..=WORDS_MAX, n_bytes @ ..=BYTES_MAX] =
-            counts.map(|it| u32::from_le_bytes(it) as usize)
-        else {
-            return Err(ErrorKind::InvalidData.into());
-        };
-        let mut words = vec![[0; 8]; n_words];
-        let mut bytes = vec![0; n_bytes];
-        self.socket.read_exact(words.as_flattened_mut())?;
-        self.socket.read_exact(&mut bytes)?;
-        Ok((words.into_iter().map(u64::from_le_bytes).collect(), bytes))
+    fn read_frame(&mut self) -> io::Result<Frame> {
+        let mut header = [0; HEADER_BYTES];
+        self.socket.read_exact(&mut header)?;
+        Frame::read_body(Counts::decode(header, FRAME_MAX)?, &mut self.socket)
     }
 }
 

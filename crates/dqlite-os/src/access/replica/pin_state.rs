@@ -9,19 +9,16 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
 use super::memory::SharedWords;
 
-const LANES: usize = 16;
+/// How many databases one connection can have open.
+pub const LANES: usize = 16;
 
 /// The reader needs the connection, can spare it, or has lost it to the node.
 const NEEDED: u64 = 0;
 const SPARE: u64 = 1;
 const CLOSED: u64 = 2;
 
-enum Words {
-    /// From a node of release 7.
-    OneLane(SharedWords<1>),
-    /// The last two words tell whether the connection is needed, and the time of its last use.
-    Lanes(SharedWords<{ LANES + 2 }>),
-}
+/// The last two words tell whether the connection is needed, and the time of its last use.
+type Words = SharedWords<{ LANES + 2 }>;
 
 /// A lane's word: 0 without a version, odd within a transaction, and otherwise even. It differs for each transaction.
 pub struct PinState {
@@ -33,38 +30,26 @@ impl PinState {
     /// Returns the state of the first lane.
     pub fn create() -> io::Result<(Self, File)> {
         let (words, file) = SharedWords::create()?;
-        Ok((Self { words: Arc::new(Words::Lanes(words)), lane: 0 }, file))
+        Ok((Self { words: Arc::new(words), lane: 0 }, file))
     }
 
     /// Returns the state of the first lane.
     pub fn open(file: &File) -> io::Result<Self> {
-        let words = if file.metadata()?.len() > size_of::<u64>() as u64 {
-            Words::Lanes(SharedWords::open(file)?)
-        } else {
-            Words::OneLane(SharedWords::open(file)?)
-        };
-        Ok(Self { words: Arc::new(words), lane: 0 })
+        Ok(Self { words: Arc::new(Words::open(file)?), lane: 0 })
     }
 
     /// The state of another lane of the connection, if there is such a lane.
     pub fn of_lane(&self, lane: usize) -> Option<Self> {
-        (lane < self.lane_count()).then(|| Self { words: Arc::clone(&self.words), lane })
+        (lane < LANES).then(|| Self { words: Arc::clone(&self.words), lane })
     }
 
-    pub fn lane_count(&self) -> usize {
-        self.lanes().len()
-    }
-
-    /// `None` if the node does not know [`super::ReplicaCall::Lane`].
-    pub fn lane(&self) -> Option<usize> {
-        (self.lane_count() > 1).then_some(self.lane)
+    pub fn lane(&self) -> usize {
+        self.lane
     }
 
     /// For the reader: a transaction is about to begin, or reads a page, at this time of the node's clock.
     pub fn note_use(&self, now: u64) {
-        if let Some(word) = self.last_use_word() {
-            word.store(now, Relaxed);
-        }
+        self.last_use_word().store(now, Relaxed);
     }
 
     /// Whether a transaction is open on any lane.
@@ -72,9 +57,9 @@ impl PinState {
         self.lanes().iter().any(|word| word.load(SeqCst) & 1 == 1)
     }
 
-    /// Call this after [`Self::has_transaction`]. `None` from readers of release 7, which do not publish it.
-    pub fn last_use(&self) -> Option<u64> {
-        Some(self.last_use_word()?.load(Relaxed)).filter(|time| *time != 0)
+    /// Call this after [`Self::has_transaction`].
+    pub fn last_use(&self) -> u64 {
+        self.last_use_word().load(Relaxed)
     }
 
     /// For the reader: the node may close the connection, until [`Self::try_reclaim`].
@@ -94,8 +79,7 @@ impl PinState {
 
     /// Returns the value that was found.
     fn change_need(&self, from: u64, to: u64) -> u64 {
-        let Words::Lanes(words) = &*self.words else { return NEEDED };
-        let [.., need, _] = words.get();
+        let [.., need, _] = self.words.get();
         need.compare_exchange(from, to, SeqCst, SeqCst).unwrap_or_else(|found| found)
     }
 
@@ -126,26 +110,19 @@ impl PinState {
     }
 
     fn lanes(&self) -> &[AtomicU64] {
-        match &*self.words {
-            Words::OneLane(words) => words.get(),
-            Words::Lanes(words) => {
-                let [lanes @ .., _, _] = words.get();
-                lanes
-            }
-        }
+        let [lanes @ .., _, _] = self.words.get();
+        lanes
     }
 
-    fn last_use_word(&self) -> Option<&AtomicU64> {
-        match &*self.words {
-            Words::OneLane(_) => None,
-            Words::Lanes(words) => words.get().last(),
-        }
+    fn last_use_word(&self) -> &AtomicU64 {
+        let [.., time] = self.words.get();
+        time
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LANES, PinState, SeqCst, SharedWords};
+    use super::{LANES, PinState};
 
     #[test]
     fn each_lane_has_its_own_version_and_transaction() {
@@ -155,21 +132,10 @@ mod tests {
         assert!(first.of_lane(LANES).is_none());
         last.note_use(7);
         last.begin();
-        assert_eq!((node.transaction(), node.has_transaction(), node.last_use()), (None, true, Some(7)));
+        assert_eq!((node.transaction(), node.has_transaction(), node.last_use()), (None, true, 7));
         assert!(node.try_take() && !node.of_lane(LANES - 1).unwrap().try_take());
         last.end();
         assert!(!node.has_transaction());
         assert_eq!([first.begin(), last.begin()], [false, true]);
-    }
-
-    #[test]
-    fn release_7_has_only_the_first_lane_on_either_side() {
-        let (_, file) = SharedWords::<1>::create().unwrap();
-        let reader = PinState::open(&file).unwrap();
-        assert!(reader.lane().is_none() && reader.of_lane(1).is_none());
-
-        let (node, file) = PinState::create().unwrap();
-        SharedWords::<1>::open(&file).unwrap().get()[0].store(1, SeqCst);
-        assert_eq!((node.transaction(), node.last_use()), (Some(1), None));
     }
 }

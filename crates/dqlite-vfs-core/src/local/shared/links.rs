@@ -28,11 +28,6 @@ impl LinkSet {
         self
     }
 
-    /// How many databases can be open at once.
-    pub fn capacity(&self) -> usize {
-        self.current.pin_state().lane_count()
-    }
-
     /// Lets a node that is short of descriptors close the connection.
     pub fn mark_spare(&self) {
         self.current.pin_state().mark_spare();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use dqlite_formats::cluster::names::ACCESS;
 use dqlite_os::access::file::AccessFile;
 use dqlite_os::access::replica::{
-    Field, PageFileReader, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel,
+    Field, LANES, PageFileReader, ReadState, ReplicaAnswer, ReplicaCall, ReplicaChannel,
 };
 
 use super::addresses::SharedPageFile;
@@ -130,7 +130,7 @@ impl SharedReplica {
     pub fn take_idle_link(&self, database: Option<&str>) -> Option<LinkSet> {
         let mut idle = lock(&self.idle);
         loop {
-            let has_room = || idle.iter().map(LinkSet::capacity).sum::<usize>() >= DATABASES_MAX;
+            let has_room = || idle.len() * LANES >= DATABASES_MAX;
             let suiting = idle.iter().rposition(|links| database.is_none_or(|name| links.suits(name)));
             let at = match suiting {
                 Some(at) => at,

@@ -174,7 +174,7 @@ fn the_database_is_old_or_new_when_the_leader_dies_and_the_next_one_says_which()
         revive(&mut nodes[at]);
         let is_new = wait_for("the outcome", || {
             leader(&nodes)
-                .commit_outcome(id, before.applied, before.identity)
+                .commit_outcome(id, before.applied, Some(before.identity))
                 .map_err(|error| error.to_string())
         });
         assert!(is_sent || !is_new);

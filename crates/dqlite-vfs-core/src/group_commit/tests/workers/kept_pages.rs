@@ -171,7 +171,7 @@ fn take_turn(
     let leadership = leader.borrow().leadership;
     let changes =
         Changes::new(&batch.transaction().log, leadership, kept.number_in(leadership), batch.pending());
-    kept.begin_turn(leadership, changes.filter(|_| !happens("the node is of release 8", 50)));
+    kept.begin_turn(leadership, changes.filter(|_| !happens("the node reports no changes", 50)));
     let mut received = Pages::new();
     for _ in 0..5 {
         if happens("a flush", 20) {
