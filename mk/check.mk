@@ -197,7 +197,7 @@ slice-test: all programs package-parts
 
 # The stored data of all releases, and the interfaces of the last.
 release-test: all programs package-parts
-	$(CARGO) $(TEST) --test rust_release_4 --test embed --no-run
+	$(CARGO) $(TEST) --test rust_feed_api --test embed --no-run
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/releases
 
 LAST_RELEASE := 73929763

@@ -26,7 +26,9 @@ impl Connection {
         let answer = self.ask_with_timeout(Request::CheckedReport { checks }, answer::REPORT)?;
         let items = self.decoded(extension::decode_report(&answer.body))?;
         let text = String::from_utf8_lossy;
-        Ok(items.into_iter().map(|(name, value)| (text(name), text(value))).collect())
+        let report = items.into_iter().map(|(name, value)| (text(name), text(value))).collect();
+        self.note_report(&report);
+        Ok(report)
     }
 
     /// Whether the server supports [`Self::activity`] and [`Self::cancel`]. Call them only if it does.

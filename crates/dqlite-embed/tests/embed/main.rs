@@ -5,12 +5,12 @@
 mod alone;
 mod cluster;
 mod directories;
+#[rustfmt::skip]
+#[allow(dead_code, clippy::all, reason = "this program is only compiled")]
+mod documented_api;
 mod options;
 mod outcomes;
 mod processes;
 mod reads;
-#[rustfmt::skip]
-#[allow(dead_code, clippy::all, reason = "a released program, which is only compiled")]
-mod release_6;
 mod shared_commits;
 mod support;

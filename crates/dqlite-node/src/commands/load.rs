@@ -176,7 +176,7 @@ impl Target {
 
     /// Whether a load whose answer was lost has succeeded. If not, it never will.
     fn is_committed(&self, id: CommitId, before: &PageSet) -> anyhow::Result<bool> {
-        Ok(self.ask_leader(|leader| leader.commit_outcome(id, before.applied, before.identity))?.1)
+        Ok(self.ask_leader(|leader| leader.commit_outcome(id, before.applied, Some(before.identity)))?.1)
     }
 
     /// Opens the database on the leader and sends a request that changes nothing. Retries if the leader is lost.

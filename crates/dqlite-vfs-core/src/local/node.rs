@@ -137,9 +137,8 @@ impl LocalNode {
 
     /// Passes a leader's position on to the node.
     pub(crate) fn hint(&self, leader: &str, version: &Version) {
-        if let (index, Some(identity)) = version.position() {
-            self.replica.hint_commit(leader, index, identity.term);
-        }
+        let (index, identity) = version.position();
+        self.replica.hint_commit(leader, index, identity.term);
     }
 
     pub(crate) fn lags(&self) -> bool {
@@ -169,7 +168,7 @@ impl LocalNode {
         if !leader_version.is_committed() {
             return None;
         }
-        let identity = leader_version.position().1?;
+        let identity = leader_version.position().1;
         let needed = *leader_version.entries().start();
         let mut pin = || reader.pin_matching(leader_version.entries(), identity.digest, APPLY_WAIT);
         if self.replica.applied() >= needed {

@@ -13,9 +13,8 @@ use dqlite_os::access::folder;
 use twox_hash::XxHash3_64;
 
 use crate::base::error::{VfsError, code};
-use crate::base::messages;
 use crate::stubs::target::{Target, check_embedded_stub};
-use crate::stubs::{marker, stub};
+use crate::stubs::{implicit, stub};
 
 /// Limit for a file name without `.db`. File systems allow 255 bytes, and the marker's longer name must fit
 /// too.
@@ -47,6 +46,7 @@ impl EmbeddedStub {
             path = data.join(folder::NAME).join(name);
             write_file(&path, &text)
                 .map_err(|it| io::Error::new(it.kind(), format!("{}: {it}", path.display())))?;
+            implicit::forget(&path);
         }
         let needs_mark = check_embedded_stub(&text) == Ok(true);
         if needs_mark
@@ -59,7 +59,7 @@ impl EmbeddedStub {
     }
 
     /// The stub's file names, with the preferred one last. One has a hash instead of the options, because
-    /// these may not fit into a name, and because configurations may contain such a path from release 6.
+    /// these may not fit into a name, and because stored configurations may contain such a path.
     fn file_names(&self) -> Vec<String> {
         let Self { stem, options } = self;
         if options.is_empty() {
@@ -115,24 +115,14 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
         )),
         None if is_filled => Ok(false),
         Some(stub) => {
-            stub.write(data).map(|_| true).or_else(|error| refuse(format!("cannot write the stub: {error}")))
+            let written = stub.write(data).and_then(|_| implicit::record(path));
+            written.map(|()| true).or_else(|error| refuse(format!("cannot write the stub: {error}")))
         }
         None if has_hash(&name) => refuse(
             "this name does not spell out its options: ask the node for the database's path".to_owned(),
         ),
         None => Ok(false),
     }
-}
-
-/// A database is being copied into a stub that was only created by opening it. The program expects a file with the data, so
-/// the caller fails the copy. This says why, and deletes the stub, so that the next attempt fails too.
-pub fn refuse_copy(path: &Path) {
-    let _gone_after_an_earlier_attempt = marker::remove_stub(path);
-    messages::print(format_args!(
-        "{} would not be a backup: a new name in this folder is a database of the cluster, and the file is only its stub. \
-         Write backups to another folder. To fill a database of the cluster, first ask the node for its path",
-        path.display()
-    ));
 }
 
 /// The advice for a path in a node's folder that this process may not look at.

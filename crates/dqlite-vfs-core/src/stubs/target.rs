@@ -30,8 +30,8 @@ pub struct Target {
     /// The data directory of an embedded node, which takes the place of servers and certificate.
     pub directory: Option<PathBuf>,
     pub database: String,
-    /// The name as earlier releases read it, with comments and escapes taken literally, if it differs from
-    /// `database`.
+    /// The name with comments and escapes taken literally, if it differs from `database`. Release 2 has stored data
+    /// under such names.
     pub literal: Option<String>,
     /// The maximum age of a version that is read without asking the leader.
     pub stale: Duration,
@@ -172,11 +172,9 @@ fn unescape(text: &str) -> String {
     percent_decode_str(text).decode_utf8().map_or_else(|_| text.to_owned(), String::from)
 }
 
-/// The file that an option names. If a file exists under the literal name, a `%` in it need not be escaped.
+/// The file that an option names.
 fn file(folder: &Path, value: &str) -> Option<PathBuf> {
-    let literal = folder.join(value);
-    let is_literal = value.contains('%') && literal.exists();
-    (!value.is_empty()).then(|| if is_literal { literal } else { folder.join(unescape(value)) })
+    (!value.is_empty()).then(|| folder.join(unescape(value)))
 }
 
 #[cfg(test)]
