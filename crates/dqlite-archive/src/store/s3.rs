@@ -1,14 +1,13 @@
 //! A store in S3, or in a service with its interface and conditional writes.
 //!
 //! object_store signs requests and parses answers. `settings` reads the environment, `client` makes one HTTP request
-//! with `proxy`, `fallback`, `tls` and `early_refusal`, `failure` says what went wrong, and `retry` whether to ask again.
+//! with `proxy`, `tls` and `early_refusal`, `failure` says what went wrong, and `retry` whether to ask again.
 //! `credentials` keeps those of a role.
 
 mod client;
 mod credentials;
 mod early_refusal;
 mod failure;
-mod fallback;
 mod proxy;
 mod retry;
 mod settings;
@@ -76,10 +75,7 @@ impl S3 {
         let no_retries = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         let builder = environment.builder().with_bucket_name(bucket).with_retry(no_retries);
         let expiry = Expiry::default();
-        let issuer = builder
-            .clone()
-            .with_http_connector(http.for_credentials(expiry.clone(), patience.warn))
-            .build()?;
+        let issuer = builder.clone().with_http_connector(http.for_credentials(expiry.clone())).build()?;
         let credentials = Credentials::new(Arc::clone(issuer.credentials()), expiry);
         let builder = builder.with_credentials(Arc::new(credentials)).with_http_connector(http);
         Ok(Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
-use http::{Method, Request, Response, StatusCode, request};
+use http::{Method, Request, Response, StatusCode, request, response};
 use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::client::{
@@ -19,7 +19,6 @@ use ureq::{Agent, AsSendBody, Body};
 use super::credentials::Expiry;
 use super::early_refusal::EarlyRefusals;
 use super::failure::{Failure, Kind, element};
-use super::fallback::{Answer, Fallback};
 use super::proxy::{self, AbsoluteForm, Proxies, Route};
 use super::retry::Downloads;
 use super::settings::Environment;
@@ -55,7 +54,6 @@ pub struct Client {
     tunnel: Agent,
     forward: Agent,
     proxies: Arc<Proxies>,
-    fallback: Arc<Fallback>,
     downloads: Downloads,
     silence: Duration,
     /// For a client of a credential service, where it records what the answers say; `None` for a client of the bucket.
@@ -90,27 +88,24 @@ impl Client {
                 DefaultResolver::default(),
             ),
             proxies,
-            fallback: Arc::new(Fallback::new(patience.warn)),
             downloads,
             silence: patience.silence,
             expiry: None,
         })
     }
 
-    /// A client for the credential service, which may need another route than the bucket.
-    pub fn for_credentials(&self, expiry: Expiry, warn: fn(&str)) -> Self {
-        Self { expiry: Some(expiry), fallback: Arc::new(Fallback::new(warn)), ..self.clone() }
+    /// A client for the credential service.
+    pub fn for_credentials(&self, expiry: Expiry) -> Self {
+        Self { expiry: Some(expiry), ..self.clone() }
     }
 
     fn exchange(&self, head: &request::Parts, body: &[u8]) -> Result<HttpResponse, Failure> {
-        let host = proxy::host_and_port(&head.uri);
-        let routes = self.proxies.routes(&head.uri)?;
+        let route = self.proxies.route(&head.uri)?;
+        let server = format!("{}{route}", proxy::host_and_port(&head.uri));
         let is_listing = head.uri.query().is_some_and(|query| query.split('&').any(|it| it == "list-type=2"));
-        let (route, (mut head, body)) = self.fallback.send(host, routes, |route| {
-            let failure = |error| Failure::of_transport(&format!("{host}{route}"), &error);
-            self.receive(self.send(route, head.clone(), body).map_err(failure)?, failure)
-        })?;
-        let server = format!("{host}{route}");
+        let failure = |error| Failure::of_transport(&server, &error);
+        let (mut head, body) =
+            self.receive(self.send(route, head.clone(), body).map_err(failure)?, failure)?;
         if !head.status.is_success() {
             let failure = Failure::of_answer(&server, &head, &String::from_utf8_lossy(&body));
             // object_store needs the other refusals of a credential service, to fall back to an older protocol.
@@ -139,7 +134,7 @@ impl Client {
         &self,
         response: Response<Body>,
         failure: impl Fn(ureq::Error) -> Failure,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<(response::Parts, Vec<u8>), Failure> {
         let (head, mut body) = response.into_parts();
         let mut reader = body.with_config().limit(RESPONSE_BYTES_MAX).reader();
         let mut bytes = Vec::new();

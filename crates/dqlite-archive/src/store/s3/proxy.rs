@@ -73,20 +73,16 @@ impl Proxies {
 
     /// The proxy of every [`Route::Tunnel`].
     pub fn for_tunnels(&self) -> Option<Proxy> {
-        self.https.clone().or(self.http.clone())
+        self.https.clone()
     }
 
-    /// The usual route, and another for a server that cannot be reached that way. A request without TLS has no other
-    /// route, since whoever is on its way can read it.
-    pub fn routes(&self, uri: &Uri) -> Result<(Route<'_>, Option<Route<'_>>), Failure> {
+    /// Each scheme has its own proxy, and never takes the other's.
+    pub fn route(&self, uri: &Uri) -> Result<Route<'_>, Failure> {
         if self.exceptions.split([',', ' ']).any(|entry| is_excepted(entry, uri)) {
-            return Ok((Route::Direct, None));
+            return Ok(Route::Direct);
         }
         if uri.scheme_str() == Some("https") {
-            return Ok(match &self.https {
-                Some(own) => (Route::Tunnel(own), None),
-                None => (Route::Direct, self.http.as_ref().map(Route::Tunnel)),
-            });
+            return Ok(self.https.as_ref().map_or(Route::Direct, Route::Tunnel));
         }
         if let Some(name) = self.unusable
             && !LOOPBACK.iter().any(|entry| is_excepted(entry, uri))
@@ -98,7 +94,7 @@ impl Proxies {
             );
             return Err(Failure::new(Kind::Refused, text));
         }
-        Ok((self.http.as_ref().map_or(Route::Direct, Route::Forward), None))
+        Ok(self.http.as_ref().map_or(Route::Direct, Route::Forward))
     }
 }
 
@@ -206,8 +202,8 @@ mod tests {
             ];
             let environment = Environment::read(&variables.map(|(name, value)| (name.into(), value.into())));
             let proxies = Proxies::new(&environment.unwrap(), |_| {});
-            let routes = proxies.routes(&url.parse().unwrap());
-            routes.map(|it| matches!(it, (Route::Direct, None))).map_err(|failure| failure.to_string())
+            let route = proxies.route(&url.parse().unwrap());
+            route.map(|it| matches!(it, Route::Direct)).map_err(|failure| failure.to_string())
         };
         assert!(is_direct("http://s3.test", "").unwrap_err().starts_with("all_proxy: "));
         for (url, no_proxy) in

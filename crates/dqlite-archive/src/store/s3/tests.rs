@@ -335,39 +335,21 @@ fn secure_store(answers: &[String]) -> (Server, tempfile::NamedTempFile) {
 }
 
 #[test]
-fn https_takes_a_tunnel_through_the_other_proxy_with_a_warning_if_the_store_cannot_be_reached() {
-    static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
-    let patience = Patience { warn: |text| WARNINGS.lock().unwrap().push(text.to_owned()), ..PATIENT };
+fn https_never_goes_to_the_proxy_for_plain_http() {
     let (proxy, bundle) = secure_store(&[answer(200, "")]);
-    let variables = [
-        ("AWS_ENDPOINT_URL", &*format!("https://{}", closing_address())),
-        ("AWS_CA_BUNDLE", bundle.path().to_str().unwrap()),
-        ("HTTP_PROXY", &proxy.address),
-    ];
-    let store = proxy.open("bucket", &variables, patience).unwrap();
-    assert_eq!([(); 2].map(|()| store.create("x", b"").unwrap()), [true; 2]);
-    assert_eq!(proxy.requests().iter().filter(|it| it.starts_with("PUT /bucket/x")).count(), 2);
-    let warnings = WARNINGS.lock().unwrap();
-    assert!(warnings.len() == 1 && warnings[0].contains(&proxy.address), "{warnings:?}");
-}
-
-#[test]
-fn an_outage_does_not_move_a_direct_store_to_the_other_proxy() {
-    let proxy = serve(&[answer(403, "")]);
-    let done = || answer(200, "");
-    for (no_proxy, asked) in [("", 1), ("127.0.0.1", 0)] {
-        let (server, bundle) = secure_store(&[CLOSE.to_owned(), done(), CLOSE.to_owned(), done()]);
-        let store = server.store(&[
-            ("AWS_ENDPOINT_URL", &format!("https://{}", server.address)),
+    let address = closing_address();
+    let create = |name| {
+        let variables = [
+            ("AWS_ENDPOINT_URL", &*format!("https://{address}")),
             ("AWS_CA_BUNDLE", bundle.path().to_str().unwrap()),
-            ("http_proxy", &proxy.address),
-            ("no_proxy", no_proxy),
-        ]);
-        for asked in [asked, 0] {
-            assert!(store.create("x", b"").unwrap());
-            assert_eq!(proxy.requests().len(), asked);
-        }
-    }
+            (name, &proxy.address),
+        ];
+        let hasty = Patience { retry_for: Duration::ZERO, ..PATIENT };
+        proxy.open("bucket", &variables, hasty).unwrap().create("x", b"")
+    };
+    assert_fails(create("http_proxy"), &address);
+    assert_eq!(proxy.requests(), [""; 0]);
+    assert!(create("https_proxy").unwrap() && create("all_proxy").unwrap());
 }
 
 fn authority(name: &str) -> CertificateParams {
