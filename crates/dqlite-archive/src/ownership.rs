@@ -73,7 +73,7 @@ pub fn confirm(
     ensure!(is_owner, "another cluster has claimed {place} just now: see dqlite-node history");
 
     if ownership.is_unconfirmed(id) {
-        // For release 5, which reads no claims.
+        // Later claims would otherwise list the timeline as unconfirmed.
         store.create(&format!("{id:016x}/{CONFIRMED}"), &[])?;
     }
     Ok(Some(id))

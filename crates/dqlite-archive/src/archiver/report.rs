@@ -215,11 +215,7 @@ fn send_report(
     }
     let members = connection.servers()?;
     let leader = connection.leader()?.map(|(_, address)| address);
-    match connection.tell_archived(times, health) {
-        // Releases before 4 do not know this request.
-        Ok(()) | Err(Error::Refused { code: dqlite_formats::protocol::code::PARSE, .. }) => {}
-        Err(error) => return Err(error),
-    }
+    connection.tell_archived(times, health)?;
 
     let applied_index = report.get(item::APPLIED_INDEX);
     let heard = report.get(item::IN_CONTACT).unwrap_or_default();

@@ -138,7 +138,7 @@ impl StandBy {
     }
 }
 
-/// Whether the summary is about this archiver's location. An empty location matches, since release 5 reports none.
+/// Whether the summary is about this archiver's location.
 fn has_own_name(context: &Context, archive: &ArchiveSummary) -> bool {
-    archive.location.is_empty() || archive.location == ArchiveHealth::clean(&context.options.location)
+    archive.location == ArchiveHealth::clean(&context.options.location)
 }

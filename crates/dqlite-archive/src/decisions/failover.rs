@@ -2,7 +2,7 @@
 //! is writing.
 //!
 //! It learns of the writer from the nodes, which needs no request to the store. If they report no active writer, it
-//! checks whether the archive grows, because nodes and archivers of release 4 never report one.
+//! checks whether the archive grows, because the reports of a writer may not reach this node.
 
 use std::time::Duration;
 

@@ -89,7 +89,7 @@ impl fmt::Display for Branch {
     }
 }
 
-/// The fields that follow [`Archived`] in the body, since release 5.
+/// The fields that follow [`Archived`] in the body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveHealth {
     /// A random number that names the archiver.
@@ -108,7 +108,7 @@ pub struct ArchiveHealth {
     pub upload: u64,
     /// A problem that needs an operator; empty if there is none.
     pub problem: String,
-    /// The archive's URL or absolute path. Release 5 sends neither this nor the branch.
+    /// The archive's URL or absolute path.
     pub location: String,
     /// The branch archived in that location, once the archiver has read its claims.
     pub branch: Option<Branch>,
@@ -125,14 +125,14 @@ impl ArchiveHealth {
         w.into_bytes()
     }
 
-    /// Returns `None` if the bytes do not begin with these fields. Release 4 neither sends nor reads them.
+    /// Returns `None` if the bytes do not begin with these fields.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut r = Reader::new(bytes);
         let health = Self::from_numbers(NUMBER_ITEMS.map(|name| r.u64(name).ok()))?;
         let mut text = |name| r.text(name).ok().map(|text| Self::clean(&String::from_utf8_lossy(text)));
         let problem = text("problem")?;
-        let location = text("location").unwrap_or_default();
-        Some(Self { problem, location, branch: text("branch").and_then(|it| Branch::parse(&it)), ..health })
+        let location = text("location")?;
+        Some(Self { problem, location, branch: Branch::parse(&text("branch")?), ..health })
     }
 
     /// Reduces a text to the form that a node keeps: one line of limited length.
@@ -188,8 +188,7 @@ mod tests {
         assert_eq!(ArchiveHealth::decode(&bytes).as_ref(), Some(&health));
         let item = |name: &str| items.iter().find(|it| it.0 == name).map(|it| it.1.as_str());
         assert_eq!(ArchiveHealth::from_report(item).as_ref(), Some(&health));
-        assert!((0..=64).all(|length| ArchiveHealth::decode(&bytes[..length]).is_none()));
-        assert_eq!(ArchiveHealth::decode(&bytes[..72]).as_ref(), Some(&health), "as release 5 sends it");
+        assert!((0..bytes.len()).all(|length| ArchiveHealth::decode(&bytes[..length]).is_none()));
         let named =
             ArchiveHealth { location: "/a".to_owned(), branch: Some(Branch::first(7)), ..health.clone() };
         assert_eq!(ArchiveHealth::decode(&named.encode()), Some(named));

@@ -22,7 +22,7 @@ impl<'a> Location<'a> {
         match (text.to_str().and_then(|text| text.split_once("://")), suspicion(text)) {
             (Some(("s3", place)), _) => Ok(Self::S3(place)),
             (Some(("http" | "https", _)), _) => bail!("{refusal}: the server belongs in AWS_ENDPOINT_URL"),
-            // Release 4 made such directories, and they may have backups.
+            // A directory of such a name may have backups.
             (None, Some(suspicion)) if !text.is_dir() => {
                 bail!("{refusal}, which {suspicion}: for a directory, give its absolute path")
             }

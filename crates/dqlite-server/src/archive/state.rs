@@ -15,7 +15,7 @@ const REPORT_AGE_MAX: u64 = 10;
 
 /// The state of one archive. Times are seconds since 1970, or 0 if they are not known.
 pub struct ArchiveState {
-    /// Empty if only release 4 or 5 reports it.
+    /// Empty if the members do not know it, or do not tell it to this client.
     location: String,
     commit: u64,
     complete: u64,
@@ -23,7 +23,7 @@ pub struct ArchiveState {
     is_stuck: bool,
     /// No archiver has found the newest state complete since its start.
     is_unchecked: bool,
-    /// `None` if no archiver reports, or only one of release 4.
+    /// `None` if no archiver reports.
     health: Option<ArchiveHealth>,
 }
 
@@ -31,14 +31,8 @@ impl ArchiveState {
     /// The archives that any member expects. Those that are stuck come first.
     pub fn of<'a>(members: impl IntoIterator<Item = &'a Report>) -> Vec<Self> {
         let now = dqlite_wire::tls::now().try_into().unwrap_or(0);
-        let mut reports: Vec<_> = members.into_iter().map(Report::archives).collect();
-        // A node of release 4 or 5 repeats the same reports without their locations.
-        let has_names = |archives: &Vec<ArchiveSummary>| archives.iter().any(|it| !it.location.is_empty());
-        if reports.iter().any(has_names) {
-            reports.retain(has_names);
-        }
         let mut locations = BTreeMap::<_, Vec<_>>::new();
-        for summary in reports.into_iter().flatten() {
+        for summary in members.into_iter().flat_map(Report::archives) {
             locations.entry(summary.location.clone()).or_default().push(summary);
         }
         let mut states: Vec<_> =
@@ -58,11 +52,10 @@ impl ArchiveState {
             commit: sources.iter().map(|it| it.times.commit).max().unwrap_or(0),
             complete: sources.iter().map(|it| it.times.complete).max().unwrap_or(0),
             now,
-            is_stuck: !sources.iter().any(|it| it.seconds_left.map_or(now <= it.times.due, |left| left > 0)),
-            // An archiver of release 4 reports neither its checks nor the seconds left.
-            is_unchecked: sources.iter().all(|it| {
-                it.reported.as_ref().map_or(it.seconds_left.is_some(), |(health, _)| health.since_index == 0)
-            }),
+            is_stuck: !sources.iter().any(|it| it.seconds_left > 0),
+            is_unchecked: sources
+                .iter()
+                .all(|it| it.reported.as_ref().is_none_or(|(health, _)| health.since_index == 0)),
             health: informed.and_then(|it| Some(it.reported.clone()?.0)),
         }
     }

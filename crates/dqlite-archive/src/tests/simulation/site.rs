@@ -187,7 +187,7 @@ impl Site {
     /// What `status` says about a location, unless that is healthy.
     pub fn problem(&self, cluster: usize, location: usize) -> Option<String> {
         let mut all = self.clusters[cluster].nodes.get().report().archives().into_iter();
-        let stuck = all.find(|it| it.location != LOCATIONS[1 - location] && it.seconds_left == Some(0))?;
+        let stuck = all.find(|it| it.location != LOCATIONS[1 - location] && it.seconds_left == 0)?;
         Some(stuck.reported.map(|(health, _)| health.problem).unwrap_or_default())
     }
 

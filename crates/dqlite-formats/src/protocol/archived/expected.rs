@@ -2,7 +2,6 @@
 //!
 //! Once an archiver has reported a location, the node expects further reports until a request cancels that.
 //! Invariant: a healthy report hides neither the silence of another location nor the problem of another archiver.
-//! Archivers of releases 4 and 5 name no location, so their reports count for all silent locations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,27 +23,25 @@ const ARCHIVERS_MAX: usize = 8;
 #[derive(Clone, Debug)]
 struct Received {
     times: Archived,
-    health: Option<ArchiveHealth>,
+    health: ArchiveHealth,
     at: Duration,
 }
 
 #[derive(Debug, Default)]
 struct Expected {
     branch: Option<Branch>,
-    /// When a report last had this location's name.
-    named_at: Option<Duration>,
     /// The last report of each archiver, oldest first.
     reports: Vec<Received>,
 }
 
 impl Expected {
     fn is_silent(&self, now: Duration) -> bool {
-        self.named_at.is_none_or(|at| now.saturating_sub(at) >= SILENCE)
+        self.reports.last().is_none_or(|last| now.saturating_sub(last.at) >= SILENCE)
     }
 
     fn add(&mut self, new: Received) {
-        let writer = |report: &Received| report.health.as_ref().map(|health| health.writer);
-        self.reports.retain(|old| writer(old) != writer(&new) && new.at.saturating_sub(old.at) < SILENCE);
+        self.reports
+            .retain(|old| old.health.writer != new.health.writer && new.at.saturating_sub(old.at) < SILENCE);
         if self.reports.len() >= ARCHIVERS_MAX {
             self.reports.remove(0);
         }
@@ -52,12 +49,11 @@ impl Expected {
     }
 
     fn writer(&self) -> Option<&Received> {
-        let is_storing = |report: &Received| report.health.as_ref().is_none_or(|health| health.is_storing);
-        self.reports.iter().max_by_key(|report| (is_storing(report), report.times.commit > 0))
+        self.reports.iter().max_by_key(|report| (report.health.is_storing, report.times.commit > 0))
     }
 
     fn unhealthy_reports(&self) -> impl Iterator<Item = (Archived, &ArchiveHealth)> {
-        let all = self.reports.iter().filter_map(|report| Some((report.times, report.health.as_ref()?)));
+        let all = self.reports.iter().map(|report| (report.times, &report.health));
         all.filter(|(_, health)| health.seconds_left == 0)
     }
 
@@ -71,7 +67,7 @@ impl Expected {
     }
 
     fn reported(&self, now: Duration) -> Option<(ArchiveHealth, u64)> {
-        let (mut health, at) = self.writer().and_then(|report| Some((report.health.clone()?, report.at)))?;
+        let (mut health, at) = self.writer().map(|report| (report.health.clone(), report.at))?;
         let age = now.saturating_sub(at).as_secs();
         let mut problems: Vec<&str> =
             self.unhealthy_reports().map(|(_, health)| health.problem.as_str()).collect();
@@ -111,7 +107,7 @@ impl ExpectedArchives {
         (!self.locations.is_empty()).then(|| self.locations.iter().map(line).collect())
     }
 
-    /// Handles the request ARCHIVED.
+    /// Handles the request ARCHIVED. Without `health`, it can only cancel all locations.
     pub fn handle_archived(&mut self, times: Archived, health: Option<ArchiveHealth>, now: Duration) {
         let (mut name, mut branch) =
             health.as_ref().map(|it| (it.location.clone(), it.branch)).unwrap_or_default();
@@ -119,20 +115,15 @@ impl ExpectedArchives {
             self.locations.retain(|known, _| !name.is_empty() && !known.is_empty() && *known != name);
             return;
         }
+        let Some(health) = health else { return };
         self.locations.retain(|known, expected| !known.is_empty() || !expected.is_silent(now));
-        let report = Received { times, health, at: now };
-        if name.is_empty() && self.locations.values().any(|it| it.is_silent(now)) {
-            self.locations.values_mut().filter(|it| it.is_silent(now)).for_each(|it| it.add(report.clone()));
-            return;
-        }
         if self.locations.len() >= LOCATIONS_MAX && !self.locations.contains_key(&name) {
             name = String::new();
             branch = None;
         }
         let expected = self.locations.entry(name).or_default();
         expected.branch = branch.map(|new| new.or_later(expected.branch)).or(expected.branch);
-        expected.named_at = Some(now);
-        expected.add(report);
+        expected.add(Received { times, health, at: now });
     }
 
     /// The times of the location that is due first.
@@ -144,12 +135,11 @@ impl ExpectedArchives {
         let awaited = FIRST_REPORT.saturating_sub(now.saturating_sub(self.started)).as_secs();
         let summary = |(name, expected): (&String, &Expected)| {
             let reported = expected.reported(now);
-            let left = reported.as_ref().map(|(health, _)| health.seconds_left);
             ArchiveSummary {
                 location: name.clone(),
                 branch: expected.branch,
                 times: expected.times(),
-                seconds_left: if expected.reports.is_empty() { Some(awaited) } else { left },
+                seconds_left: reported.as_ref().map_or(awaited, |(health, _)| health.seconds_left),
                 reported,
             }
         };
@@ -175,7 +165,7 @@ mod tests {
     }
 
     fn left(all: &ExpectedArchives, now: u64) -> Vec<u64> {
-        reported(all, now).iter().map(|it| it.seconds_left.unwrap()).collect()
+        reported(all, now).iter().map(|it| it.seconds_left).collect()
     }
 
     #[test]
@@ -213,13 +203,21 @@ mod tests {
     }
 
     #[test]
-    fn archivers_of_release_5_and_later_ones_replace_each_other() {
+    fn the_first_report_names_an_archive_that_was_stored_without_its_location() {
         let mut all = ExpectedArchives::load("", Duration::ZERO);
         assert_eq!(left(&all, 10), [0]);
-        for (location, now) in [("", 10), ("a", 50), ("", 100), ("", 150), ("a", 200)] {
-            tell(&mut all, location, now, 30, now);
-            assert_eq!(left(&all, now), [30], "at {now}");
-        }
+        tell(&mut all, "a", 1, 30, 50);
+        assert_eq!(left(&all, 50), [30]);
+    }
+
+    #[test]
+    fn a_report_without_a_location_does_not_hide_a_silent_archive() {
+        let mut all = ExpectedArchives::default();
+        tell(&mut all, "a", 1, 30, 0);
+        all.handle_archived(Archived { due: u64::MAX, ..Archived::default() }, None, Duration::from_secs(40));
+        assert_eq!(left(&all, 40), [0]);
+        tell(&mut all, "", 2, 30, 40);
+        assert_eq!(left(&all, 40), [30, 0]);
     }
 
     #[test]

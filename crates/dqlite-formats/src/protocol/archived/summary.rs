@@ -1,7 +1,7 @@
 //! The state of one archive in a node's report.
 //!
 //! The items of each location have a suffix, starting with `.1`. Those of the least healthy location also appear
-//! without a suffix, which is the only form that releases 4 and 5 write and read.
+//! without a suffix. A restricted client sees no locations, and reads only those items.
 
 use super::{AGE_ITEM, ArchiveHealth, Archived, Branch, PROBLEM_ITEM, SECONDS_LEFT_ITEM};
 
@@ -12,13 +12,13 @@ const BRANCH_ITEM: &str = "archive_branch";
 /// What all archivers of one location have told a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveSummary {
-    /// Empty if the archiver or the node runs release 4 or 5.
+    /// Empty if the node does not know it, or does not tell it to this client.
     pub location: String,
     /// The branch that the node remembers as archived in this location.
     pub branch: Option<Branch>,
     pub times: Archived,
-    /// `None` with an archiver of release 4.
-    pub seconds_left: Option<u64>,
+    /// The time until the archive is stuck.
+    pub seconds_left: u64,
     /// The writer's last report, and its age in seconds. It has the problems of all archivers, one on each line.
     pub reported: Option<(ArchiveHealth, u64)>,
 }
@@ -31,7 +31,7 @@ impl ArchiveSummary {
 
     /// The items of a report with these locations.
     pub fn report_items(all: &[Self]) -> Vec<(String, String)> {
-        let worst = all.iter().min_by_key(|it| (it.seconds_left.unwrap_or(1), it.times.due));
+        let worst = all.iter().min_by_key(|it| (it.seconds_left, it.times.due));
         let mut items = Vec::new();
         for (number, summary) in (0..).zip(worst.into_iter().chain(all)) {
             items.extend(summary.items().into_iter().map(|(name, text)| (numbered(name, number), text)));
@@ -48,7 +48,7 @@ impl ArchiveSummary {
     fn items(&self) -> Vec<(&'static str, String)> {
         let mut items = match &self.reported {
             Some((health, age)) => [health.report_items(), vec![(AGE_ITEM, age.to_string())]].concat(),
-            None => Vec::from_iter(self.seconds_left.map(|left| (SECONDS_LEFT_ITEM, left.to_string()))),
+            None => vec![(SECONDS_LEFT_ITEM, self.seconds_left.to_string())],
         };
         let times = TIME_ITEMS.into_iter().zip([self.times.commit, self.times.complete, self.times.due]);
         items.extend(times.filter(|(_, time)| *time > 0).map(|(name, time)| (name, time.to_string())));
@@ -64,7 +64,7 @@ impl ArchiveSummary {
             location: item(LOCATION_ITEM).unwrap_or_default().to_owned(),
             branch: item(BRANCH_ITEM).and_then(Branch::parse),
             times: Archived { commit: commit.unwrap_or(0), complete: complete.unwrap_or(0), due: due? },
-            seconds_left: number(SECONDS_LEFT_ITEM),
+            seconds_left: number(SECONDS_LEFT_ITEM)?,
             reported: ArchiveHealth::from_report(&item).zip(number(AGE_ITEM)),
         })
     }
