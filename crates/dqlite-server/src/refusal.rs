@@ -194,7 +194,7 @@ impl Refusal {
                     inherited.iter().map(assign).collect::<Vec<_>>().join(" and ")
                 };
                 let first = if *is_member {
-                    format!("run `dqlite-node recover {directory}`, then ")
+                    format!("run `dqlite-node recover --archive off {directory}`, then ")
                 } else {
                     String::new()
                 };
@@ -243,7 +243,7 @@ impl Refusal {
             }
             Self::MemberNeedsAddress { directory, known } => format!(
                 "{directory} has a member of a cluster, which needs its address {known}. If it is a copy, make it \
-                 independent first: dqlite-node recover {directory}"
+                 independent first: dqlite-node recover --archive off {directory}"
             ),
             Self::OtherAddress { directory, known, given } => format!(
                 "{directory} has the node {known}, not {given}: to move it, remove it from the cluster (dqlite-node \
@@ -271,8 +271,8 @@ impl Refusal {
             }
             Self::OriginalRuns { directory, original, option } => format!(
                 "{0}: {directory} is a copy of the node that runs at {original}, and would lead a second cluster: to \
-                 join, move the directory away and start again; to run a separate cluster, use dqlite-node recover and \
-                 leave out {0}",
+                 join, move the directory away and start again; to run a separate cluster, use dqlite-node recover \
+                 --archive off and leave out {0}",
                 spelling.option(option)
             ),
             Self::CannotMerge { directory, peer } => format!(

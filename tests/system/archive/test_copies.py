@@ -25,9 +25,9 @@ def copy_of(cluster, node, is_elsewhere=False):
     return directory
 
 
-def write_and_stop(cluster, directory, status=0):
+def write_and_stop(cluster, directory, *options, status=0):
     address = free_address()
-    with cluster.program.serve(directory, address, "--address", address) as node:
+    with cluster.program.serve(directory, address, "--address", address, *options) as node:
         cluster.program.sql(address, "REPLACE INTO t VALUES(2)")
         node.stop(status)
         return node.output()
@@ -45,6 +45,35 @@ def test_a_recovery_needs_a_choice_about_the_archive_and_staging_leaves_it_alone
         cluster.program.wait_until_healthy([address])
         node.stop()
     assert archive.store.objects() == objects
+
+
+def clone_of(cluster, node, kind):
+    if kind == "disk":
+        # A snapshot of the whole disk keeps the inode and the creation time.
+        return node.directory
+    directory = copy_of(cluster, node, is_elsewhere=True)
+    if kind == "unrecorded":
+        # The servers of release 11 did not record their directory.
+        options = directory / "dqlite-node.toml"
+        options.write_text(re.sub("# (Its |Stored by a server).*\n", "", options.read_text()))
+    return directory
+
+
+@pytest.mark.parametrize("kind", ["files", "disk", "unrecorded"])
+def test_a_recovered_copy_leaves_the_archive_alone_even_with_the_configuration_of_production(cluster, archive, production, kind):
+    staging, config = clone_of(cluster, production, kind), cluster.folder / "production.toml"
+    config.write_text(f"archive = '{archive.store.location}'")
+    archive.run("recover", "--archive", "off", staging)
+    objects = archive.store.objects()
+    assert "confirm --moved" in write_and_stop(cluster, staging, "--config", config, status=1)
+    # Neither an archive of its own nor a later recovery makes it forget that it is a copy.
+    write_and_stop(cluster, staging, "--archive", cluster.folder / "own")
+    archive.run("recover", "--archive", "keep", staging)
+    assert NOTHING in write_and_stop(cluster, staging, "--archive", archive.store.location, status=1)
+    assert archive.store.objects() == objects
+    archive.run("confirm", "--moved", staging)
+    assert NOTHING not in write_and_stop(cluster, staging, "--archive", archive.store.location)
+    assert archive.export()[1] == [[1], [2]]
 
 
 def test_a_survivor_that_was_brought_to_another_machine_keeps_the_archive(cluster, archive, production):

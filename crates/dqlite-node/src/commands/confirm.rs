@@ -22,8 +22,8 @@ pub struct Options {
     /// The file with the secret key of an encrypted archive; it is only named in the printed exports
     #[arg(long, value_name = "FILE")]
     identity: Option<String>,
-    /// Instead, confirm that this data directory has replaced its original on another machine. Its next start continues
-    /// the archive
+    /// Instead, confirm that this data directory has replaced its original, after a move to another machine or
+    /// `recover --archive off`. Its next start may continue the archive
     #[arg(long, value_name = "DIR", conflicts_with_all = ["timeline", "identity", "location"])]
     moved: Option<PathBuf>,
     /// The archive: a directory, or s3://BUCKET/PREFIX

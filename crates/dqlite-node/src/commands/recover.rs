@@ -121,10 +121,20 @@ fn with_archive_choice(directory: &Path, choice: Option<ArchiveChoice>) -> anyho
         return Ok(None);
     }
     let mut kept = Settings::read(&directory.join(KEPT), false)?;
-    let Some(location) = kept.options.text(&ARCHIVE).filter(|it| *it != OFF) else { return Ok(None) };
+    let location = kept.options.text(&ARCHIVE).filter(|it| *it != OFF).map(str::to_owned);
+    let Some(location) = location else { return Ok(None) };
     match choice {
-        Some(ArchiveChoice::Keep) => kept.forget_other_machines(),
-        Some(ArchiveChoice::Off) => kept.options.set(&ARCHIVE, OFF),
+        Some(ArchiveChoice::Keep) => {
+            // The choice says nothing about an original that has another archive.
+            let unrelated = kept.original.clone().filter(|it| !it.has_archive(&location));
+            kept.forget_other_machines();
+            kept.original = unrelated.or(kept.original);
+        }
+        Some(ArchiveChoice::Off) => {
+            // A start may name the archive again, as with the original's configuration file.
+            kept.declare_copy(directory, &location)?;
+            kept.options.set(&ARCHIVE, OFF);
+        }
         None => bail!(
             "{} archives to {location}, so --archive expected, found none. If this node replaces its cluster, give \
              --archive keep: restores then return its data. For a copy, such as for staging, give --archive off. Nothing \

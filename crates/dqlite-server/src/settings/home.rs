@@ -5,13 +5,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
 use super::{KEPT, Settings};
+use crate::archive::Location;
 
-/// The comments in the stored options. Earlier releases skip them, and drop those that they do not know.
+/// The comments in the stored options. A release skips and drops those that it does not know.
 const NUMBERS: &str = "# Stored in the directory with the inode and creation time:";
-/// A server's form of [`NUMBERS`]. Earlier releases would apply the rules of embedded nodes if they found that.
+/// A server's form of [`NUMBERS`]. After a downgrade, release 11 would take that for an embedded node's.
 const SERVER_NUMBERS: &str = "# Stored by a server in the directory with the inode and creation time:";
 const MACHINE: &str = "# Its machine:";
 const PATH: &str = "# Its path:";
@@ -45,6 +47,10 @@ pub struct Original {
     /// This directory has only taken the original's place, as after a restore. Its log is another one, and it may be a stray.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_successor: bool,
+    /// The operator has said that the directory is a copy, so only the operator can say that it replaces the original.
+    /// Then `home` may be the copy's own: a cloned disk has the same, and a server of release 11 has stored none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_declared: bool,
 }
 
 /// How far a directory's log has come, by the names of its files. It grows only when a node runs there, or is recovered.
@@ -149,10 +155,38 @@ impl Settings {
         for home in self.home.iter_mut().chain(self.original.as_mut().map(|it| &mut it.home)) {
             home.machine = None;
         }
+        if let Some(original) = &mut self.original {
+            original.is_declared = false;
+        }
+    }
+
+    /// Records that the `directory` with these stored options is a copy, whose original keeps the archive at `location`.
+    pub fn declare_copy(&mut self, directory: &Path, location: &str) -> anyhow::Result<()> {
+        let original = match self.original.take().filter(|it| it.has_archive(location)) {
+            Some(known) => Original { is_declared: true, ..known },
+            None => Original {
+                home: self
+                    .home
+                    .clone()
+                    .or_else(|| Home::of(directory))
+                    .context("cannot read the directory")?,
+                archive: Some(location.to_owned()),
+                address: self.address.clone(),
+                copied_at: LogEnd::of(directory),
+                is_successor: false,
+                is_declared: true,
+            },
+        };
+        self.original = Some(original);
+        Ok(())
     }
 }
 
 impl Original {
+    pub fn has_archive(&self, location: &str) -> bool {
+        self.archive.as_ref().is_some_and(|own| Location::is_same(own, location))
+    }
+
     pub(super) fn parse(text: &str) -> Option<Self> {
         serde_json::from_str(after(text, ORIGINAL)?).ok()
     }
@@ -189,6 +223,7 @@ mod tests {
             address: None,
             copied_at: LogEnd::of(&path),
             is_successor: true,
+            is_declared: true,
         };
         let settings = Settings { home: Some(home.clone()), original: Some(original), ..Settings::default() };
         settings.keep(place.path()).unwrap();

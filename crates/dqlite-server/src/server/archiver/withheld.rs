@@ -40,12 +40,18 @@ impl WithheldStore {
 
     /// Why the node archives nothing, with both remedies.
     pub fn reason(&self) -> String {
-        if let Some(machine) = &self.machine {
+        let origin = match &self.machine {
+            Some(machine) => {
+                Some(format!("is a copy of {} on the machine {machine}, which has", self.path.display()))
+            }
+            None => {
+                self.original.is_declared.then(|| "was recovered as a copy, and its original has".to_owned())
+            }
+        };
+        if let Some(origin) = origin {
             return format!(
-                "its directory is a copy of {} on the machine {machine}, which has the same archive. Give the copy another \
-                 archive, or turn it off. If the copy replaces the original, stop that for good, run dqlite-node confirm \
-                 --moved {}, and restart the node",
-                self.path.display(),
+                "its directory {origin} the same archive. Give the copy another archive, or turn it off. If the copy \
+                 replaces the original, stop that for good, run dqlite-node confirm --moved {}, and restart the node",
                 shell_word(&self.data.to_string_lossy())
             );
         }
@@ -61,13 +67,18 @@ impl WithheldStore {
         )
     }
 
+    /// Whether the original has been seen to run since it was copied.
+    pub fn is_proven_copy(&self) -> bool {
+        self.is_proven_copy.load(Ordering::Relaxed)
+    }
+
     /// Fails if the directory has commits of its own, and may have replaced its original. Those of a proven copy do not
     /// belong in the archive.
     pub fn check_stop(&self, last: LastWrites) -> anyhow::Result<()> {
         self.inspect_original();
         let has_commits = last.has_acknowledged
             || self.original.copied_at.is_some_and(|end| end.is_before(last.newest_entry.0));
-        if has_commits && !self.is_proven_copy.load(Ordering::Relaxed) { self.refuse() } else { Ok(()) }
+        if has_commits && !self.is_proven_copy() { self.refuse() } else { Ok(()) }
     }
 
     /// Each refusal inspects the original, since the proof may be gone by the time of the stop.
@@ -78,10 +89,11 @@ impl WithheldStore {
 
     /// This does not probe the original's lock, which could make its start fail.
     fn inspect_original(&self) {
-        if self.is_proven_copy.load(Ordering::Relaxed)
+        if self.is_proven_copy()
             || self.machine.is_some()
             || self.original.is_successor
             || self.original.home.is_gone()
+            || Home::of(&self.data).is_some_and(|own| !own.differs_from(&self.original.home))
         {
             return;
         }

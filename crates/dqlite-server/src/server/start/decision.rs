@@ -157,8 +157,9 @@ pub fn choose(facts: &Facts) -> Result<Choice, Refusal> {
     let original = if is_empty { None } else { facts.directory.original.as_ref() };
     // A copy of a member that keeps the same address can only replace its original in the same cluster, so it may use
     // the archive.
-    let is_same_member =
-        |it: &FoundOriginal| facts.directory.stored_members > 1 && it.record.address == settings.address;
+    let is_same_member = |it: &FoundOriginal| {
+        facts.directory.stored_members > 1 && it.record.address == settings.address && !it.record.is_declared
+    };
     // Nothing would ever show that such a member's original is gone from its machine.
     let remembered =
         original.filter(|it| !(it.is_elsewhere && is_same_member(it))).map(|it| it.record.clone());

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use dqlite_formats::cluster::ClusterIdentity;
 
-use crate::archive::Location;
 use crate::directory::Content;
 use crate::server::identity::view_of;
 use crate::server::restore_source;
@@ -16,7 +15,7 @@ pub struct FoundOriginal {
     pub path: PathBuf,
     /// Its archive is the one that this start names.
     pub has_same_archive: bool,
-    /// It is on another machine, so only the operator knows whether it still runs.
+    /// It is on another machine, or the operator has named it. So only the operator knows whether it still runs.
     pub is_elsewhere: bool,
 }
 
@@ -34,15 +33,26 @@ struct Search<'a> {
 pub fn find(directory: &Path, own: &Home, kept: &Settings, merged: &Settings) -> Option<FoundOriginal> {
     let archive = restore_source::archive(&merged.options);
     let search = Search { directory, own, archive, has_record: kept.original.is_some() };
+    let is_other = |it: &Original| it.is_declared || it.home.differs_from(own);
     // A copy was copied back into its original.
-    if kept.original.as_ref().is_some_and(|it| !it.home.differs_from(own) && search.has_same_archive(it)) {
+    if kept.original.as_ref().is_some_and(|it| !is_other(it) && search.has_same_archive(it)) {
         return None;
     }
-    let earlier = kept.original.clone().filter(|it| it.home.differs_from(own));
+    let earlier = kept.original.clone().filter(is_other);
     // Before its first start, a copy has the log that its original had then.
     let source = kept.home.clone().filter(|home| home.differs_from(own)).map(|home| {
         let copied_at = LogEnd::of(directory);
-        with_options(Original { home, archive: None, address: None, copied_at, is_successor: false }, kept)
+        with_options(
+            Original {
+                home,
+                archive: None,
+                address: None,
+                copied_at,
+                is_successor: false,
+                is_declared: false,
+            },
+            kept,
+        )
     });
     let candidates = earlier.into_iter().chain(source);
     let found = candidates.clone().filter_map(|it| search.inspect(it)).min_by_key(|it| !it.has_same_archive);
@@ -51,17 +61,18 @@ pub fn find(directory: &Path, own: &Home, kept: &Settings, merged: &Settings) ->
 
 impl Search<'_> {
     fn has_same_archive(&self, other: &Original) -> bool {
-        other.archive.as_ref().zip(self.archive).is_some_and(|(theirs, ours)| Location::is_same(theirs, ours))
+        self.archive.is_some_and(|ours| other.has_archive(ours))
     }
 
     fn found(&self, record: Original, path: PathBuf) -> FoundOriginal {
-        let is_elsewhere = record.home.machine_apart_from(self.own).is_some();
+        let is_elsewhere = record.is_declared || record.home.machine_apart_from(self.own).is_some();
         FoundOriginal { has_same_archive: self.has_same_archive(&record), is_elsewhere, record, path }
     }
 
     /// The candidate as it is now, or its successor.
     fn inspect(&self, known: Original) -> Option<FoundOriginal> {
-        if known.home.machine_apart_from(self.own).is_some() {
+        let is_in_sight = || known.home.differs_from(self.own) && known.home.find().is_some();
+        if known.home.machine_apart_from(self.own).is_some() || (known.is_declared && !is_in_sight()) {
             let path = known.home.path()?.to_owned();
             return Some(self.found(known, path));
         }

@@ -248,6 +248,7 @@ fn a_copy_leaves_the_archive_to_an_original_that_has_the_same() {
             address,
             copied_at: None,
             is_successor: false,
+            is_declared: false,
         };
         let original =
             Some(FoundOriginal { record, path: "site".into(), has_same_archive, is_elsewhere: false });
