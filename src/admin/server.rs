@@ -54,6 +54,7 @@ pub struct ManagedServer {
     taken_over: Option<(NodeId, Vec<Member>)>,
     /// The program's reason why the server is not ready.
     not_ready: Option<String>,
+    on_loaded: fn(),
     id: NodeId,
     started: Option<Started>,
 }
@@ -78,6 +79,7 @@ impl ManagedServer {
             role_targets: None,
             taken_over: None,
             not_ready: None,
+            on_loaded: || {},
             id: NodeId(0),
             started: None,
         }
@@ -122,6 +124,12 @@ impl ManagedServer {
     /// Once it was removed from its cluster it does not join again.
     pub fn set_role_targets(&mut self, targets: RoleTargets) {
         self.role_targets = Some(targets);
+    }
+
+    /// Sets a function that a start calls once it has loaded the directory, and before it serves any client. The start
+    /// then still looks for the cluster.
+    pub fn set_on_loaded(&mut self, call: fn()) {
+        self.on_loaded = call;
     }
 
     /// Makes the readiness check fail with this reason, now and after later starts, until it is withdrawn with `None`.
@@ -335,6 +343,7 @@ impl ManagedServer {
         }
         node.adjust(|config| {
             config.before_serving = store_info;
+            config.on_loaded = self.on_loaded;
             config.compression = self.snapshot_compression;
         });
         if let Some(targets) = self.role_targets {

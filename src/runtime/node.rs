@@ -143,6 +143,7 @@ impl RunningNode {
         let mut core = Core::new(core_config(&options), restored, clock.now())
             .map_err(|text| StartError::new(format!("raft_start(): {text}")))?;
         (options.before_serving)(&options).map_err(StartError::new)?;
+        (options.on_loaded)();
         // The loader read whole segments; their memory is free now.
         memory::reclaim();
         let memory = NodeMemory::begin();

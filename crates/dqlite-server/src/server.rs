@@ -237,9 +237,15 @@ pub trait Process {
     /// `HOST:PORT`s.
     fn prepare(&self, places: &[&str]) -> anyhow::Result<()>;
 
-    /// Called as soon as the node may have commits that belong in its archive. If the program ends between this call and
-    /// [`Self::handle_serving`], the archive may lack them.
+    /// Called if an earlier run may have left commits that the archive lacks. The archive still lacks them if the program
+    /// ends before [`Self::handle_serving`].
     fn expect_archive(&self) {}
+
+    /// Returns the function that a node with an archive calls, on any thread, just before it takes writes. From then on a
+    /// request to stop must wait for [`Self::wait_for_stop`], which follows within seconds.
+    fn stop_deferral(&self) -> fn() {
+        || {}
+    }
 
     /// Sleeps for `time` while the start waits for `reason`. An error ends the start.
     fn pause(&self, time: Duration, reason: &str) -> anyhow::Result<()>;

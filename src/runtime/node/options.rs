@@ -48,6 +48,8 @@ pub struct NodeOptions {
     pub founds_cluster: bool,
     /// Runs once the directory is locked and loaded, before any client is served. Its error fails the start.
     pub before_serving: fn(&Self) -> Result<(), String>,
+    /// Tells the program that the node is about to serve clients.
+    pub on_loaded: fn(),
     /// Connects to other nodes.
     pub connector: Connector,
     /// Values of the environment variables.
@@ -75,6 +77,7 @@ impl Default for NodeOptions {
             target_standbys: 0,
             founds_cluster: false,
             before_serving: |_| Ok(()),
+            on_loaded: || {},
             connector: Connector::default(),
             settings: Settings::default(),
         }

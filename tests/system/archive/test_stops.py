@@ -5,7 +5,7 @@ import socket
 from contextlib import suppress
 
 import pytest
-from harness import ROOT, Failure, compile_shim, until
+from harness import ROOT, Failure, compile_shim, retry, until
 from harness.basics import first_node
 from harness.waiting import TIMEOUT
 
@@ -54,35 +54,60 @@ def test_a_stop_without_the_store_fails(cluster, archive):
     assert archive.export()[1] == [[1]]
 
 
-def test_a_stop_during_the_start_fails_if_the_node_has_data_and_an_archive(cluster, archive):
-    node, db = first_node(cluster, "--archive", archive.store.location, "--archive-interval", "1h")
-    db.execute("INSERT INTO t VALUES(1, 'a')")
-    node.kill()
+def stop_before_the_library_starts(cluster, node, status, *options):
     # A server that accepts and never answers holds the start up.
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(TIMEOUT)
-        for location, status in (("off", 0), (archive.store.location, 1)):
-            cluster.start(node, "--archive", location, "--join", f"127.0.0.1:{silent.getsockname()[1]}", wait=False)
-            with silent.accept()[0]:
-                node.stop(status)
-    assert UNARCHIVED in node.output()
+        cluster.start(node, *options, "--join", f"127.0.0.1:{silent.getsockname()[1]}", wait=False)
+        with silent.accept()[0]:
+            node.stop(status)
+    assert (UNARCHIVED in node.output()) == bool(status)
+
+
+def test_a_stop_during_the_start_fails_only_if_the_archive_may_lag(cluster, archive):
+    node, db = first_node(cluster, "--archive", archive.store.location, "--archive-interval", "1h")
+    db.execute("INSERT INTO t VALUES(1, 'a')")
+    node.kill()
+    stop_before_the_library_starts(cluster, node, 0, "--archive", "off")
+    stop_before_the_library_starts(cluster, node, 1, "--archive", archive.store.location)
     cluster.start(node).stop()
     assert archive.export()[1] == [[1, "a"]]
+    stop_before_the_library_starts(cluster, node, 0)
 
 
-def test_a_run_without_a_leader_fails_only_if_the_previous_one_was_killed(cluster, archive):
-    first, *_ = nodes = start(cluster, archive, 3)
-    cluster.execute("REPLACE INTO t VALUES(1)")
-    cluster.kill(*nodes)
-    cluster.start(first).stop(status=1)
-    assert "without a leader" in first.output()
+def test_a_node_that_is_stopped_while_it_looks_for_its_cluster_stops_cleanly(cluster, archive):
+    first, *others = start(cluster, archive, 3)
+    first.stop()
+    for node in others:
+        node.pause()
+    cluster.start(first, wait=False)
+    retry("the node's first answer", lambda: first.call("leader"))
+    first.stop()
+    assert UNARCHIVED not in first.output()
+
+
+@pytest.mark.parametrize("end", ["killed", "failed"])
+def test_runs_without_a_leader_fail_until_a_stop_has_looked_after_the_archive(cluster, archive, end):
+    nodes = start(cluster, archive, 3)
+    if end == "failed":
+        archive.store.kill()
+    first = cluster.on_leader(lambda leader: (leader, leader.open("app").execute("REPLACE INTO t VALUES(1)")))[0]
+    if end == "failed":
+        first.stop(status=1)
+    cluster.kill(*cluster.running())
+    if end == "failed":
+        archive.store.start()
+    for _ in range(2):
+        cluster.start(first).stop(status=1)
+        assert "without a leader" in first.output()
     for node in nodes:
         cluster.start(node, wait=False)
     assert cluster.query("SELECT a FROM t") == [[1]]
     archive.wait_for_rows([[1]])
     first.stop()
     cluster.kill(*cluster.running())
-    cluster.start(first).stop()
+    for _ in range(2):
+        cluster.start(first).stop()
 
 
 def test_a_separate_archiver_fails_if_it_is_stopped_before_it_could_begin(cluster, archive):
@@ -112,8 +137,15 @@ def test_a_separate_archiver_fails_if_a_restore_would_miss_its_commits(cluster, 
     archiver = archive.archiver(node.address)
     archiver.wait_for("lacks this cluster's claim")
     archiver.stop(status=1)
+    archiver = archive.archiver(node.address)
+    archiver.wait_for("lacks this cluster's claim")
     archive.wait_for_rows([])
+    # The stop comes before the archiver's next regular look at the claims.
+    archiver.pause()
     archive.run("confirm", archive.store.location)
+    archiver.send_signal(signal.SIGTERM)
+    archiver.resume()
+    assert archiver.wait() == 0, archiver.output()
     archiver = archive.archiver(node.address)
     db.execute("INSERT INTO t VALUES(1, 'a')")
     archive.wait_for_rows([[1, "a"]])

@@ -105,7 +105,24 @@ impl Driver {
 
     /// Ends the archiver, after the archive has reached the index that the stop requires.
     fn finished(&self) -> DriverStep {
+        if self.context.verdict().is_err() && !self.context.is_out_of_time() {
+            self.recheck_claims();
+        }
         DriverStep::End(self.context.verdict())
+    }
+
+    /// Reads the claims again, since an operator may have confirmed this cluster after the last look at them. If they
+    /// cannot be read, the earlier findings stand.
+    fn recheck_claims(&self) {
+        let Some(branch) = self.context.health(|it| it.branch()) else { return };
+        let scope = Scope::Recent(Some(branch.timeline()));
+        let found = ownership::survey_of(&self.context.store, scope);
+        if found.is_ok_and(|found| found.dispute(branch.timeline(), branch.history).is_none()) {
+            self.context.health(|it| {
+                it.handle_ownership(branch, None);
+                it.handle_replacement(None);
+            });
+        }
     }
 
     fn follow(&mut self, history: u64) {

@@ -2,6 +2,8 @@
 
 mod withheld;
 
+use std::fs;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +32,9 @@ const OFF: &str = "off";
 
 /// The file in the data directory that tracks pending archive maintenance across restarts.
 const JOURNAL: &str = "archive-upkeep";
+
+/// The empty file in the data directory that exists from a start until a stop has found all commits in the archive.
+const UNFINISHED: &str = "archive-unfinished";
 
 /// An archiver whose options are checked.
 #[derive(Clone)]
@@ -75,7 +80,7 @@ impl ArchivePlan {
         };
         let identity = text(&RESTORE_IDENTITY);
         let Some(mut location) = text(&ARCHIVE).filter(|it| it != OFF) else { return Ok(None) };
-        // Release 4 stored such a location as an absolute path, which `parse` accepts.
+        // A stored location is an absolute path, which `parse` accepts even if it was mistyped.
         if let (Start::Restart, Some(mistake)) = (start, Location::mistake(&location)) {
             bail!(
                 "--archive: s3://BUCKET/PREFIX or an existing directory expected, found '{location}', which {mistake}: \
@@ -108,9 +113,25 @@ impl ArchivePlan {
 
     /// Finds out whether the node's last run has ended with a stop that looked after this archive.
     pub fn recall_last_run(&mut self, kept: &Settings) {
+        let data = &self.options.cache_directory;
         let old = restore_source::archive(&kept.options);
         self.may_lag = old.is_none_or(|old| !Location::is_same(old, &self.options.location))
-            || LogEnd::of(&self.options.cache_directory).is_some_and(LogEnd::is_open);
+            || data.join(UNFINISHED).exists()
+            || LogEnd::of(data).is_some_and(LogEnd::is_open);
+    }
+
+    /// Whether the archive may lack commits of earlier runs.
+    pub fn may_lag(&self) -> bool {
+        self.may_lag && !matches!(&self.destination, Destination::Withheld(store) if store.is_proven_copy())
+    }
+
+    /// Leaves the marker that tells later runs of a stop that has failed.
+    pub fn mark_unfinished(&self) {
+        // A node must start on a full disk. No sync is needed: the library syncs the directory when it closes the open
+        // segments, which are the evidence until then.
+        let mut file = fs::File::options();
+        let _ =
+            file.append(true).create(true).mode(0o600).open(self.options.cache_directory.join(UNFINISHED));
     }
 
     /// Keeps the node of a copied directory from writing to the archive of its original.
@@ -161,7 +182,8 @@ impl ArchivePlan {
         };
         let archiver =
             Archiver::start(Arc::clone(&self.store), own, options, RunsIn::Node(id), archive::write_log)?;
-        Ok(HostedArchiver { archiver, destination: self.destination.clone(), may_lag: self.may_lag })
+        let marker = self.options.cache_directory.join(UNFINISHED);
+        Ok(HostedArchiver { archiver, destination: self.destination.clone(), may_lag: self.may_lag, marker })
     }
 }
 
@@ -222,24 +244,32 @@ pub struct HostedArchiver {
     archiver: Archiver,
     destination: Destination,
     may_lag: bool,
+    marker: PathBuf,
 }
 
 impl HostedArchiver {
-    /// Succeeds once the archive has these writes. Without them, the archiver stores what it has received.
+    /// Succeeds once the archive has these writes. Even if the node does not answer, the archiver stores what it has
+    /// received.
     pub fn finish(self, last: Option<LastWrites>, limit: Duration) -> anyhow::Result<()> {
         let index = last.map_or(0, |last| last.index.0);
-        let Destination::Withheld(store) = &self.destination else {
-            // Without a leader the node has not applied the end of its log, so `index` is too low.
-            let is_unknown = self.may_lag && self.archiver.has_had_no_leader();
-            self.archiver.finish(index, limit)?;
-            ensure!(
-                !is_unknown,
-                "archiving could not begin without a leader: start a majority of the voters"
-            );
-            return Ok(());
-        };
-        // Finishing cannot succeed, so this only stops the archiver.
-        let _ = self.archiver.finish(index, Duration::ZERO);
-        last.map_or(Ok(()), |last| store.check_stop(last))
+        if let Destination::Withheld(store) = &self.destination {
+            // Finishing cannot succeed, so this only stops the archiver. The marker stays, for a later takeover.
+            let _ = self.archiver.finish(index, Duration::ZERO);
+            return store.check_stop(check_final(last)?);
+        }
+        // Without a leader the node has not applied the end of its log, so `index` is too low.
+        let is_unknown = self.may_lag && self.archiver.has_had_no_leader();
+        self.archiver.finish(index, limit)?;
+        ensure!(!is_unknown, "archiving could not begin without a leader: start a majority of the voters");
+        check_final(last)?;
+        // A marker that stays only makes later stops more careful.
+        let _ = fs::remove_file(self.marker);
+        Ok(())
     }
+}
+
+fn check_final(last: Option<LastWrites>) -> anyhow::Result<LastWrites> {
+    let last = last.context("the node does not answer")?;
+    ensure!(last.is_final, "a commit is still in progress");
+    Ok(last)
 }

@@ -98,13 +98,20 @@ pub fn run(
         // Without TLS, the library binds the address itself.
         (.., listener) => drop(listener),
     }
+    if let Some(archive) = plan.archive.as_ref().filter(|it| it.may_lag()) {
+        // This start replaces the other evidence: the stored location and the open segments.
+        archive.mark_unfinished();
+    }
     let early_options = super::embedded::EarlyOptions::store(&plan);
     let mut server = loop {
-        match start(&plan, values, &network) {
+        match start(&plan, values, &network, host) {
             Err(error) if is_not_added(&error) && cluster::wait_for_catch_up(&plan, host)? => {}
             started => break started?,
         }
     };
+    if let Some(archive) = &plan.archive {
+        archive.mark_unfinished();
+    }
     if !plan.start.is_first() {
         confirm(&plan)?;
     }
@@ -174,7 +181,12 @@ fn library_socket(plan: &Plan, listener: Option<&TcpListener>) -> anyhow::Result
 }
 
 /// Configures and starts the library's server.
-fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow::Result<ManagedServer> {
+fn start(
+    plan: &Plan,
+    values: &SettingValues,
+    network: &Arc<Network>,
+    host: &dyn Process,
+) -> anyhow::Result<ManagedServer> {
     let first = if plan.start.is_first() { Some(FirstStart::begin(&plan.directory)?) } else { None };
     if first.is_some() {
         // Store the options before the node joins: after a crash the directory must say how to start it again.
@@ -191,6 +203,10 @@ fn start(plan: &Plan, values: &SettingValues, network: &Arc<Network>) -> anyhow:
     }
     let (voters, standbys) = plan.settings.options.counts();
     server.set_role_targets(RoleTargets { voters: voters.try_into()?, standbys: standbys.try_into()? });
+    // The library takes writes before the archiver runs. A node that joins takes none, and may wait for long.
+    if plan.archive.is_some() && plan.start != Start::Join {
+        server.set_on_loaded(host.stop_deferral());
+    }
     PeerWatch::prepare(plan, &mut server);
     if let Some((id, members)) = plan.adopted() {
         let members = members.iter().map(Member::stored).collect();

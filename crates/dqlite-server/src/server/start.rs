@@ -14,6 +14,7 @@ use dqlite_formats::protocol::report::item;
 pub use self::decision::Choice;
 use self::decision::{Question, Step, Way, choose, decide};
 use self::facts::{Answers, Caller, Facts, Stage};
+use super::archiver::ArchivePlan;
 use super::identity::{self, ask_all, read_view};
 use super::running::{self, NotStarted};
 use super::{
@@ -121,7 +122,7 @@ impl Attempt {
             if decide(&self.facts)? == Step::ExpectData {
                 self.expect_data()?;
             }
-            if self.plan.archive.is_some() && !self.plan.start.is_first() {
+            if self.plan.archive.as_ref().is_some_and(ArchivePlan::may_lag) {
                 host.expect_archive();
             }
             host.prepare(&self.plan.places())?;
@@ -205,10 +206,6 @@ impl Attempt {
             (Way::FinishFounding, _) => plan.start = Start::NewCluster,
             (Way::AwaitPeers, Some(listener)) => plan.start = peers::wait(&plan, values, listener, host)?,
             (Way::Join | Way::AwaitPeers, _) => cluster::check_join(&plan, host)?,
-        }
-        // A founder takes writes as soon as the library runs, which is before its archiver does.
-        if plan.archive.is_some() && plan.start != Start::Join {
-            host.expect_archive();
         }
         // After an interrupted join the node may have a vote, so it has to run while it looks for the leader.
         let is_interrupted = plan.start == Start::Restart && facts.directory.stored_members == 0;

@@ -8,7 +8,6 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
 use dqlite::admin::{ManagedServer, WriteGate};
 use dqlite_os::threads::Builder;
 
@@ -100,10 +99,7 @@ fn finish_archive(archiver: HostedArchiver, gate: &WriteGate, begun: Instant) ->
             last => break last,
         }
     };
-    // Even if the node does not answer, the archiver stores what it has received.
-    archiver.finish(last, left(ARCHIVE_TIMEOUT))?;
-    ensure!(last.context("the node does not answer")?.is_final, "a commit is still in progress");
-    Ok(())
+    archiver.finish(last, left(ARCHIVE_TIMEOUT))
 }
 
 fn report_unarchived(error: anyhow::Error) -> anyhow::Error {
