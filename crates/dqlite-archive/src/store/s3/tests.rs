@@ -393,7 +393,7 @@ fn write_with_tls(
     for (endpoint, proxy, first) in [
         (&endpoint, "http_proxy", "PUT /bucket/x"),
         (&endpoint, "https_proxy", "CONNECT"),
-        (&closed, "http_proxy", "CONNECT"),
+        (&closed, "https_proxy", "CONNECT"),
     ] {
         let variables = [("AWS_ENDPOINT_URL", &**endpoint), (variable, path), (proxy, &server.address)];
         server.store(&variables).create("x", &vec![b'a'; 300_000])?;
