@@ -12,12 +12,13 @@ use dqlite_formats::cluster::names::{BEFORE_RECOVER, NODE_STORE, SERVER_INFO};
 use dqlite_formats::cluster::{Member, NodeId, Role};
 use dqlite_formats::settings::ARCHIVE;
 
+use crate::archive::Location;
 use crate::directory::app_files;
 use crate::directory::journal::Journal;
 use crate::directory::offline::{self, Subject, inspect};
 use crate::directory::{APP, Content, REMOVED, check_owner, keep_only_member, names, restoration};
 use crate::settings::addresses::NO_ADDRESS;
-use crate::settings::{KEPT, Settings};
+use crate::settings::{Home, KEPT, LogEnd, Original, Settings};
 use crate::terminal::print;
 use crate::terminal::progress::Progress;
 
@@ -126,13 +127,13 @@ fn with_archive_choice(directory: &Path, choice: Option<ArchiveChoice>) -> anyho
     match choice {
         Some(ArchiveChoice::Keep) => {
             // The choice says nothing about an original that has another archive.
-            let unrelated = kept.original.clone().filter(|it| !it.has_archive(&location));
+            let unrelated = kept.original.clone().filter(|it| !has_archive(it, &location));
             kept.forget_other_machines();
             kept.original = unrelated.or(kept.original);
         }
         Some(ArchiveChoice::Off) => {
             // A start may name the archive again, as with the original's configuration file.
-            kept.declare_copy(directory, &location)?;
+            kept.original = Some(declared_original(directory, &kept, &location)?);
             kept.options.set(&ARCHIVE, OFF);
         }
         None => bail!(
@@ -143,6 +144,26 @@ fn with_archive_choice(directory: &Path, choice: Option<ArchiveChoice>) -> anyho
         ),
     }
     Ok(Some(kept))
+}
+
+/// The record that the directory is a copy, whose original keeps the archive at `location`.
+fn declared_original(directory: &Path, kept: &Settings, location: &str) -> anyhow::Result<Original> {
+    if let Some(known) = kept.original.clone().filter(|it| has_archive(it, location)) {
+        return Ok(Original { is_declared: true, ..known });
+    }
+    let home = kept.home.clone().or_else(|| Home::of(directory));
+    Ok(Original {
+        home: home.with_context(|| format!("cannot read {}", directory.display()))?,
+        archive: Some(location.to_owned()),
+        address: kept.address.clone(),
+        copied_at: LogEnd::of(directory),
+        is_successor: false,
+        is_declared: true,
+    })
+}
+
+fn has_archive(original: &Original, location: &str) -> bool {
+    original.archive.as_ref().is_some_and(|theirs| Location::is_same(theirs, location))
 }
 
 /// This comes after the recovery, which proves that no node runs in the directory.

@@ -5,11 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
 use super::{KEPT, Settings};
-use crate::archive::Location;
 
 /// The comments in the stored options. A release skips and drops those that it does not know.
 const NUMBERS: &str = "# Stored in the directory with the inode and creation time:";
@@ -159,34 +157,9 @@ impl Settings {
             original.is_declared = false;
         }
     }
-
-    /// Records that the `directory` with these stored options is a copy, whose original keeps the archive at `location`.
-    pub fn declare_copy(&mut self, directory: &Path, location: &str) -> anyhow::Result<()> {
-        let original = match self.original.take().filter(|it| it.has_archive(location)) {
-            Some(known) => Original { is_declared: true, ..known },
-            None => Original {
-                home: self
-                    .home
-                    .clone()
-                    .or_else(|| Home::of(directory))
-                    .context("cannot read the directory")?,
-                archive: Some(location.to_owned()),
-                address: self.address.clone(),
-                copied_at: LogEnd::of(directory),
-                is_successor: false,
-                is_declared: true,
-            },
-        };
-        self.original = Some(original);
-        Ok(())
-    }
 }
 
 impl Original {
-    pub fn has_archive(&self, location: &str) -> bool {
-        self.archive.as_ref().is_some_and(|own| Location::is_same(own, location))
-    }
-
     pub(super) fn parse(text: &str) -> Option<Self> {
         serde_json::from_str(after(text, ORIGINAL)?).ok()
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use dqlite_formats::cluster::ClusterIdentity;
 
+use crate::archive::Location;
 use crate::directory::Content;
 use crate::server::identity::view_of;
 use crate::server::restore_source;
@@ -61,7 +62,7 @@ pub fn find(directory: &Path, own: &Home, kept: &Settings, merged: &Settings) ->
 
 impl Search<'_> {
     fn has_same_archive(&self, other: &Original) -> bool {
-        self.archive.is_some_and(|ours| other.has_archive(ours))
+        other.archive.as_ref().zip(self.archive).is_some_and(|(theirs, ours)| Location::is_same(theirs, ours))
     }
 
     fn found(&self, record: Original, path: PathBuf) -> FoundOriginal {
