@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{KEPT, Settings};
 
-/// The comments in the stored options. Earlier releases skip them, and drop those that they do not know.
+/// The comments in the stored options. A release skips and drops those that it does not know.
 const NUMBERS: &str = "# Stored in the directory with the inode and creation time:";
-/// A server's form of [`NUMBERS`]. Earlier releases would apply the rules of embedded nodes if they found that.
+/// A server's form of [`NUMBERS`]. After a downgrade, release 11 would take that for an embedded node's.
 const SERVER_NUMBERS: &str = "# Stored by a server in the directory with the inode and creation time:";
 const MACHINE: &str = "# Its machine:";
 const PATH: &str = "# Its path:";
@@ -45,6 +45,10 @@ pub struct Original {
     /// This directory has only taken the original's place, as after a restore. Its log is another one, and it may be a stray.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_successor: bool,
+    /// The operator has said that the directory is a copy, so only the operator can say that it replaces the original.
+    /// Then `home` may be the copy's own: a cloned disk has the same, and a server of release 11 has stored none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_declared: bool,
 }
 
 /// How far a directory's log has come, by the names of its files. It grows only when a node runs there, or is recovered.
@@ -149,6 +153,9 @@ impl Settings {
         for home in self.home.iter_mut().chain(self.original.as_mut().map(|it| &mut it.home)) {
             home.machine = None;
         }
+        if let Some(original) = &mut self.original {
+            original.is_declared = false;
+        }
     }
 }
 
@@ -189,6 +196,7 @@ mod tests {
             address: None,
             copied_at: LogEnd::of(&path),
             is_successor: true,
+            is_declared: true,
         };
         let settings = Settings { home: Some(home.clone()), original: Some(original), ..Settings::default() };
         settings.keep(place.path()).unwrap();
