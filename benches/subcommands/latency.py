@@ -2,7 +2,7 @@
 
 Reports the writer's latencies, and what the node says of its event loop when it stops. The C library says nothing of its loop.
 With --mib: one node with a database of that size, on which everything is done that touches all of it while the writer writes: one
-snapshot after the other along with a SELECT of about --seconds, a dump, a VACUUM that is too large, a DROP TABLE of three quarters,
+snapshot after the other along with a SELECT of about --seconds, a dump, a VACUUM of everything, a DROP TABLE of three quarters,
 and a VACUUM of what is left. Says which turns of the loop took longer than 10 ms, and in which part of the run.
 """
 

@@ -21,8 +21,8 @@ use dqlite::base::{EntryKind, NodeId, Term};
 use dqlite::codec::client::{FrameReader, PROTOCOL_VERSION, Request};
 use dqlite::codec::membership::Configuration;
 use dqlite::codec::peer::{
-    AppendEntries, AppendResult, Incoming, Message, OFFER_ACCEPTED, PeerReader, encode_connect, has_offer,
-    receiver_of, with_offer, with_receiver,
+    AppendEntries, AppendResult, Incoming, Message, OFFER_ACCEPTED, OFFER_ACCEPTED_WITH_PARTS, PeerReader,
+    TakesParts, encode_connect, has_offer, receiver_of, with_offer, with_receiver,
 };
 
 use super::capture::Recorded;
@@ -124,6 +124,7 @@ impl Check<'_> {
         let to = recorded.id();
         let identity = dqlite::codec::identity::of_connect(&frame);
         let offers = has_offer(&frame);
+        let takes = TakesParts::of_connect(&frame);
         let names_receiver = receiver_of(&frame).is_some();
         let Ok(Request::Connect { id, address }) = Request::decode(frame) else {
             return self
@@ -135,6 +136,7 @@ impl Check<'_> {
         let connect =
             identity.map_or(connect, |it| dqlite::codec::identity::encode_connect(&it, id, &address));
         let connect = if names_receiver { with_receiver(connect, NodeId(to)) } else { connect };
+        let connect = takes.added_to(connect);
         let connect = if offers { with_offer(connect) } else { connect };
         let opening = [&hello[..], &connect].concat();
         if word != Some(PROTOCOL_VERSION) || !bytes.starts_with(&opening) {
@@ -144,7 +146,8 @@ impl Check<'_> {
                 format!("{from} to {to}: opening bytes {opening:02x?} expected, found {found:02x?}"),
             );
         }
-        let accepted = offers && self.is_ours(to) && recorded.answered == OFFER_ACCEPTED;
+        let answer = if takes == TakesParts::Never { OFFER_ACCEPTED } else { OFFER_ACCEPTED_WITH_PARTS };
+        let accepted = offers && self.is_ours(to) && recorded.answered == answer;
         if !recorded.answered.is_empty() && !accepted {
             let count = recorded.answered.len();
             self.fail(1, format!("{from} to {to}: nothing expected in return, found {count} bytes"));

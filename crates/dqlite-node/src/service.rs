@@ -2,13 +2,13 @@
 
 mod signals;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use dqlite::admin::NodeId;
@@ -26,6 +26,9 @@ const EXIT_REMOVED: u8 = 3;
 /// The exit status after a second signal: what shells report for a process killed by SIGTERM.
 const EXIT_TERMINATED: i32 = 143;
 
+/// The signals, once they are forwarded.
+static REQUESTS: OnceLock<Mutex<Receiver<()>>> = OnceLock::new();
+
 /// Runs a node until a signal ends it.
 pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     signals::survive_hangups()?;
@@ -42,16 +45,15 @@ pub fn report(error: &anyhow::Error) -> u8 {
 
 #[derive(Default)]
 struct Service {
-    signals: OnceCell<Receiver<()>>,
     status: Cell<u8>,
 }
 
-impl Service {
-    /// From the first call on, a signal no longer ends the process at once.
-    fn signals(&self) -> &Receiver<()> {
-        self.signals.get_or_init(signals::forward)
-    }
+/// From the first call on, a signal no longer ends the process at once.
+fn stop_requests() -> MutexGuard<'static, Receiver<()>> {
+    REQUESTS.get_or_init(|| signals::forward().into()).lock().unwrap_or_else(PoisonError::into_inner)
+}
 
+impl Service {
     /// Makes the exit status 1, unless an earlier failure has set it.
     fn fail(&self) {
         self.status.set(self.status.get().max(1));
@@ -70,7 +72,16 @@ impl Process for Service {
         signals::expect_archive();
     }
 
+    fn stop_deferral(&self) -> fn() {
+        || drop(stop_requests())
+    }
+
     fn pause(&self, time: Duration, _reason: &str) -> anyhow::Result<()> {
+        // The start has failed after the node had run, and is tried again.
+        anyhow::ensure!(
+            REQUESTS.get().is_none() || stop_requests().try_recv().is_err(),
+            "the last commits may not be in the archive yet: the node was stopped during its start"
+        );
         dqlite_wire::pause(time);
         Ok(())
     }
@@ -80,14 +91,14 @@ impl Process for Service {
     }
 
     fn handle_serving(&self, id: NodeId, address: &str) {
-        self.signals();
+        drop(stop_requests());
         // Announce this only once signals are forwarded, since a script that waits for it may send one immediately.
         log::notice(format_args!("node {id} serves at {address}"));
         notify(READY);
     }
 
     fn wait_for_stop(&self, time: Duration) -> bool {
-        self.signals().recv_timeout(time) != Err(RecvTimeoutError::Timeout)
+        stop_requests().recv_timeout(time) != Err(RecvTimeoutError::Timeout)
     }
 
     fn handle_stopping(&self) {
@@ -108,7 +119,7 @@ impl Process for Service {
                 Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => return self.fail(),
                 Err(RecvTimeoutError::Timeout) => {}
             }
-            if self.signals().try_recv().is_ok() {
+            if stop_requests().try_recv().is_ok() {
                 exit_now(EXIT_TERMINATED);
             }
         }

@@ -29,7 +29,6 @@ CLIENTS = 4
 LAG_MIB = 256
 LIMITED = (1, 2, 3)
 FOLLOWER_READS = 1
-SQLITE_FULL = 13
 
 
 class Steps:
@@ -233,9 +232,10 @@ def test_a_database_larger_than_memory(cluster, server, folder, size, chance):
     assert max(step.peaks[number] for number in LIMITED) < memory + mib / 50 + 128
     compare(cluster, users)
 
-    for sql in ("CREATE INDEX large ON attachment(content)", "VACUUM", "UPDATE attachment SET content = randomblob(length(content))"):
-        with step(f"refused: {sql}"), pytest.raises(Failure, match=rf"transaction too large: at most.*\(code {SQLITE_FULL}\)"):
-            cluster.execute(sql, database="mail")
+    with step("an UPDATE of all attachments"):
+        cluster.execute("UPDATE attachment SET content = randomblob(length(content))", database="mail")
+    compare(cluster, users)
+    assert max(step.peaks[number] for number in LIMITED) < memory + mib / 50 + 256
     for node in cluster:
         step.kill(node)
         shutil.rmtree(node.directory)
@@ -243,4 +243,8 @@ def test_a_database_larger_than_memory(cluster, server, folder, size, chance):
         connection.execute("VACUUM INTO ?", [str(source)])
     run(*restore)
     run("check", first.directory)
-    scan(cluster.start(first))
+    cluster.start(first)
+    for sql in ("CREATE INDEX large ON attachment(content)", "VACUUM"):
+        with step(sql):
+            cluster.execute(sql, database="mail")
+    scan(first)

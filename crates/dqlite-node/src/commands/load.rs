@@ -216,7 +216,7 @@ fn explained(error: Error) -> anyhow::Error {
     match error {
         Error::Refused { code: HAS_TABLES, text } => anyhow!("{text}: add --replace to overwrite it"),
         Error::Refused { code: TOO_LARGE, text } => {
-            anyhow!("{text}: dqlite-node restore makes a new cluster from files of any size")
+            anyhow!("{text}: upgrade all members, or make a new cluster with dqlite-node restore")
         }
         Error::Refused { code: NOT_AUTHORIZED, text } => {
             anyhow!("{text}: a load needs a machine's certificate, not a client's")

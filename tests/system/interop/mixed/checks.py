@@ -80,6 +80,8 @@ class Checker:
         receiver = f"to node {r['to']}\0".encode()
         if receiver in bytes.fromhex(r["opening"]):
             text += receiver + bytes(-len(receiver) % 8)
+        for parts in (b"parts if needed\0", b"parts if large\0\0"):
+            text += parts if parts in bytes.fromhex(r["opening"]) else b""
         if identity:
             text += OFFER if bytes.fromhex(r["opening"]).endswith(OFFER) else b""
         want = struct.pack("<QIBBHQ", 1, 1 + len(text) // 8, 11, 0, 0, r["source"]) + text
