@@ -2,10 +2,10 @@
 
 A mail archive (mail.py) becomes a cluster of three nodes with a budget and one without. Clients read and write all the time. Meanwhile each
 node scans the largest table, sends a dump and computes its checksum; a backup is made; nodes lag, are killed and replaced. Then all nodes
-must have equal checksums at equal indexes, and each acknowledged message. What exceeds a transaction must be refused, and the advice work.
+must have equal checksums at equal indexes, and each acknowledged message. Changes that exceed one log entry must commit.
 
-Sizes: `mib` of the database, at least 640 to exceed a transaction; `memory`, the budget; `seconds` during which nodes are killed.
-It needs 7 times the database on the disk, and once in memory. `-s` shows the time and memory of each step.
+Sizes: `mib` of the database, at least 640 to exceed one entry; `memory`, the budget; `seconds` during which nodes are killed.
+It needs 14 times the database on the disk, and twice in memory. `-s` shows the time and memory of each step.
 """
 
 import random
