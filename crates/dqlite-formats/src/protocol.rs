@@ -42,6 +42,9 @@ pub use value::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params};
 /// The number of this project's release, which the report has. `make release` raises it, and the version of the crates.
 pub const RELEASE: u32 = 12;
 
+/// The oldest release that may share a cluster with this one. The C library and cowsql always may.
+pub const OLDEST_PEER_RELEASE: u32 = 11;
+
 /// The version of the C library whose API this one has. Nodes, programs, pkg-config and Debian's packages report it.
 pub const C_API_VERSION: &str = "1.18.7";
 

@@ -7,9 +7,9 @@ use crate::cluster::ClusterIdentity;
 
 use crate::protocol::archived::ArchiveSummary;
 use crate::protocol::extension::encode_report;
-use crate::protocol::health::{Health, Problem, ProblemKind};
+use crate::protocol::health::{Health, Problem};
 
-/// Flags of the request. Each starts a check in the background; releases before 6 ignore them.
+/// Flags of the request. Each starts a check in the background.
 pub mod check {
     /// Whether the disk completes a write.
     pub const DISK: u64 = 1;
@@ -205,13 +205,11 @@ impl Report {
         }
     }
 
-    /// The node's verdict. Releases before 6 have none, so theirs is derived from the other items.
+    /// The node's verdict.
     pub fn health(&self) -> Health {
-        let Some(own) = self.get(item::PROBLEMS) else { return self.derived_health() };
-        let members = self.get(item::MEMBER_PROBLEMS).unwrap_or_default();
         Health {
-            own,
-            members,
+            own: self.get(item::PROBLEMS).unwrap_or_default(),
+            members: self.get(item::MEMBER_PROBLEMS).unwrap_or_default(),
             is_checking: self.get(item::CHECKING) == Some(true),
             disk_test_ms: self.get(item::DISK_TEST_MS),
         }
@@ -222,21 +220,6 @@ impl Report {
         ArchiveSummary::from_report(|name| self.text(name))
     }
 
-    fn derived_health(&self) -> Health {
-        let space = self.get(item::FREE_BYTES).zip(self.get(item::SNAPSHOT_BYTES_MAX));
-        let own = [
-            (self.get(item::AVAILABLE) == Some(false)).then(|| ProblemKind::Failed.into()),
-            self.get(item::LOST_INDEX).map(|index| ProblemKind::LostEntries.with(index)),
-            space.and_then(|(free, needed)| Problem::of_disk_space(free, needed)),
-        ];
-        let catching_up = self.get(item::CATCHING_UP).into_iter().flatten();
-        Health {
-            own: own.into_iter().flatten().collect(),
-            members: catching_up.map(|id| (id, ProblemKind::CatchingUp.into())).collect(),
-            ..Health::default()
-        }
-    }
-
     fn text(&self, name: &str) -> Option<&str> {
         self.0.iter().rfind(|(found, _)| found == name).map(|(_, text)| text.as_str())
     }
@@ -245,6 +228,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::health::ProblemKind;
 
     #[test]
     fn every_problem_survives_a_report_and_no_detail_forges_another() {

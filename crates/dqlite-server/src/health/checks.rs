@@ -38,7 +38,6 @@ pub fn missing_pages(members: &[Member], leader: Option<&str>) -> Vec<String> {
         if member.get(item::ID).is_none() {
             return Some(format!("{who} is a node of the C library, which serves no pages to programs"));
         }
-        // Before release 6, nodes do not report the option.
         let own = ACCESS.get(level(member).filter(|own| *own < needed)?)?;
         Some(format!("{who} runs with --pages {own}, and programs need --pages {wanted}"))
     };

@@ -1,4 +1,4 @@
-//! When the members' certificates expire. Members without TLS and those of earlier releases report no dates.
+//! When the members' certificates expire. Members without TLS and those of the C library report no dates.
 
 use dqlite_formats::protocol::report::{Item, item};
 use dqlite_wire::tls::now;

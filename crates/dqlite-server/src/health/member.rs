@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use dqlite_formats::cluster::ClusterIdentity;
+use dqlite_formats::protocol::OLDEST_PEER_RELEASE;
 use dqlite_formats::protocol::activity::ActiveConnection;
 use dqlite_formats::protocol::health::{Health, Problem, ProblemKind, size};
 use dqlite_formats::protocol::report::{Item, ItemValue, Report, check, item};
@@ -121,10 +122,6 @@ impl Member {
         if self.server.role == Role::Spare || self.foreign.is_some() {
             return;
         }
-        // Leaders of earlier releases report only this.
-        if leader.get(item::IN_CONTACT).is_some_and(|ids| !ids.contains(&self.server.id)) {
-            self.leader_findings.push(ProblemKind::Silent.into());
-        }
         let indexes = leader.get(item::COMMIT_INDEX).zip(self.get(item::APPLIED_INDEX));
         self.lag = indexes.map(|(all, has)| all.saturating_sub(has));
     }
@@ -142,6 +139,7 @@ impl Member {
                 error.trim_start_matches(&format!("{address}: "))
             ));
         }
+        problems.extend(self.outdated_release());
         problems.extend(
             self.findings().iter().filter(|it| !is_transient(it)).map(|it| format!("{address} {it}")),
         );
@@ -159,6 +157,21 @@ impl Member {
             return None;
         }
         Some(format!("{} {problem}", self.server.address))
+    }
+
+    /// Reports a release that is too old for this cluster. A node of the C library reports no ID.
+    fn outdated_release(&self) -> Option<String> {
+        self.get(item::ID)?;
+        let found = match self.get(item::RELEASE) {
+            Some(release) if release >= OLDEST_PEER_RELEASE.into() => return None,
+            Some(release) => format!("release {release}"),
+            None => "one that reports no number".to_owned(),
+        };
+        Some(format!(
+            "{} runs an unsupported release: expected release {OLDEST_PEER_RELEASE} or later, found {found}: upgrade \
+             that node",
+            self.server.address
+        ))
     }
 
     fn health(&self) -> Health {
@@ -286,11 +299,11 @@ mod tests {
                 "a:1 has not stored the leader's entries in time",
                 true,
             ),
-            (("in_contact", "2,3"), "a:1 does not answer the leader", true),
+            (("member_problems", "1 silent"), "a:1 does not answer the leader", true),
             (("member_problems", "1 diverged entry 7 differs"), "nor votes: entry 7 differs", false),
         ] {
             let mut member = member(&[], 0);
-            member.compare(&Report::from_iter([("problems", ""), item]));
+            member.compare(&Report::from_iter([item]));
             let found: Vec<_> = member.problems().into_iter().chain(member.transient_problem()).collect();
             assert!(found.len() == 1 && found[0].ends_with(expected), "{found:?}");
             assert_eq!(member.serves(), serves);
@@ -298,31 +311,41 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_care_is_named() {
-        let fine = [
-            ("available", "1"),
-            ("database_bytes", "9000000000"),
-            ("snapshot_bytes_max", "1000"),
-            ("free_bytes", "1000000000"),
-        ];
-        assert_eq!(member(&fine, LAG_MAX).problems(), [""; 0]);
+    fn a_release_below_the_floor_is_named_with_the_remedy() {
+        let floor = OLDEST_PEER_RELEASE;
+        let problems = |release: u32| member(&[("id", "1"), ("release", &release.to_string())], 0).problems();
+        let expected = |found: &str| {
+            [format!(
+                "a:1 runs an unsupported release: expected release {floor} or later, found {found}: upgrade that node"
+            )]
+        };
+        assert_eq!(problems(floor - 1), expected(&format!("release {}", floor - 1)));
+        assert_eq!(member(&[("id", "1")], 0).problems(), expected("one that reports no number"));
+        assert_eq!([problems(floor), problems(floor + 100)].concat(), [""; 0]);
         assert_eq!(member(&[], 0).problems(), [""; 0], "a server of the C library tells nothing");
-        for (name, value, lag, problem) in [
-            ("available", "0", 0, "has given up"),
-            ("lost_index", "60", 0, "has lost its log entries up to 60"),
-            ("free_bytes", "999", 0, "bytes free"),
-            ("snapshot_bytes_max", "9000000000", 0, "too little for the next snapshot"),
-            ("problems", "damaged app, page 3", 0, "has a damaged database: app, page 3"),
-            ("x", "y", LAG_MAX + 1, "behind"),
+    }
+
+    #[test]
+    fn what_needs_care_is_named() {
+        let fine = [("problems", "")];
+        assert_eq!(member(&fine, LAG_MAX).problems(), [""; 0]);
+        for (reported, lag, problem) in [
+            (ProblemKind::Failed.into(), 0, "has given up"),
+            (ProblemKind::LostEntries.with(60), 0, "has lost its log entries up to 60"),
+            (Problem::of_disk_space(999, 1000).unwrap(), 0, "bytes free"),
+            (
+                Problem::of_disk_space(1_000_000_000, 9_000_000_000).unwrap(),
+                0,
+                "too little for the next snapshot",
+            ),
+            (ProblemKind::Damaged.with("app, page 3"), 0, "has a damaged database: app, page 3"),
+            (ProblemKind::AwaitsRole.into(), LAG_MAX + 1, "behind"),
         ] {
-            let mut report = fine.to_vec();
-            report.retain(|(known, _)| *known != name);
-            report.push((name, value));
-            let found = member(&report, lag).problems();
+            let found = member(&[("problems", &vec![reported].to_text())], lag).problems();
             assert!(found.len() == 1 && found[0].contains(problem), "{found:?}");
         }
         let mut joining = member(&fine, 0);
-        joining.compare(&Report::from_iter([("catching_up", "1")]));
+        joining.compare(&Report::from_iter([("member_problems", "1 catching_up")]));
         joining.lag = Some(LAG_MAX + 1);
         assert_eq!(joining.problems(), ["a:1 is getting the databases"]);
     }

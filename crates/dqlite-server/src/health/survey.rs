@@ -14,9 +14,6 @@ use super::{Options, agreement, checks, expiry, silent, statements};
 use crate::archive::ArchiveState;
 use crate::connect;
 
-/// The first release that reports `no_commits`.
-const WATCHES_COMMITS_SINCE: u64 = 10;
-
 pub struct Survey {
     /// The leader's address, if it was found. It is then the first member.
     pub leader: Option<String>,
@@ -99,11 +96,11 @@ impl Survey {
         )
     }
 
-    /// Describes the outage if writes do not commit. A follower's view can be old, so it counts only under a leader that
-    /// does not watch its commits.
+    /// Describes the outage if writes do not commit. A follower's view can be old, so it counts only under a leader of the C
+    /// library, which does not watch its commits.
     pub fn stalled_commits(&self) -> Option<String> {
         let leader = self.leader.as_ref().and(self.members.first());
-        let watching = leader.filter(|it| it.get(item::RELEASE) >= Some(WATCHES_COMMITS_SINCE));
+        let watching = leader.filter(|it| it.get(item::ID).is_some());
         let witnesses = watching.map_or(self.members.as_slice(), std::slice::from_ref);
         let is_stalled = witnesses.iter().any(|it| it.serves() && it.has(ProblemKind::NoCommits));
         is_stalled.then(|| "writes do not commit: more than half of the voters must store them".to_owned())
@@ -178,8 +175,7 @@ mod tests {
     #[test]
     fn a_follower_reports_an_outage_only_for_a_leader_that_cannot() {
         assert!(is_down(&[]));
-        assert!(is_down(&[("release", "9")]));
-        assert!(!is_down(&[("release", "10")]));
-        assert!(is_down(&[("release", "10"), ("problems", "no_commits")]));
+        assert!(!is_down(&[("id", "1")]));
+        assert!(is_down(&[("id", "1"), ("problems", "no_commits")]));
     }
 }

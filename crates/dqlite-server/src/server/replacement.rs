@@ -31,8 +31,7 @@ pub struct Leader {
     pub address: String,
     pub term: Option<u64>,
     pub members: Vec<Server>,
-    /// The members that answer it, itself included. Leaders of the C library and of earlier releases do not report
-    /// this.
+    /// The members that answer it, itself included. Leaders of the C library do not report this.
     pub in_contact: Option<Vec<u64>>,
 }
 
