@@ -5,7 +5,7 @@ use std::time::Instant;
 use dqlite_formats::protocol::activity::{self, Activity, CancelOutcome};
 use dqlite_formats::protocol::report::Report;
 use dqlite_formats::protocol::request::{ACTIVITY, CANCEL, VERIFY};
-use dqlite_formats::protocol::verify::{self, VerifyRequest, VerifyResponse};
+use dqlite_formats::protocol::verify::{VerifyRequest, VerifyResponse};
 use dqlite_formats::protocol::{Request, extension};
 
 use crate::codec::answer;
@@ -50,13 +50,7 @@ impl Connection {
         }
     }
 
-    /// Whether the server supports [`Self::verify`]. Call it only if it does.
-    pub fn offers_verify(&mut self) -> Result<bool, Error> {
-        let answer = self.ask(Request::Client { id: extension::ASK }.encode(), answer::WELCOME)?;
-        Ok(self.decoded(extension::decode_offers(&answer.body))? & verify::OFFERED != 0)
-    }
-
-    /// Starts a task, or asks for its state.
+    /// Starts a task, or asks for its state. A server of the C library has no such request.
     pub fn verify(&mut self, request: &VerifyRequest) -> Result<VerifyResponse, Error> {
         let answer = self.ask(Request::Verify { body: &request.encode() }.encode(), VERIFY)?;
         self.decoded(VerifyResponse::decode(&answer.body))

@@ -115,7 +115,7 @@ def test_a_restore_skips_a_cluster_that_began_empty_and_made_tables(site, cluste
     until("its timeline", lambda: cluster.program.run("history", site.location).stdout.count("timeline ") == 2)
     empty.stop()
     history = cluster.program.run("history", site.location)
-    assert "owner: " in history.stderr and history.stdout.splitlines()[-1].startswith("  to ")
+    assert history.stdout.startswith("owner: ") and history.stdout.splitlines()[-1].startswith("  to ")
     restored = site.found("--restore-if-empty")
     site.expect(restored, "real")
     restored.wait_for("the restore skips the later cluster")

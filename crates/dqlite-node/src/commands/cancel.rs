@@ -41,10 +41,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
                 }
             }
             Ok((false, member)) => {
-                unasked.push(format!(
-                    "; {} runs the C library or a release before 5, which cannot cancel",
-                    member.address()
-                ));
+                unasked.push(format!("; {} runs the C library, which cannot cancel", member.address()));
             }
             Err(error) => unasked.push(format!("; not asked: {error}")),
         }

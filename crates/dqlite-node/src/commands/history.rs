@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::sources::archive::Access;
 use crate::terminal::cancel::until_signal;
 use crate::terminal::progress::Progress;
-use crate::terminal::{print, print_error, print_lines};
+use crate::terminal::{print, print_lines};
 
 #[derive(Args)]
 #[group(skip)]
@@ -39,17 +39,15 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 
 /// Prints the history, and returns any damage. The timelines are listed first, since verification takes long.
 fn print_text(archive: Archive, verifies: bool) -> anyhow::Result<Vec<String>> {
-    archive.timelines().iter().try_for_each(list)?;
     let ownership = archive.ownership();
-    let has_choice = archive.timelines().len() > 1;
-    // Scripts take the newest moment from the last line of the standard output.
     match ownership.owner() {
-        Ok(Some(id)) if has_choice => {
-            print_error(format_args!("owner: {id:016x} (claim {})", ownership.claim_number()));
+        Ok(Some(id)) if archive.timelines().len() > 1 => {
+            print(format_args!("owner: {id:016x} (claim {})", ownership.claim_number()))?;
         }
         Ok(_) => {}
-        Err(ambiguity) => print_error(format_args!("owner: unclear, since {ambiguity}")),
+        Err(ambiguity) => print(format_args!("owner: unclear, since {ambiguity}"))?,
     }
+    archive.timelines().iter().try_for_each(list)?;
     let damage = find_damage(archive, verifies)?;
     damage.iter().try_for_each(|text| print(format_args!("damage: {text}")))?;
     if verifies && damage.is_empty() {

@@ -190,10 +190,7 @@ impl Target {
             let answer = match leader.offers_load() {
                 Ok(offers) => {
                     let place = leader.address();
-                    ensure!(
-                        offers,
-                        "the leader at {place} runs the C library or an earlier release, which cannot load"
-                    );
+                    ensure!(offers, "the leader at {place} runs the C library, which cannot load");
                     leader.open(&self.database).and_then(|()| ask(&mut leader))
                 }
                 Err(error) => Err(error),

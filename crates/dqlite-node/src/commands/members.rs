@@ -1,18 +1,13 @@
 //! `remove` and `transfer`: change the cluster's membership and its leader.
 
 use std::process::ExitCode;
-use std::thread;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
-use dqlite_formats::protocol::report::item;
-use dqlite_wire::{Cluster, Connection, Error, Role, Server, code};
+use dqlite_wire::{Cluster, Connection, Error, Role, Server, code, together};
 
 use crate::connect::{self, catching_up, changed};
 use crate::terminal::{print, warn};
-
-/// The first release whose leader accepts a leadership transfer to itself.
-const HOLDS_SINCE: u64 = 8;
 
 #[derive(Args)]
 pub struct Remove {
@@ -110,11 +105,8 @@ fn is_only_voter(leader: &mut Connection) -> bool {
 
 /// Tells the leader that an operator has chosen it.
 fn hold_leadership(leader: &mut Connection, id: u64) -> anyhow::Result<()> {
-    let report = leader.node_report()?;
-    // A leader that does not report `--lead` never moves the leadership for it: it is a C node, or runs an early
-    // release.
-    if report.get(item::LEAD).is_some() {
-        ensure!(report.get(item::RELEASE) >= Some(HOLDS_SINCE), "the leader runs an earlier release");
+    // A leader of the C library has no `--lead`.
+    if leader.has_extensions()? {
         leader.transfer(id)?;
     }
     Ok(())
@@ -135,15 +127,8 @@ fn check_removal(cluster: &Cluster, servers: &[Server], removed: &Server) -> any
     }
     let voters: Vec<_> = servers.iter().filter(|it| it.role == Role::Voter && it.id != removed.id).collect();
     let is_down = |voter| connect::member(cluster, servers, voter).and_then(|mut it| it.leader()).is_err();
-    let down: Vec<&str> = thread::scope(|scope| {
-        let ask = |voter| scope.spawn(move || is_down(voter).then_some(voter));
-        let asked: Vec<_> = voters.iter().copied().map(ask).collect();
-        asked
-            .into_iter()
-            .filter_map(|thread| thread.join().ok().flatten())
-            .map(|it| it.address.as_str())
-            .collect()
-    });
+    let asked = together(&voters, |voter| is_down(*voter).then_some(voter.address.as_str()));
+    let down: Vec<&str> = asked.into_iter().flatten().collect();
     ensure!(
         down.len() * 2 < voters.len(),
         "without {} the cluster would have no majority: first start or remove {}",

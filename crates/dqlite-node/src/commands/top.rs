@@ -77,7 +77,7 @@ impl Sampler {
         };
         ensure!(
             connection.offers_activity()?,
-            "{} runs the C library or a release before 5, which do not report statements: upgrade that node",
+            "{} runs the C library, which does not report statements: upgrade that node",
             connection.address()
         );
         Ok(connection)

@@ -46,10 +46,6 @@ impl Node {
     pub fn send(&mut self, request: &VerifyRequest) {
         match self.connection.as_mut().map(|connection| connection.verify(request)) {
             Some(Ok(response)) => self.last = response,
-            // The connection is still needed for the findings.
-            Some(Err(Error::Refused { .. })) if matches!(request, VerifyRequest::CheckStructure { .. }) => {
-                self.last.task = TaskState::Failed("it runs an earlier release".to_owned());
-            }
             Some(Err(error)) => {
                 self.last.task = TaskState::Failed(reason(&self.server, &error.into()));
                 self.connection = None;
@@ -89,8 +85,8 @@ impl Nodes {
         for (server, greeting) in members.into_iter().zip(greetings) {
             let address = Some(server.address.as_str());
             match all.admit(&server, greeting) {
-                Ok(None) => {}
-                Ok(Some(library)) => outcome.skip(address, format!("it runs {library}, which cannot verify")),
+                Ok(true) => {}
+                Ok(false) => outcome.skip(address, "it runs the C library, which cannot verify"),
                 Err(error) if server.role == Role::Spare => outcome.skip(address, reason(&server, &error)),
                 Err(error) => outcome.fail(address, reason(&server, &error)),
             }
@@ -98,10 +94,10 @@ impl Nodes {
         Ok(all)
     }
 
-    /// Adds a member. If it does not support verification, returns a description of the library that it runs instead.
-    fn admit(&mut self, server: &Server, greeting: Greeting) -> anyhow::Result<Option<&'static str>> {
+    /// Adds a member, unless it runs the C library. Returns whether it was added.
+    fn admit(&mut self, server: &Server, greeting: Greeting) -> anyhow::Result<bool> {
         let (report, mut connection) = greeting?;
-        let Some(id) = report.get(item::ID) else { return Ok(Some("the C library")) };
+        let Some(id) = report.get(item::ID) else { return Ok(false) };
         ensure!(id == server.id, "node {} expected, found node {id}", server.id);
         if let Some(theirs) = report.get(item::CLUSTER_RECORD) {
             let (ours, first) = self.identity.get_or_insert_with(|| (theirs.clone(), NodeId(server.id)));
@@ -109,13 +105,10 @@ impl Nodes {
                 ClusterIdentity::relation((Some(ours), *first), (Some(&theirs), NodeId(server.id)));
             ensure!(relation != Relation::Foreign, "it belongs to another cluster");
         }
-        if !connection.offers_verify()? {
-            return Ok(Some("an earlier release"));
-        }
         let last = connection.verify(&VerifyRequest::Poll)?;
         let conflict = history_conflict(&report);
         self.nodes.push(Node { server: server.clone(), connection: Some(connection), last, conflict });
-        Ok(None)
+        Ok(true)
     }
 
     /// All members, whether they take part or not.
