@@ -2,17 +2,13 @@
 #![no_main]
 
 #[path = "../../crates/dqlite-wire/src/tls/crl_blocks.rs"]
-#[allow(unused)]
 mod crl_blocks;
-#[path = "../../crates/dqlite-wire/src/tls/crl_der.rs"]
-#[allow(unused)]
-mod crl_der;
 
 const LIST: &[u8] = b"\n-----BEGIN X509 CRL-----\nbGlzdA==\n-----END X509 CRL-----\n";
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let _any = (crl_blocks::find(data), dqlite_wire::tls::Limits::of(data));
-    if let Ok(found) = crl_blocks::find(&[data, LIST].concat()) {
-        assert_eq!(found.lists.last().map(|list| &list[..]), Some(&b"list"[..]));
+    if let Ok(lists) = crl_blocks::find(&[data, LIST].concat()) {
+        assert_eq!(lists.last().map(|list| &list[..]), Some(&b"list"[..]));
     }
 });

@@ -6,7 +6,6 @@
 mod authorities;
 mod configs;
 mod crl_blocks;
-mod crl_der;
 mod explain;
 pub mod front_end;
 mod identity;

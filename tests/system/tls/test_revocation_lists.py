@@ -110,7 +110,7 @@ def test_a_list_that_cannot_be_read_is_an_error(tls) -> None:
     install(tls, own + der)
     if tls.admits(node, "thief", "ca") or tls.admits(node, "honest", "ca"):
         raise Failure("the list may name any certificate")
-    node.wait_for("all connections are refused until the revocation list can be read: 1.crt: PEM expected, found binary data")
+    node.wait_for("all connections are refused until the revocation list can be read: 1.crt: expected PEM, found binary data")
     expect(tls.tool("status", "--servers", node.address, *files("honest"), ok=False), "revocation list that it cannot read")
     until("the end of the open connection", lambda: is_closed(connection))
     install(tls, own + pem)
@@ -158,31 +158,32 @@ def test_a_revoked_machine_gets_no_more_data(tls) -> None:
     assert not stores("after the revocation")
 
 
-def test_other_appended_data_gets_a_warning(tls) -> None:
-    own, pem, _ = revoke(tls)
+def test_data_that_could_hide_a_list_is_refused_until_it_is_converted(tls) -> None:
+    own, _, der = revoke(tls)
     certificate = base64.b64decode(own.split(b"-----")[2])
     bundle = tls.run("openssl", "crl2pkcs7", "-nocrl", "-certfile", "honest.crt").encode()
-    client = (tls.folder / "honest.crt").read_bytes()
-    install(tls, own + b"\x01")
-    node = tls.node("node", *files("1"))
-    forms = (
+    for appended, kind in (
         (bytes(range(256)), "binary data"),
         (certificate, "binary data"),
         (base64.b64decode(bundle.split(b"-----")[2]), "binary data"),
         (bundle, "PKCS#7"),
         (base64.encodebytes(certificate), "base64 without a BEGIN line"),
         (base64.b64encode(own), "base64 without a BEGIN line"),
-    )
-    for listed in (b"", b"\n" + pem):
-        for appended, kind in forms:
-            logged = node.output().count(warning := f"1.crt: {kind} is ignored")
-            install(tls, own + appended + listed)
-            if tls.admits(node, "thief", "ca") == bool(listed):
-                raise Failure(f"{kind}: only a list after it must lock the client out")
-            node.wait_for(warning, logged + 1)
-    for appended, _ in forms:
-        (tls.folder / "honest.crt").write_bytes(client + appended)
-        expect(tls.sql(node, files("honest"), "SELECT 6 * 7"), "42")
+    ):
+        install(tls, own + appended)
+        expect(tls.refused_start(*files("1")), "1.crt: ", f"found {kind}: remove it, or ")
+    (tls.folder / "list.der").write_bytes(der)
+    tls.run("openssl", "crl2pkcs7", "-in", "ca.crt", "-out", "list.p7b")
+    for number, converted in enumerate(
+        (
+            tls.run("openssl", "crl", "-inform", "DER", "-in", "list.der").encode(),
+            tls.run("openssl", "pkcs7", "-print_certs", "-in", "list.p7b").encode(),
+            block(der),
+        )
+    ):
+        install(tls, own + converted)
+        node = tls.node(f"node-{number}", *files("1"))
+        assert [name for name in ("thief", "honest") if tls.admits(node, name, "ca")] == ["honest"]
 
 
 def test_a_revoked_intermediate_ca_locks_out_all_below_it(tls) -> None:

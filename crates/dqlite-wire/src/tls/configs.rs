@@ -42,8 +42,8 @@ pub struct Configs {
     pub revoked: Arc<Revoked>,
     /// Why a server might reject the certificate, apart from not trusting its CA.
     pub(super) hint: Option<&'static str>,
-    /// Warnings to log if this is a node's certificate.
-    pub(super) warnings: Vec<String>,
+    /// A warning to log if this is a node's certificate.
+    pub(super) warning: Option<String>,
     trust: Arc<Trust>,
     key: Arc<CertifiedKey>,
 }
@@ -77,8 +77,7 @@ impl Configs {
             .with_context(place)?;
         let name = check_own(&own, holder, now).with_context(place)?;
         let key = Arc::new(certified_key(&chain, &own, files, &provider)?);
-        let mut warnings = Vec::new();
-        let revoked = Arc::new(Revoked::read(&files.with_lists(), &mut warnings)?);
+        let revoked = Arc::new(Revoked::read(&files.with_lists())?);
         let exclusive = if files.ca == files.cert { exclusive_authorities(&list) } else { list.clone() };
         let trust =
             Trust::new(Terms { list, exclusive, name: name.clone() }, Arc::clone(&revoked), &provider)
@@ -86,7 +85,7 @@ impl Configs {
         let expiry = expiry(&own, intermediates, trust.authorities(), now)
             .with_context(|| files.ca.display().to_string())?;
         let (hint, misuse) = usage_flaws(&own);
-        warnings.extend(misuse.map(|flaw| format!("{}: {flaw}", place())));
+        let warning = misuse.map(|flaw| format!("{}: {flaw}", place()));
         let trust = Arc::new(trust);
         let (server, client) = rustls_configs(provider, Arc::clone(&trust), Arc::clone(&key))?;
         // Only SNI needs a valid host name. `trust` checks the server's certificate against the original name.
@@ -106,7 +105,7 @@ impl Configs {
             is_limited: own.limits.is_some(),
             revoked,
             hint,
-            warnings,
+            warning,
             trust,
             key,
         })

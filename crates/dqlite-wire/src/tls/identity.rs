@@ -127,7 +127,9 @@ impl Identity {
 fn read(files: &Files, holder: Holder, now: i64, log: fn(&str)) -> anyhow::Result<Arc<Configs>> {
     let configs = Configs::load(files, holder, now)?;
     if holder == Holder::Node {
-        configs.warnings.iter().for_each(|warning| log(warning));
+        if let Some(warning) = &configs.warning {
+            log(warning);
+        }
         if let Some(count) = configs.revoked.count() {
             log(&format!("revocation lists are in use: {count} certificate(s) revoked"));
         }

@@ -25,7 +25,7 @@ pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>>
 }
 
 /// All revocation lists of a file.
-pub fn revocation_lists(path: &Path) -> anyhow::Result<super::crl_blocks::Found> {
+pub fn revocation_lists(path: &Path) -> anyhow::Result<Vec<super::crl_blocks::List>> {
     read(path).and_then(|text| super::crl_blocks::find(&text)).with_context(|| path.display().to_string())
 }
 

@@ -23,18 +23,11 @@ pub struct Revoked {
 }
 
 impl Revoked {
-    /// Reads all lists in these PEM files, and adds a warning for data that cannot be used.
-    pub(super) fn read(files: &BTreeSet<&Path>, warnings: &mut Vec<String>) -> anyhow::Result<Self> {
+    /// Reads all lists in these PEM files.
+    pub(super) fn read(files: &BTreeSet<&Path>) -> anyhow::Result<Self> {
         let mut revoked = Self::default();
         for path in files {
-            let found = pem::revocation_lists(path)?;
-            warnings.extend(found.ignored.iter().map(|kind| {
-                format!(
-                    "{}: {kind} is ignored: certificates and revocation lists must be in PEM format",
-                    path.display()
-                )
-            }));
-            for der in found.lists {
+            for der in pem::revocation_lists(path)? {
                 let (rest, list) = CertificateRevocationList::from_der(&der)
                     .with_context(|| format!("{}: a revocation list is malformed", path.display()))?;
                 ensure!(
@@ -54,7 +47,7 @@ impl Revoked {
     pub(super) fn with_those_in(&self, files: &BTreeSet<&Path>) -> Self {
         let mut all = Self { is_unknown: false, ..self.clone() };
         for path in files {
-            match Self::read(&[*path].into(), &mut Vec::new()) {
+            match Self::read(&[*path].into()) {
                 Ok(found) => {
                     for (issuer, serials) in found.serials {
                         all.serials.entry(issuer).or_default().extend(serials);
