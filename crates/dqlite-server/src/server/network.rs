@@ -270,7 +270,7 @@ pub async fn accept(
             let (tcp, connection) = tls.get_ref();
             let revoked = certificate.revocation(Peer::Client, tcp, connection.peer_certificates());
             let served = async move {
-                if let Some(library) = front_end::admit(&mut tls, &library_socket, &refusals).await {
+                if let Some(library) = front_end::admit(&mut tls, &library_socket).await {
                     relay(tls, library, CLOSE_TIMEOUT, |_| {}).await;
                 }
             };

@@ -1,7 +1,7 @@
 //! What a TLS front end tells the library behind it. The caller does the I/O.
 
 use dqlite_formats::protocol::front_end::{self, encode_restricted, encode_restriction};
-use dqlite_formats::protocol::{Request, Response, VERSION, code};
+use dqlite_formats::protocol::{Request, Response, VERSION};
 
 use super::{Expiry, Limits};
 
@@ -34,9 +34,4 @@ impl Exchange {
         // Encoding succeeds, since both requests are far below the maximum message length.
         Self { request: [&HELLO[..], &request.encode().unwrap_or_default()].concat(), confirmation }
     }
-}
-
-/// The failure that tells a client why the front end does not serve it.
-pub fn refusal(text: &str) -> Vec<u8> {
-    Response::Failure { code: code::NOT_AUTHORIZED, text: text.as_bytes() }.encode()
 }

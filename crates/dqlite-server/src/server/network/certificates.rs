@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::{sleep, timeout};
 
-use super::front_end::is_confirmed;
+use super::front_end::confirm;
 use super::{LibrarySocket, Network, connect_library};
 use crate::messages::{log, remark};
 
@@ -50,8 +50,7 @@ async fn send_expiry(network: &Network, sent: Option<Expiry>) -> Option<Expiry> 
     };
     let expiry = certificate.current().expiry;
     if sent != Some(expiry) {
-        // Treat a refusal as sent: it comes from an older library, which would refuse again.
-        is_confirmed(&mut connect_library(name).await.ok()?, &Exchange::expiry(expiry)).await.ok()?;
+        confirm(&mut connect_library(name).await.ok()?, &Exchange::expiry(expiry)).await.ok()?;
     }
     Some(expiry)
 }
