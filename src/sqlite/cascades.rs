@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use dqlite_formats::text::sql_name;
+
 use super::codes::{self, SqlError};
 use super::{Conn, StmtId, Value};
 
@@ -39,7 +41,7 @@ impl Conn {
     /// The refusal, or the failure of a query.
     pub fn check_cascades(&mut self, id: StmtId) -> Result<(), SqlError> {
         let Some(dropped) = self.effects(id).and_then(|effects| effects.drops.clone()) else { return Ok(()) };
-        let schema = quoted(&dropped.database);
+        let schema = sql_name(&dropped.database);
         let tables = b".sqlite_master WHERE type = 'table' AND instr(upper(sql), 'DELETE')";
         for child in self.run_all(&[b"SELECT name FROM ", &schema[..], tables].concat())? {
             if child.eq_ignore_ascii_case(&dropped.table) {
@@ -48,8 +50,8 @@ impl Conn {
             for columns in self.changing_keys(&dropped, &child)?.into_values() {
                 // A key with a NULL refers to no row.
                 let complete: Vec<_> =
-                    columns.iter().map(|it| [&quoted(it)[..], b" NOT NULL"].concat()).collect();
-                let from = [b"SELECT 1 FROM ", &schema[..], b".", &quoted(&child), b" WHERE "].concat();
+                    columns.iter().map(|it| [&sql_name(it)[..], b" NOT NULL"].concat()).collect();
+                let from = [b"SELECT 1 FROM ", &schema[..], b".", &sql_name(&child), b" WHERE "].concat();
                 let query = [&from[..], &complete.join(&b" AND "[..]), b" LIMIT 1"].concat();
                 if !self.run_all(&query)?.is_empty() {
                     return Err(refusal(&dropped.table, &child));
@@ -65,8 +67,9 @@ impl Conn {
         dropped: &Dropped,
         child: &[u8],
     ) -> Result<BTreeMap<i64, Vec<Vec<u8>>>, SqlError> {
-        let list = [b"PRAGMA ", &quoted(&dropped.database)[..], b".foreign_key_list(", &quoted(child), b")"]
-            .concat();
+        let list =
+            [b"PRAGMA ", &sql_name(&dropped.database)[..], b".foreign_key_list(", &sql_name(child), b")"]
+                .concat();
         let mut rows = Vec::new();
         self.for_each_row(&list, |conn, id| {
             rows.push([0, 2, 3, 6].map(|column| conn.column(id, column).map(super::ValueRef::to_value)));
@@ -89,14 +92,8 @@ fn refusal(table: &[u8], child: &[u8]) -> SqlError {
     let text = format!(
         "DROP TABLE {:.200} would delete or change the rows of {:.200} that refer to it, since foreign keys are on: \
          before the transaction, run PRAGMA foreign_keys = OFF to keep those rows, or PRAGMA foreign_keys = ON to go ahead",
-        String::from_utf8_lossy(&quoted(table)),
-        String::from_utf8_lossy(&quoted(child))
+        String::from_utf8_lossy(&sql_name(table)),
+        String::from_utf8_lossy(&sql_name(child))
     );
     SqlError::new(codes::CONSTRAINT_FOREIGNKEY, text)
-}
-
-/// A name as an SQL identifier.
-fn quoted(name: &[u8]) -> Vec<u8> {
-    let parts: Vec<_> = name.split(|byte| *byte == b'"').collect();
-    [b"\"", &parts.join(&b"\"\""[..])[..], b"\""].concat()
 }

@@ -64,7 +64,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("dqlite_formats::btree", &["codec", "format", "pages", "runtime", "admin"]),
     ("dqlite_formats::cluster", &["base", "codec", "format", "storage", "node", "runtime", "admin"]),
     ("dqlite_formats::protocol", &["base", "codec"]),
-    ("dqlite_formats::text", &["admin"]),
+    ("dqlite_formats::text", &["sqlite", "admin"]),
     ("dqlite_os::mutex", &["base"]),
     // Modules import it as `crate::platform`, for which `MODULES` has the rules.
     ("dqlite_os::platform", &[]),

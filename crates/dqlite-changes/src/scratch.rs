@@ -6,6 +6,7 @@
 //! To learn what a SELECT makes of a record, two plain tables share the root page of the defined one. A row that is
 //! inserted into either is read back through the definition.
 
+use dqlite_formats::text::sql_name;
 use rusqlite::config::DbConfig;
 use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, Result, Statement, params_from_iter};
@@ -193,5 +194,5 @@ impl Writer<'_> {
 }
 
 fn quote(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
+    String::from_utf8_lossy(&sql_name(name.as_bytes())).into_owned()
 }

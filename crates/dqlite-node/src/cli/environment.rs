@@ -9,6 +9,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
+use dqlite_formats::text::parse_switch;
 
 use crate::cli::Cli;
 use crate::commands::manual::help;
@@ -126,11 +127,9 @@ fn argument(option: &Arg, name: &str, value: &OsStr) -> Result<Option<OsString>,
     let takes_value = option.get_action().takes_values();
     let parser = option.get_value_parser();
     if !takes_value || parser.type_id() == clap::value_parser!(bool).type_id() {
-        let is_on = match value.to_string_lossy().trim().to_lowercase().as_str() {
-            "true" | "1" | "yes" | "on" => true,
-            "false" | "0" | "no" | "off" => false,
-            other => return Err(invalid(&format!("true or false expected, found {other:?}"))),
-        };
+        let text = value.to_string_lossy();
+        let is_on =
+            parse_switch(&text).ok_or_else(|| invalid(&format!("true or false expected, found {text:?}")))?;
         let flag =
             if takes_value { Some(format!("--{long}={is_on}")) } else { is_on.then(|| format!("--{long}")) };
         return Ok(flag.map(OsString::from));

@@ -1,4 +1,4 @@
-//! Small text files as editors save them: UTF-8 with or without a byte-order mark, or UTF-16 with one.
+//! Small text files as editors save them: UTF-8 or UTF-16, with or without a byte-order mark.
 
 use std::io;
 use std::path::Path;

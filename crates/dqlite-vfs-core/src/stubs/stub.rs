@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+pub use dqlite_formats::text::decode_lossy as decode;
+
 /// The prefix of every URL, which is case-insensitive.
 pub const SCHEME: &str = "dqlite://";
 
@@ -26,19 +28,6 @@ pub fn read(path: &Path) -> Option<Vec<u8>> {
 /// Whether a file that begins with these bytes would be a stub, if it were shorter.
 pub fn begins_like_one(start: &[u8]) -> bool {
     lines(&decode(start)).next().is_some_and(|line| is_url(line.as_bytes()))
-}
-
-/// The text of a file in UTF-8 or UTF-16, with or without a byte order mark.
-pub fn decode(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    text.trim_start_matches('\u{feff}').to_owned()
 }
 
 /// Returns the only line that is neither blank nor a comment. After a comma, the list of servers may continue

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dqlite_formats::settings::Unit;
+use dqlite_formats::text::parse_switch;
 use percent_encoding::percent_decode_str;
 
 use super::certificate::Certificate;
@@ -115,10 +116,10 @@ impl Target {
             }
             ("mode", "ro" | "rw") => self.is_read_only = value == "ro",
             ("mode", _) => return Err(expected("'ro' or 'rw'")),
-            ("provisional", "1" | "true" | "on" | "yes") => self.is_provisional = true,
             ("provisional", "") if option == name => self.is_provisional = true,
-            ("provisional", "0" | "false" | "off" | "no") => self.is_provisional = false,
-            ("provisional", _) => return Err(expected("'true' or 'false'")),
+            ("provisional", _) => {
+                self.is_provisional = parse_switch(value).ok_or_else(|| expected("'true' or 'false'"))?;
+            }
             ("cert", _) => self.certificate.cert = file(folder, value),
             ("key", _) => self.certificate.key = file(folder, value),
             ("ca", _) => self.certificate.ca = file(folder, value),

@@ -1,5 +1,7 @@
 //! Names and values as SQL, spelled as SQLite's shell spells them. They are bytes: SQLite does not enforce UTF-8.
 
+pub use dqlite_formats::text::{quoted, sql_name as name};
+
 /// SQLite's keywords.
 const KEYWORDS: &str = "\
 ABORT ACTION ADD AFTER ALL ALTER ALWAYS ANALYZE AND AS ASC ATTACH AUTOINCREMENT BEFORE BEGIN BETWEEN BY CASCADE CASE CAST \
@@ -18,11 +20,6 @@ macro_rules! sql {
 }
 pub(super) use sql;
 
-/// A name in quotes.
-pub fn name(name: &[u8]) -> Vec<u8> {
-    quoted(name, b'"')
-}
-
 /// A name, in quotes if it needs them.
 pub fn short_name(text: &[u8]) -> Vec<u8> {
     let is_plain = text.first().is_some_and(|first| !first.is_ascii_digit())
@@ -34,18 +31,6 @@ pub fn short_name(text: &[u8]) -> Vec<u8> {
 /// A string literal for text that contains no NUL.
 pub fn text(text: &[u8]) -> Vec<u8> {
     quoted(text, b'\'')
-}
-
-/// The text between these quotes, which are doubled within it.
-pub fn quoted(text: &[u8], quote: u8) -> Vec<u8> {
-    let mut quoted = Vec::with_capacity(text.len() + 2);
-    quoted.push(quote);
-    for part in text.split_inclusive(|byte| *byte == quote) {
-        quoted.extend_from_slice(part);
-        quoted.extend(part.last().filter(|last| **last == quote));
-    }
-    quoted.push(quote);
-    quoted
 }
 
 /// A single-line expression for text that contains no NUL, so that converting line endings cannot change the value.

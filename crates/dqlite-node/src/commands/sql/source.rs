@@ -8,6 +8,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use dqlite_formats::text::{Unicode, detect};
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 
 const CHUNK_BYTES: usize = 1 << 16;
@@ -66,13 +67,13 @@ impl Source {
     pub fn new(mut input: Box<dyn Read>, encoding: Option<Encoding>) -> anyhow::Result<Self> {
         let mut start = Vec::new();
         input.by_ref().take(3).read_to_end(&mut start)?;
-        let (named, mark) =
-            encoding_rs::Encoding::for_bom(&start).unwrap_or(match (encoding, start.as_slice()) {
-                (Some(Encoding::Named(named)), _) => (named, 0),
-                (None, [1..=0x7f, 0, ..]) => (UTF_16LE, 0),
-                (None, [0, 1..=0x7f, ..]) => (UTF_16BE, 0),
-                _ => (UTF_8, 0),
-            });
+        let (detected, mark) = detect(&start);
+        let named = match (encoding.filter(|_| mark == 0), detected) {
+            (Some(Encoding::Named(named)), _) => named,
+            (Some(Encoding::Bytes), _) | (None, Unicode::Utf8) => UTF_8,
+            (None, Unicode::Utf16Le) => UTF_16LE,
+            (None, Unicode::Utf16Be) => UTF_16BE,
+        };
         Ok(Self {
             input: Box::new(Cursor::new(start.split_off(mark)).chain(input)),
             decoder: (named != UTF_8).then(|| named.new_decoder_without_bom_handling()),
