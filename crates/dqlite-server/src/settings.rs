@@ -219,7 +219,7 @@ impl Settings {
 
     /// Writes the settings into the node's directory.
     pub fn keep(&self, directory: &Path) -> anyhow::Result<()> {
-        // A member no longer needs `peers`, since `join` has the addresses, and release 2 refuses the key.
+        // A member no longer needs `peers`, since `join` has the addresses.
         let mut kept = Self { data: None, peers: Vec::new(), options: Options::default(), ..self.clone() };
         kept.tls.make_absolute()?;
         let options = self.options.stored_lines()? + self.later.stored_lines();
@@ -237,8 +237,8 @@ impl Settings {
     }
 }
 
-/// Whether the text begins with [`HEAD`], however an editor has saved it. Otherwise the options in its comments, such as
-/// the archive, would be dropped.
+/// Whether the text begins with [`HEAD`], however an editor has saved it. Otherwise the options that another release
+/// has stored in comments, such as the archive, would be dropped.
 fn has_head(text: &str) -> bool {
     text.trim_start().starts_with(HEAD.trim_end())
 }
@@ -342,6 +342,19 @@ mod tests {
         settings.keep(place.path()).unwrap();
         assert_eq!(Settings::read(&place.path().join(KEPT), false).unwrap(), settings);
         assert_eq!(Settings::read(&place.path().join("none"), true).unwrap(), Settings::default());
+    }
+
+    #[test]
+    fn options_that_were_stored_as_comments_are_read_and_stored_as_keys() {
+        let place = tempfile::tempdir().unwrap();
+        let path = place.path().join(KEPT);
+        let comments = "#++++ reads = \"local\"\n#+ voters = 5\n#+++ lead = \"avoid\"\n#++ archive-keep-for = \"1.5d\"\n";
+        let keys = "reads = \"local\"\nvoters = 5\nlead = \"avoid\"\narchive-keep-for = \"1.5d\"\n";
+        for end in ["\n", "\r\n", " \n"] {
+            std::fs::write(&path, format!("{HEAD}{comments}").replace('\n', end)).unwrap();
+            Settings::read(&path, false).unwrap().keep(place.path()).unwrap();
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("{HEAD}{keys}"));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dqlite::admin::SettingValues;
 use dqlite_formats::settings::{ALL, Flag, Setting, Stored, Values};
+use dqlite_formats::text::parse_switch;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
@@ -93,7 +94,7 @@ impl Options {
     pub fn stored_lines(&self) -> anyhow::Result<String> {
         let mut lines = String::new();
         for (setting, flag) in rows() {
-            // Earlier releases have the library's default in place of a server's, so they need either value.
+            // Release 11 has the library's default in place of a server's, so it needs either value after a downgrade.
             let is_stored = flag.stored == Stored::Always
                 || setting.server_default.is_some()
                 || self.given(setting) != Some(setting.default);
@@ -101,12 +102,7 @@ impl Options {
                 continue;
             }
             let Some(value) = self.0.get(flag.name) else { continue };
-            let entry = toml::to_string(&Table::from_iter([(flag.name.to_owned(), value.clone())]))?;
-            lines.extend(
-                entry.lines().flat_map(|line| {
-                    [flag.stored.prefix(), super::compatibility::hide_new_value(line), "\n"]
-                }),
-            );
+            lines += &toml::to_string(&Table::from_iter([(flag.name.to_owned(), value.clone())]))?;
         }
         Ok(lines)
     }
@@ -128,11 +124,9 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
     let expected =
         |what, text: &str| toml::de::Error::custom(format!("{what} expected, found {}", excerpt(text)));
     Ok(match (setting.values, value) {
-        (Values::Switch, Value::String(text)) => match text.trim().to_ascii_lowercase().as_str() {
-            "true" | "1" | "on" | "yes" => true.into(),
-            "false" | "0" | "off" | "no" => false.into(),
-            _ => return Err(expected("true or false", &text)),
-        },
+        (Values::Switch, Value::String(text)) => {
+            parse_switch(&text).ok_or_else(|| expected("true or false", &text))?.into()
+        }
         (Values::Switch, Value::Integer(number @ 0..=1)) => (number == 1).into(),
         (Values::Switch, value) => value.try_into::<bool>()?.into(),
         // Stored as a bare number, which all releases read.
@@ -262,7 +256,6 @@ mod tests {
     use dqlite_formats::settings::{FAILURE_DOMAIN_NAME, LOG_LEVEL};
 
     use super::*;
-    use crate::settings::compatibility::uncomment;
 
     fn parse(text: &str) -> Options {
         toml::from_str(text).unwrap()
@@ -275,25 +268,19 @@ mod tests {
         {
             let options = parse(&format!("failure-domain = {value}"));
             let stored = options.stored_lines().unwrap();
-            assert_eq!(parse(&uncomment(&stored)), options);
-            assert!(stored.parse::<Table>().unwrap().is_empty(), "earlier releases find no key");
+            assert_eq!(parse(&stored), options);
             assert_eq!(options.number(&FAILURE_DOMAIN_NAME), code);
         }
     }
 
+    /// A new option must be stored as a comment instead, or it prevents a downgrade: see `compatibility`.
     #[test]
-    fn earlier_releases_find_only_their_own_options_in_the_stored_file() {
-        let keys =
-            |prefix| rows().filter(move |(_, flag)| flag.stored.prefix() == prefix).map(|(it, _)| it.key());
-        assert!(keys("").eq(["insecure", "metrics", "pages", "memory", "reads", "defensive"]));
-        assert!(keys("#+ ").eq(["voters", "standbys", "failure-domain", "role-grace", "log-level"]));
-        let release_4 = "network-latency never-vote exact-nulls archive archive-interval archive-keep-for archive-recipient";
-        assert!(keys("#++ ").eq(release_4.split(' ')));
-
-        let options = parse("pages = 'off'\nvoters = 5\nnetwork-latency = 500");
-        let stored = options.stored_lines().unwrap();
-        assert_eq!(stored, "pages = \"off\"\n#+ voters = 5\n#++ network-latency = 500\n");
-        assert_eq!(parse(&uncomment(&stored)), options);
+    fn the_oldest_peer_release_knows_every_stored_key() {
+        let known = "insecure metrics pages memory reads defensive voters standbys failure-domain role-grace \
+            network-latency never-vote forget-after lead exact-nulls keep-log-for slow-statement extension archive \
+            archive-interval archive-keep-for archive-recipient archive-read-back restore-if-empty restore-from \
+            restore-identity log-level";
+        assert_eq!(rows().map(|(_, flag)| flag.name).collect::<Vec<_>>().join(" "), known);
     }
 
     #[test]
@@ -314,7 +301,7 @@ mod tests {
     #[test]
     fn either_value_is_stored_where_a_server_has_a_default_of_its_own() {
         for line in ["exact-nulls = true", "exact-nulls = false"] {
-            assert_eq!(parse(line).stored_lines().unwrap(), format!("#++ {line}\n"));
+            assert_eq!(parse(line).stored_lines().unwrap(), format!("{line}\n"));
         }
     }
 
@@ -349,10 +336,7 @@ mod tests {
         let matches = Options::augment_args(Command::new("node")).get_matches_from(line.split(' '));
         let file = parse("memory = '1 GiB'\nrole-grace = '300'\nnetwork-latency = '500ms'");
         assert_eq!(Options::from_arg_matches(&matches).unwrap(), file);
-        assert_eq!(
-            file.stored_lines().unwrap(),
-            "memory = 1024\n#+ role-grace = 300\n#++ network-latency = 500\n"
-        );
+        assert_eq!(file.stored_lines().unwrap(), "memory = 1024\nrole-grace = 300\nnetwork-latency = 500\n");
     }
 
     #[test]
@@ -361,9 +345,9 @@ mod tests {
         let matches = Options::augment_args(Command::new("node")).get_matches_from(line.split(' '));
         let options = Options::from_arg_matches(&matches).unwrap();
         assert_eq!(options, parse("extension = '/a, /b, c'"));
-        let stored = format!("#+++ extension = [\"/a\", \"/b\", {:?}]\n", std::path::absolute("c").unwrap());
+        let stored = format!("extension = [\"/a\", \"/b\", {:?}]\n", std::path::absolute("c").unwrap());
         assert_eq!(options.stored_lines().unwrap(), stored);
-        assert_eq!(parse(&uncomment(&stored)), options);
+        assert_eq!(parse(&stored), options);
         assert_eq!(parse("extension = 'off'").or(options).stored_lines().unwrap(), "");
         let refused = parse(&format!("extension = '{}'", "a,".repeat(65))).check().unwrap_err();
         assert_eq!(refused.to_string(), "--extension: at most 64 files expected, found 65");

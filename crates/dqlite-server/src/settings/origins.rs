@@ -1,7 +1,7 @@
 //! Where the stored options came from, so that an option that is taken out of the configuration file or the environment
 //! does not persist in the data directory.
 //!
-//! The origins are comments in the stored options file, since earlier releases refuse unknown keys.
+//! The origins are comments in the stored options file, since they are no options.
 
 use std::collections::BTreeMap;
 
@@ -105,9 +105,7 @@ impl Sources<'_> {
                 _ => drop(inherited.insert(key, value)),
             }
         }
-        let mut settings = self.given();
-        super::compatibility::make_portable(&mut settings.options);
-        let mut settings = settings.or(inherited.try_into()?);
+        let mut settings = self.given().or(inherited.try_into()?);
         check_encryption(&settings, kept)?;
         if self.given().options.is_on(&dqlite_formats::settings::INSECURE) && self.given().tls.is_empty() {
             settings.tls = crate::settings::tls::Options::default();
@@ -242,7 +240,7 @@ mod tests {
         let head = super::super::HEAD;
         let later = "#++ a = true\n#+++ b = \"\"\"\n#+++ x\n#+++ voters = 7\"\"\"\n#+++ c = { d = [1] }\n\
                      #++++ e = [\n#++++ 1]\n";
-        let text = |voters| format!("{head}# From the environment: b\n#+ voters = {voters}\n{later}");
+        let text = |voters| format!("{head}# From the environment: b\nvoters = {voters}\n{later}");
         std::fs::write(&path, text(5)).unwrap();
         for _ in 0..2 {
             let (_, notes) = start(&place, "voters = 9", None, "");
