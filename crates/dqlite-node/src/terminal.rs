@@ -8,6 +8,7 @@ pub mod cancel;
 pub mod log;
 pub mod progress;
 pub mod signal;
+pub mod table;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::archive::ArchiveState;
 use crate::connect;
-use crate::terminal::{print, print_lines, visible};
+use crate::terminal::{print, print_lines, table, visible};
 
 #[derive(Args)]
 #[group(skip)]
@@ -45,13 +45,7 @@ fn print_table(status: &Status) -> io::Result<()> {
         |member: &Member| member.get(item::RELEASE).map_or_else(|| "-".to_owned(), |it| it.to_string());
     let releases = ["RELEASE".to_owned()].into_iter().chain(status.members.iter().map(release));
     lines.iter_mut().zip(releases).for_each(|(line, cell)| line.push(cell));
-    for line in &lines {
-        let cells = line.iter().enumerate().map(|(column, cell)| {
-            let width = lines.iter().filter_map(|line| line.get(column)).map(String::len).max().unwrap_or(0);
-            format!("{cell:width$}")
-        });
-        print(cells.collect::<Vec<_>>().join("  ").trim_end())?;
-    }
+    table::lines(&lines, 0).into_iter().try_for_each(print)?;
     print("")?;
     status.archives.iter().flat_map(|it| it.lines(status.archives.len() > 1)).try_for_each(print)?;
     statements::slow(&status.members).into_iter().try_for_each(print)?;

@@ -8,10 +8,9 @@ use std::io::Write;
 
 use clap::ValueEnum;
 use dqlite_wire::{Rows, Value};
-use unicode_width::UnicodeWidthStr;
 
 use super::literal;
-use crate::terminal::{visible, warn};
+use crate::terminal::{table, visible, warn};
 
 /// Rows that decide how wide a table's columns are. Later ones are printed as they come.
 const MEASURED_ROWS: usize = 1000;
@@ -152,38 +151,21 @@ fn loss(value: &Value, is_json: bool, columns: usize) -> Option<Loss> {
 }
 
 fn print_table(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
-    let names: Vec<String> = names.iter().map(visible).collect();
     let cells = |row: Vec<Value>| row.iter().map(|value| visible(text(value))).collect::<Vec<_>>();
-    let mut measured = Vec::new();
-    while measured.len() < MEASURED_ROWS
+    let mut measured = vec![names.iter().map(visible).collect()];
+    while measured.len() <= MEASURED_ROWS
         && let Some(row) = next()?
     {
         measured.push(cells(row));
     }
-    let width = |column: usize| {
-        let cells = measured.iter().filter_map(|row| row.get(column)).chain(names.get(column));
-        cells.map(|cell| cell.width()).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..names.len()).map(width).collect();
-    print_line(&names, &widths, out)?;
-    let rules: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
-    writeln!(out, "{}", rules.join("  "))?;
+    let widths = table::widths(&measured);
+    measured.insert(1, widths.iter().map(|width| "-".repeat(*width)).collect());
     for row in &measured {
-        print_line(row, &widths, out)?;
+        writeln!(out, "{}", table::line(row, &widths, 0))?;
     }
     while let Some(row) = next()? {
-        print_line(&cells(row), &widths, out)?;
+        writeln!(out, "{}", table::line(&cells(row), &widths, 0))?;
     }
-    Ok(())
-}
-
-fn print_line(cells: &[String], widths: &[usize], out: &mut dyn Write) -> anyhow::Result<()> {
-    let mut line = String::new();
-    for (cell, width) in cells.iter().zip(widths) {
-        line.push_str(cell);
-        line.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.width()) + 2));
-    }
-    writeln!(out, "{}", line.trim_end())?;
     Ok(())
 }
 

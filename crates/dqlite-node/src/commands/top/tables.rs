@@ -4,11 +4,10 @@ use std::cmp::Reverse;
 
 use clap::ValueEnum;
 use dqlite_formats::protocol::activity::{ActiveConnection, StatementTotals, Totals};
-use unicode_width::UnicodeWidthStr;
 
 use super::Sample;
 use crate::terminal::elapsed::elapsed;
-use crate::terminal::visible;
+use crate::terminal::{table, visible};
 
 /// A numeric column of the statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -106,7 +105,7 @@ pub fn connections(connections: &[ActiveConnection]) -> Vec<String> {
             statement_of(it),
         ]
     };
-    align(&[head].into_iter().chain(connections.iter().map(row)).collect::<Vec<_>>(), 4)
+    table::lines(&[head].into_iter().chain(connections.iter().map(row)).collect::<Vec<_>>(), 4)
 }
 
 /// The connection's statement, and the one that took the write lock if that is another. A program that runs
@@ -132,17 +131,5 @@ pub fn statements(statements: &[StatementTotals], columns: &[Column]) -> Vec<Str
             .chain([visible(&it.database), visible(&it.sql)])
             .collect()
     };
-    align(&[head].into_iter().chain(statements.iter().map(row)).collect::<Vec<_>>(), columns.len())
-}
-
-/// Aligns the first `numbers` columns on the right, and the others on the left. The last one is not padded.
-fn align(rows: &[Vec<String>], numbers: usize) -> Vec<String> {
-    let width =
-        |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|it| it.width()).max().unwrap_or(0);
-    let widths: Vec<_> = (0..rows.first().map_or(0, Vec::len).saturating_sub(1)).map(width).collect();
-    let pad = |(column, cell): (usize, &String)| {
-        let blanks = " ".repeat(widths.get(column).map_or(0, |width| width - cell.width()));
-        if column < numbers { blanks + cell } else { format!("{cell}{blanks}") }
-    };
-    rows.iter().map(|row| row.iter().enumerate().map(pad).collect::<Vec<_>>().join("  ")).collect()
+    table::lines(&[head].into_iter().chain(statements.iter().map(row)).collect::<Vec<_>>(), columns.len())
 }
