@@ -4,6 +4,7 @@
 //! The same thread receives them before and after the node starts serving, so none is lost in between. It also receives
 //! SIGHUP.
 
+use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
@@ -12,7 +13,7 @@ use anyhow::Context;
 use tokio::sync::Notify;
 
 use crate::terminal::log;
-use crate::terminal::signal::{Signal, signal};
+use crate::terminal::signal::{self, SIGHUP, SIGINT, SIGTERM};
 
 /// Reports the signals to the node once it serves.
 static REPORT: OnceLock<Sender<()>> = OnceLock::new();
@@ -25,47 +26,33 @@ static EXPECTS_ARCHIVE: AtomicBool = AtomicBool::new(false);
 
 /// Keeps SIGHUP from ending the process, also during a long start. It starts no thread.
 pub fn survive_hangups() -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let _context = runtime.enter();
-    // The handler stays for the life of the process.
-    signal(Signal::HUP).map(drop)
+    signal_hook::flag::register(SIGHUP, Arc::default()).map(drop)
 }
 
 /// From now on a signal ends the process at once, which is as safe as a power cut.
 pub fn install() -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let (mut terminate, mut interrupt, mut hangup) = {
-        let _context = runtime.enter();
-        (signal(Signal::TERM)?, signal(Signal::INT)?, signal(Signal::HUP)?)
-    };
-    let watch = async move {
-        loop {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-                _ = hangup.recv() => {
-                    if let Some(hangups) = HANGUPS.get() {
-                        hangups.notify_one();
-                    }
-                    continue;
-                }
-            }
-            match REPORT.get() {
-                // Without a receiver the node has stopped already.
-                Some(report) => _ = report.send(()),
-                None if EXPECTS_ARCHIVE.load(Ordering::SeqCst) => {
-                    log::error(
-                        "the last commits may not be in the archive yet: the node was stopped during its start",
-                    );
-                    log::finish(true);
-                    exit_now(1)
-                }
-                None => exit_now(0),
-            }
+    signal::watch(&[SIGTERM, SIGINT, SIGHUP], handle).context("cannot start a thread")
+}
+
+fn handle(signal: c_int) {
+    if signal == SIGHUP {
+        if let Some(hangups) = HANGUPS.get() {
+            hangups.notify_one();
         }
-    };
-    let thread = std::thread::Builder::new().name("dqlite-signals".to_owned());
-    thread.spawn(move || runtime.block_on(watch)).map(drop).context("cannot start a thread")
+        return;
+    }
+    match REPORT.get() {
+        // Without a receiver the node has stopped already.
+        Some(report) => _ = report.send(()),
+        None if EXPECTS_ARCHIVE.load(Ordering::SeqCst) => {
+            log::error(
+                "the last commits may not be in the archive yet: the node was stopped during its start",
+            );
+            log::finish(true);
+            exit_now(1)
+        }
+        None => exit_now(0),
+    }
 }
 
 /// From now on it is a failure if a signal ends the process before the node serves.
@@ -86,11 +73,7 @@ pub fn forward_hangups() -> Arc<Notify> {
 }
 
 /// Ends the process without waiting for the threads of the library.
-#[expect(unsafe_code, reason = "the standard library's exit runs handlers first")]
 pub fn exit_now(status: i32) -> ! {
-    unsafe extern "C" {
-        safe fn _exit(status: std::ffi::c_int) -> !;
-    }
     log::finish(false);
-    _exit(status)
+    signal_hook::low_level::exit(status)
 }

@@ -1,40 +1,14 @@
-//! Signals as events of a tokio runtime.
-//!
-//! tokio's own feature `signal` would also reach `libdqliteembed.so`, which is built with this program. Each runtime there
-//! would then need a global pipe, which a daemon closes after its fork.
-#![expect(unsafe_code, reason = "the standard library has no signal handlers")]
+//! Signals, handled on a thread.
 
+use std::ffi::c_int;
 use std::io;
-use std::os::unix::net::UnixStream;
 
-pub use rustix::process::Signal;
-use signal_hook_registry::{SigId, register, unregister};
-use tokio::io::AsyncReadExt;
+use dqlite_os::threads::Builder;
+pub use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
 
-pub struct Deliveries {
-    action: SigId,
-    receiver: tokio::net::UnixStream,
-}
-
-/// Catches the signal for the life of the process. Needs the context of a runtime.
-pub fn signal(kind: Signal) -> io::Result<Deliveries> {
-    let (sender, receiver) = UnixStream::pair()?;
-    [&sender, &receiver].iter().try_for_each(|end| end.set_nonblocking(true))?;
-    let receiver = tokio::net::UnixStream::from_std(receiver)?;
-    // SAFETY: `write` is safe in a handler. It fails only while earlier deliveries are unread.
-    let action = unsafe { register(kind.as_raw(), move || _ = rustix::io::write(&sender, &[0])) }?;
-    Ok(Deliveries { action, receiver })
-}
-
-impl Deliveries {
-    /// Waits for the signal. Several that have come since the last call may count as one.
-    pub async fn recv(&mut self) -> Option<()> {
-        self.receiver.read(&mut [0; 64]).await.ok().map(drop)
-    }
-}
-
-impl Drop for Deliveries {
-    fn drop(&mut self) {
-        unregister(self.action);
-    }
+/// Calls `handle` for each of these signals, for the life of the process. Several of one kind may count as one.
+pub fn watch(kinds: &[c_int], handle: impl FnMut(c_int) + Send + 'static) -> io::Result<()> {
+    let mut signals = Signals::new(kinds)?;
+    Builder::named("dqlite-signals").spawn(move || signals.forever().for_each(handle)).map(drop)
 }

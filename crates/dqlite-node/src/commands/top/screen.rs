@@ -4,9 +4,9 @@ mod pager;
 
 use std::io::{self, IsTerminal};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
-use std::thread;
 use std::time::{Duration, Instant};
 
+use dqlite_os::threads::Builder;
 use ratatui::backend::TermionBackend;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Style, Stylize};
@@ -17,10 +17,11 @@ use ratatui::termion::screen::IntoAlternateScreen;
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Borders, List, ListState, Paragraph, Wrap};
 use ratatui::{Frame, Terminal};
+use signal_hook::consts::SIGWINCH;
 
 use super::tables::{self, Column};
 use super::{Sample, Sampler};
-use crate::terminal::signal::{Signal, signal};
+use crate::terminal::signal::{self, SIGINT, SIGTERM};
 use crate::terminal::visible;
 use pager::Pager;
 
@@ -72,14 +73,14 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
     let mut terminal =
         Terminal::new(TermionBackend::new(io::stdout().into_raw_mode()?.into_alternate_screen()?))?;
     let keys = samples.clone();
-    thread::Builder::new().name("keys".to_owned()).spawn(move || {
+    Builder::named("keys").spawn(move || {
         // Stop only on OS errors. Other errors come from bytes that are not a key, such as invalid UTF-8.
         let read = io::stdin()
             .keys()
             .take_while(|key| key.as_ref().err().and_then(io::Error::raw_os_error).is_none());
         read.filter_map(Result::ok).map(Event::Key).chain([Event::Quit]).all(|event| keys.send(event).is_ok())
     })?;
-    thread::Builder::new().name("samples".to_owned()).spawn(move || {
+    Builder::named("samples").spawn(move || {
         dqlite_wire::pause(REFRESH);
         while samples.send(Event::Sample(sampler.sample())).is_ok() {
             dqlite_wire::pause(REFRESH);
@@ -117,24 +118,10 @@ pub fn run(mut sampler: Sampler, sample: Sample, order: Column) -> anyhow::Resul
 
 /// A signal must not end the program before the terminal is restored.
 fn forward_signals(events: SyncSender<Event>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listen = |kind| runtime.block_on(async { signal(kind) });
-    let mut terminate = listen(Signal::TERM)?;
-    let mut interrupt = listen(Signal::INT)?;
-    let mut resize = listen(Signal::WINCH)?;
-    let mut next = move || {
-        runtime.block_on(async {
-            tokio::select! {
-                _ = terminate.recv() => Event::Quit,
-                _ = interrupt.recv() => Event::Quit,
-                _ = resize.recv() => Event::Resized,
-            }
-        })
-    };
-    thread::Builder::new()
-        .name("signals".to_owned())
-        .spawn(move || while events.send(next()).is_ok() {})
-        .map(drop)
+    signal::watch(&[SIGTERM, SIGINT, SIGWINCH], move |kind| {
+        // Without a receiver the screen has ended already.
+        _ = events.send(if kind == SIGWINCH { Event::Resized } else { Event::Quit });
+    })
 }
 
 impl View {
