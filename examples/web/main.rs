@@ -14,6 +14,7 @@ use rusqlite::{Connection, Transaction, TransactionBehavior};
 const WORKERS: usize = 4;
 const ATTEMPTS: u32 = 5;
 
+#[allow(clippy::disallowed_methods, reason = "a program has threads of its own")]
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().collect();
     let [_, directory, http_address, address, peers] = arguments.as_slice() else {

@@ -156,6 +156,7 @@ mod tests {
     use crate::pages::{Database, Page, View};
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn writers_that_wait_are_told_of_a_full_disk_and_the_thread_tries_again_by_itself() {
         let mut disk = SimulatedDisk::new(1);
         let thread = PageThread::new(|read| read(), &Arc::default());

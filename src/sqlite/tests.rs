@@ -165,6 +165,7 @@ fn a_new_connection_is_set_up_for_the_engine() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn an_interrupt_stops_an_endless_statement_and_the_connection_goes_on() {
     let mut conn = open();
     let interrupter = conn.interrupter();
@@ -349,6 +350,7 @@ fn a_large_transaction_hands_its_pages_over_before_it_ends() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn triggers_that_fire_each_other_are_refused_before_the_stack_ends() {
     let mut conn = open();
     rows(&mut conn, "CREATE TABLE t0(a)").expect("a table");

@@ -12,6 +12,7 @@ use std::thread;
 
 use anyhow::{bail, ensure};
 use dqlite_formats::btree::header;
+use dqlite_os::threads::Builder;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, ffi};
 
@@ -96,7 +97,7 @@ pub fn quick_check(path: &Path) -> anyhow::Result<Option<String>> {
 pub fn with_deep_stack<T: Send>(work: &(impl Fn() -> anyhow::Result<T> + Sync)) -> anyhow::Result<T> {
     thread::scope(|scope| {
         for bytes in STACK_BYTES {
-            if let Ok(thread) = thread::Builder::new().stack_size(bytes).spawn_scoped(scope, work) {
+            if let Ok(thread) = Builder::default().stack_size(bytes).spawn_scoped(scope, work) {
                 return thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             }
         }

@@ -3,6 +3,7 @@
 //!
 //! Every thread starts through [`Builder`]. Threads whose number is fixed, or follows the cluster's members, always start.
 //! Whoever starts threads for clients first asks for an [`allowance`], and queues or refuses the work beyond it.
+#![expect(clippy::disallowed_methods, reason = "this is the owner through which threads start")]
 
 mod budget;
 

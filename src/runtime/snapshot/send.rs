@@ -293,6 +293,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn the_peer_reads_a_head_and_all_the_data_and_the_connection_stays_until_it_is_over() {
         let content = [snapshot::encode_payload_header(0), vec![5; 3_000_000]].concat();
         let disk = directory(&content);
@@ -331,6 +332,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn a_peer_that_goes_away_or_takes_nothing_is_a_failure_in_words() {
         let content = vec![5; 3_000_000];
         let disk = directory(&content);
@@ -365,6 +367,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn that_it_cannot_be_read_here_is_no_fault_of_the_peers() {
         let content = vec![5; 3_000_000];
         let disk = directory(&content);
@@ -391,6 +394,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn one_that_is_over_ends_well_wherever_it_is() {
         let disk = directory(&vec![5; 3_000_000]);
         let (near, _far) = pair();

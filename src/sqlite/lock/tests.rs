@@ -1,4 +1,5 @@
 //! The order in which threads get the lock.
+#![expect(clippy::disallowed_methods, reason = "the tests have threads of their own")]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;

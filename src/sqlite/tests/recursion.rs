@@ -100,6 +100,7 @@ fn dropped_views_and_values_in_statistics_do_not_add_to_the_bound() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn virtual_tables_that_read_each_other_are_stopped_though_nothing_is_compiled() {
     let mut conn = open();
     rows(&mut conn, "CREATE TABLE s0 AS SELECT 'x' AS a").expect("a table");

@@ -148,6 +148,7 @@ fn what_was_taken_back_is_not_found_and_what_stands_there_now_is() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_writer_at_work_never_makes_a_reader_find_an_entry_in_a_wrong_place() {
     let disk = SimulatedDisk::new(1);
     let mut writer = writer(&disk);

@@ -54,6 +54,7 @@ fn fork(body: impl FnOnce()) -> libc::pid_t {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_node_without_an_address_opens_no_port_and_leaves_the_process_alone() {
     use std::os::unix::fs::MetadataExt;
 
@@ -159,6 +160,7 @@ fn in_a_forked_child_the_handle_is_only_a_client() {
 }
 
 /// Forks while another thread is inside `with_lock`, which the child then calls too.
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn assert_child_gets(with_lock: impl Fn(&dyn Fn()) + Sync) {
     let (locked, is_locked) = mpsc::channel();
     thread::scope(|scope| {

@@ -175,6 +175,7 @@ fn a_reader_that_has_enough_changes_no_exit_status() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_removal_is_refused_and_a_new_node_waits_while_another_one_catches_up() {
     let place = TempDir::new().unwrap();
     let [one, two, three] = three(&place);

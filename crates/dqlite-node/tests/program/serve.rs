@@ -41,6 +41,7 @@ fn three_nodes_become_voters_and_come_back_with_nothing_but_their_directories() 
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_node_joins_one_that_is_started_a_moment_after_it() {
     let place = TempDir::new().unwrap();
     let own = address();

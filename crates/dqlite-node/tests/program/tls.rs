@@ -80,6 +80,7 @@ fn a_self_signed_pair_is_accepted_by_all_that_share_it() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_node_joins_one_that_closes_connections_while_it_starts() {
     let place = TempDir::new().unwrap();
     let own = address();

@@ -90,6 +90,7 @@ impl Node {
     }
 
     /// As [`Self::start_as`], without waiting.
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     pub fn spawn(mut program: Command, directory: &Path, options: &[&str]) -> Self {
         let mut process =
             program.arg("--data").arg(directory).args(options).stderr(Stdio::piped()).spawn().unwrap();

@@ -44,6 +44,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn threads_started_inside_block_all_signals_and_the_caller_has_its_mask_back() {
         assert!(!blocks_sigterm());
         let inside = with_signals_blocked(|| std::thread::scope(|scope| scope.spawn(blocks_sigterm).join()));

@@ -215,6 +215,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn exactly_one_of_those_that_find_a_stale_file_gets_it() {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("@dqlite-1");

@@ -62,6 +62,7 @@ mod tests {
     use crate::platform::thread_cpu_time;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn another_thread_reads_the_processor_time_of_this_one_and_sees_it_sleep() {
         let probe = ThreadProbe::current();
         assert_eq!(probe.is_asleep(), Some(false));

@@ -1,3 +1,5 @@
+#![expect(clippy::disallowed_methods, reason = "the tests have threads of their own")]
+
 use std::sync::Mutex;
 use std::thread;
 

@@ -6,6 +6,7 @@
 //! With IS_FORKED the threads run in a forked worker, which goes on while its parent is frozen or dead. With `each` in its
 //! place, every thread has a worker of its own.
 #![expect(clippy::unwrap_used, reason = "a failure ends the test")]
+#![expect(clippy::disallowed_methods, reason = "a program has threads of its own")]
 
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -101,6 +101,7 @@ mod tests {
     use super::EarlyRefusals;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn a_refusal_is_read_if_the_server_neither_reads_nor_closes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

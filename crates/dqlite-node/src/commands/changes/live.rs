@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use dqlite_archive::replica::{Replica, Rewind};
+use dqlite_os::threads::Builder;
 use dqlite_wire::Cluster;
 use dqlite_wire::follow::{FollowError, FollowEvent, FollowOptions, Follower, Position};
 use mio::unix::SourceFd;
@@ -177,7 +178,7 @@ fn start_receiver(
             return backlog.fail(error);
         }
     };
-    std::thread::Builder::new().name("follow".to_owned()).spawn(fill).map(drop)
+    Builder::named("follow").spawn(fill).map(drop)
 }
 
 /// The next event of the backlog, or `None` after a short while.

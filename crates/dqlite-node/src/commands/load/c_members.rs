@@ -5,10 +5,10 @@
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use dqlite_os::threads::Builder;
 use dqlite_wire::{Cluster, Connection, Server};
 
 use crate::terminal::progress::Progress;
@@ -37,7 +37,7 @@ impl CMembers {
             let members = members.clone();
             let cluster = cluster.clone();
             let sender = sender.clone();
-            thread::Builder::new().spawn(move || {
+            Builder::default().spawn(move || {
                 let is_ours = connect::member(&cluster, &members, &member)
                     .and_then(|mut it| it.has_extensions())
                     .ok()?;
@@ -94,6 +94,6 @@ fn begin_check(copy: &Path) -> anyhow::Result<Receiver<anyhow::Result<Option<Str
     let copy = copy.to_owned();
     let (sender, result) = channel();
     // SQLite cannot be interrupted while it compiles an expression. A thread that overruns ends with the process.
-    thread::Builder::new().spawn(move || sender.send(sqlite::quick_check(&copy)))?;
+    Builder::default().spawn(move || sender.send(sqlite::quick_check(&copy)))?;
     Ok(result)
 }

@@ -319,6 +319,7 @@ fn a_restore_that_cannot_succeed_says_why_and_leaves_nothing() {
 }
 
 /// Sends the first half of a database of two pages to each client, in parts or as the C library does it, and hands it on.
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn half_a_backup(in_parts: bool, then: impl Fn(TcpStream) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -352,6 +353,7 @@ fn half_a_backup(in_parts: bool, then: impl Fn(TcpStream) + Send + 'static) -> S
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_server_that_breaks_off_or_sends_nonsense_leaves_no_backup() {
     let place = TempDir::new().unwrap();
     for in_parts in [false, true] {
@@ -370,6 +372,7 @@ fn a_server_that_breaks_off_or_sends_nonsense_leaves_no_backup() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_large_database_is_finished_only_when_the_server_has_sent_all_others() {
     let part = |name: &[u8; 8], offset: u64, bytes: u32| {
         let head = [&(2 + bytes / 8).to_le_bytes()[..], &[65, 0, 0, 0], name, &offset.to_le_bytes()];

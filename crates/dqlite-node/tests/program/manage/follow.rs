@@ -351,6 +351,7 @@ fn no_prefix_of_a_position_is_a_position() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn an_entry_that_is_cut_or_malformed_is_abandoned_and_moves_no_position() {
     let position = Position::new(1, 1, 5);
     let time = CommitTime::default();

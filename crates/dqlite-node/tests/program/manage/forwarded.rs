@@ -69,6 +69,7 @@ fn a_load_balancer_is_dialled_until_the_leader_answers() {
 }
 
 /// The address of a TCP load balancer that ends after one connection to each of these targets.
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn balance(targets: Vec<String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -114,6 +114,7 @@ fn the_committed_part_of_a_script_stays_and_is_reported() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn unread_rows_and_a_wait_for_commits_end_with_the_error() {
     let scene = Scene::with_table(&[]);
     let mut client = scene.client("");

@@ -55,6 +55,7 @@ impl Scene {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 pub fn in_background(mut client: Connection, sql: &str) -> JoinHandle<(Result<(), Error>, Connection)> {
     let sql = sql.to_owned();
     thread::spawn(move || (client.execute(&sql).map(drop), client))

@@ -105,6 +105,7 @@ fn a_start_keeps_only_what_continues_the_replica_without_a_defect() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_full_backlog_or_disk_holds_the_writer_and_an_error_comes_last() {
     for limits in [Limits { unread_bytes: 1000, ..LIMITS }, Limits { free_bytes: |_| 0, ..LIMITS }] {
         let place = tempfile::tempdir().unwrap();
