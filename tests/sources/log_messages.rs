@@ -90,13 +90,11 @@ const INDIRECT: &[(&str, &[&str])] = &[
     ("crates/dqlite-server/src/settings/origins.rs", &["... is no longer in"]),
     ("crates/dqlite-server/src/settings/tls.rs", FORWARDED),
     ("crates/dqlite-node/src/service.rs", EXIT),
-    ("crates/dqlite-wire/src/tls/configs.rs", &["its extendedKeyUsage"]),
     (
         "crates/dqlite-wire/src/tls/identity.rs",
         &["the last certificate stays", "all connections are refused"],
     ),
-    ("crates/dqlite-wire/src/tls/identity.rs", FORWARDED),
-    ("crates/dqlite-wire/src/tls/revoked.rs", &["...: ... is ignored"]),
+    ("crates/dqlite-wire/src/tls/identity.rs", &["its extendedKeyUsage"]),
 ];
 
 /// The notes of a start are checked where they are made.
