@@ -57,7 +57,8 @@ fn document<T: DeserializeOwned>(text: &str) -> anyhow::Result<Option<T>> {
         coerce_quoted_scalars: true,
         with_snippet: false,
     };
-    let mut documents = serde_saphyr::from_multiple_with_options(text, options)?;
+    let mut documents = serde_saphyr::from_multiple_with_options(text, options)
+        .context("expected ID, Address and Role in YAML, without aliases or deep nesting")?;
     ensure!(documents.len() <= 1, "expected one document, found {}", documents.len());
     Ok(documents.pop())
 }
@@ -111,7 +112,10 @@ mod tests {
         assert_eq!(read(&info, &cluster).unwrap(), (second, members));
         std::fs::write(&cluster, "- ID: 1\n  Role: 0\n").unwrap();
         let error = format!("{:#}", read(&info, &cluster).unwrap_err());
-        assert!(error.contains("cluster.yaml: missing field `Address` at line "), "{error}");
+        assert!(
+            error.contains("cluster.yaml: ") && error.contains("missing field `Address` at line "),
+            "{error}"
+        );
         assert!(!error.contains("info.yaml"), "{error}");
         std::fs::write(&cluster, "- {ID: 0, Address: a, Role: 0}").unwrap();
         assert!(read(&info, &cluster).unwrap_err().to_string().ends_with("--join a"));
@@ -148,7 +152,7 @@ mod tests {
             ("ID: 1\nid: 2", &["duplicate field `ID`"]),
             ("ID: 1\nAddress:\nRole: 0", &["line 2", "null"]),
             ("ID: 1\nAddress: a:1\n  b:2\n", &["node 1: expected HOST:PORT"]),
-            ("a: &a [x]\nb: [*a, *a]", &["line 2", "alias"]),
+            ("a: &a [x]\nb: [*a, *a]", &["line 2", "without aliases"]),
             ("ID: 1\nAddress: a\n---\nID: 2\nAddress: b", &["expected one document"]),
             (&nested, &["line 1"]),
             (&deep, &["line 2", "depth"]),
