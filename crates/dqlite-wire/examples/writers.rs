@@ -7,6 +7,7 @@ use anyhow::{anyhow, bail};
 use dqlite_wire::tls::{Files, Identity, Secured};
 use dqlite_wire::{Cluster, Connection, Connector, Error, Tcp};
 
+#[expect(clippy::disallowed_methods, reason = "a program has threads of its own")]
 fn main() -> anyhow::Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [writers, seconds, address, tls @ ..] = arguments.as_slice() else {

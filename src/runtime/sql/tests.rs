@@ -223,6 +223,7 @@ fn the_last_statement_of_a_text_is_its_end_however_much_it_wrote() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn whoever_is_told_of_an_interrupt_finds_nothing_written() {
     let (database, mut conn) = with_table();
     let insert = "INSERT INTO t(b) WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 500) SELECT n FROM s";
@@ -246,6 +247,7 @@ fn whoever_is_told_of_an_interrupt_finds_nothing_written() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn an_interrupt_that_comes_behind_the_last_statement_stops_nothing() {
     let (database, mut conn) = with_table();
     let comment = "x".repeat(32 << 20);

@@ -241,6 +241,7 @@ fn a_writer_on_an_old_version_is_refused_even_if_it_has_read_only_the_first_page
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn readers_on_other_threads_always_see_whole_transactions() {
     both(|fetch| {
         let (db, follower, writer) = table(fetch);

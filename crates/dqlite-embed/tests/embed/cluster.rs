@@ -42,6 +42,7 @@ fn a_node_without_an_address_grows_into_a_cluster_that_outlives_it() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_start_that_waits_for_peers_can_be_ended_and_repeated() {
     record_log();
     let place = tempdir().unwrap();

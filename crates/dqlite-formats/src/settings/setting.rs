@@ -48,34 +48,12 @@ pub struct Flag {
     pub help: &'static str,
 }
 
-/// How an option is stored in the data directory. Releases up to 4 refuse unknown keys, also in the comments that they
-/// read, so newer options are hidden behind a longer prefix.
-///
-/// A default is stored only with [`Self::Always`] or a [`Setting::server_default`]. It then overrides the library's
-/// variable.
+/// When an option is stored in the data directory. A stored default overrides the library's variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stored {
     Always,
-    /// As a key, which stops a release that would not honour the option.
-    Key,
-    /// As a comment that release 3 and later ones read.
-    Release3,
-    /// As a comment that release 4 and later ones read.
-    Release4,
-    /// As a comment that release 5 and later ones read. They keep keys that they do not know, so this is for all new options.
-    Release5,
-}
-
-impl Stored {
-    /// Begins each line of the option in the file.
-    pub const fn prefix(self) -> &'static str {
-        match self {
-            Self::Always | Self::Key => "",
-            Self::Release3 => "#+ ",
-            Self::Release4 => "#++ ",
-            Self::Release5 => "#+++ ",
-        }
-    }
+    /// If it differs from the default, or the setting has a [`Setting::server_default`].
+    Changed,
 }
 
 const fn with_values(values: Values) -> Setting {

@@ -16,7 +16,7 @@ use crate::archive::{
 };
 use crate::connect;
 use crate::terminal::print;
-use crate::terminal::signal::{Signal, signal};
+use crate::terminal::signal::{self, SIGINT, SIGTERM};
 
 /// How long the last commits may take to be stored after a signal.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -91,23 +91,13 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     };
     let store = location.store()?;
     location.prepare()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let [mut terminate, mut interrupt] = {
-        let _context = runtime.enter();
-        [signal(Signal::TERM)?, signal(Signal::INT)?]
-    };
+    let (report, stops) = std::sync::mpsc::channel();
+    // Without a receiver the archiver is stopping already.
+    signal::watch(&[SIGTERM, SIGINT], move |_| _ = report.send(()))?;
     let archiver = Archiver::start(store, cluster.clone(), archiving, RunsIn::Command, write_log)?;
-    // Only the wait is asynchronous: an S3 store has its own runtime, which must not be dropped inside another runtime.
-    runtime.block_on(async {
-        loop {
-            tokio::select! {
-                _ = terminate.recv() => break,
-                _ = interrupt.recv() => break,
-                () = tokio::time::sleep(CHECK) => archiver.wait(Duration::ZERO).transpose()?,
-            };
-        }
-        anyhow::Ok(())
-    })?;
+    while stops.recv_timeout(CHECK).is_err() {
+        archiver.wait(Duration::ZERO).transpose()?;
+    }
     let index = applied_index(&cluster);
     archiver.finish(index.unwrap_or(0), STOP_TIMEOUT).context(UNARCHIVED)?;
     ensure!(

@@ -177,6 +177,7 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
 }
 
 /// A leader that serves one client after the other, each as `plan` says. Counts those that sent their last operation.
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 pub fn leader(plan: impl Fn(usize) -> Plan + Send + 'static) -> (Target, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -122,6 +122,7 @@ fn a_frame_survives_a_timeout_and_a_long_one_is_refused() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn a_worker_knows_the_last_id_that_a_killed_node_has_announced() {
     let (mut link, node) = link();
     let mut id = [0; 16];

@@ -53,6 +53,7 @@ fn after_a_rollback_for_others_statements_are_refused_up_to_the_end_of_the_trans
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn after_an_interrupted_write_has_ended_the_transaction_statements_are_refused_until_the_client_ends_it() {
     let endless =
         "INSERT INTO t(b) WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n";

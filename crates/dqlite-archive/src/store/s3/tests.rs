@@ -33,6 +33,7 @@ struct Server {
 
 impl Server {
     /// The last answer is repeated. With `tls` it also takes CONNECT, as a proxy to itself.
+    #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
     fn start(answers: &[String], tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (seen, requests) = channel();
@@ -359,6 +360,7 @@ fn authority(name: &str) -> CertificateParams {
 }
 
 /// Stands for a firewall: each connection is closed at once.
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn closing_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -104,6 +104,7 @@ fn script_with(start: &str, line: &str) -> String {
 }
 
 /// A node behind a relay, and the number of requests that have passed it.
+#[expect(clippy::disallowed_methods, reason = "a thread of the test")]
 fn counted_scene() -> (Scene, Arc<AtomicUsize>) {
     let own = address();
     let inside = address();
