@@ -14,7 +14,7 @@ OUT = ROOT / "target/bench"
 BUILDS = """A BUILD is a folder such as dist, an installed prefix, the path of a dqlite-node, sid, trixie or bookworm for that Debian release's
 C library, or `last` or a commit for an earlier release, which is built once. The builds take turns, and ratios are relative to the last.
 The report is in Markdown, and each measurement also goes to target/bench as a line of JSON.
-DQLITE_BENCH_PROGRAMS names a folder with load, relay and writers, which cargo builds otherwise."""
+DQLITE_BENCH_PROGRAMS names a folder with load, relay, steps and writers, which cargo builds otherwise."""
 
 
 def positive(kind: Callable[[str], float]) -> Callable[[str], float]:

@@ -197,7 +197,8 @@ impl Connection {
             sql: without_nul(sql)?,
             params: Params::default(),
         };
-        let answer = self.ask(request.encode(), answer::ROWS)?;
+        self.send(request.encode())?;
+        let answer = self.receive_or_interrupt(answer::ROWS)?;
         Rows::new(self, answer)
     }
 

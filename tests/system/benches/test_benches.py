@@ -26,7 +26,7 @@ COMMANDS = {
     "crowd": ("crowd --clients 1,8 --runs 1 --seconds 1", "8 | this library"),
     "debian": ("debian --workers 2 --rtt 1 --runs 1 --seconds 1", "1 | 2 | writes | this library"),
     "idle": ("idle sid --seconds 1", "leader | wake-ups/s"),
-    "jobs": ("jobs/run LAST --only shell,many,Rust,go --rows 2500 --databases 10 --runs 1", "sql: read a dump |"),
+    "jobs": ("jobs LAST --only shell,many,Rust,go --rows 2500 --databases 10 --runs 1", "sql: read a dump |"),
     "large": ("large LAST --mib 24 --memory 16 --operations 200 --pairs 1 --seconds 1", "bulk load of 12 MiB, 10 in a transaction | peak MiB"),
     "latency": ("latency sid --seconds 1", "beside a SELECT that counts | commits/s"),
     "latency-large": ("latency sid --mib 4 --seconds 0.05", "a dump | peak MiB"),
@@ -102,7 +102,7 @@ def test_web(command, row, installation, dist, private_network):
 
 
 def test_jobs_in_python(installation, dist):
-    done = run("jobs/run", installation, "--only", "Python", "--rows", "2500", "--runs", "1", LD_LIBRARY_PATH=str(dist))
+    done = run("jobs", installation, "--only", "Python", "--rows", "2500", "--runs", "1", LD_LIBRARY_PATH=str(dist))
     check_report(done, "Python: backup API |")
 
 

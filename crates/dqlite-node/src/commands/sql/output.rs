@@ -4,7 +4,7 @@
 //! the type is lost, as is usual in CSV, there is a warning.
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{BufWriter, Write};
 
 use clap::ValueEnum;
 use dqlite_wire::{Rows, Value};
@@ -40,7 +40,10 @@ pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow
     let mut losses =
         Losses { format, names: &names, rows: 0, found: Vec::new(), like_blobs: BTreeSet::new() };
     let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row, rows.cut_column())));
-    print_rows(&names, &mut next, format, out)?;
+    // The standard output alone would make a system call for each row.
+    let mut out = BufWriter::new(out);
+    print_rows(&names, &mut next, format, &mut out)?;
+    out.flush()?;
     // Warn after the rows, so that the two do not interleave on a terminal.
     let mut lacking = Vec::new();
     for (loss, text) in losses.found {
@@ -196,7 +199,7 @@ fn print_csv(
 }
 
 fn csv_field(text: &[u8]) -> Vec<u8> {
-    let needs_quotes = text.is_empty() || text.iter().any(|byte| b",\"\r\n".contains(byte));
+    let needs_quotes = text.is_empty() || super::scan::until(text, *b",\"\r\n") < text.len();
     if needs_quotes { literal::quoted(text, b'"') } else { text.to_vec() }
 }
 

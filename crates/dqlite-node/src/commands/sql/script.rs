@@ -192,7 +192,7 @@ impl Interpreter {
 
     fn print_databases(&mut self) -> anyhow::Result<()> {
         let mut names = self.session.databases()?.ok_or_else(|| {
-            anyhow!("the leader does not list its databases: it runs the C library or an earlier release")
+            anyhow!("the leader does not list its databases: it runs the C library")
         })?;
         names.sort();
         output::print_names(&names, self.format, &mut self.out)
