@@ -90,7 +90,7 @@ static void take_over(const char *dir)
     INT("no voters", 1, dqlite_server_set_role_targets(s, 0, 0));
     INT("targets", 0, dqlite_server_set_role_targets(s, 3, 1));
     INT("another id", 1, dqlite_server_take_over(s, ID + 1, &own, 1));
-    TEXT("why", "take over: servers: node 8 expected among them", dqlite_server_errmsg(s));
+    TEXT("why", "take over: servers: expected node 8 among them", dqlite_server_errmsg(s));
     INT("take over", 0, dqlite_server_take_over(s, ID, &own, 1));
     INT("two lines", 1, dqlite_server_set_not_ready(s, "a\nb"));
     INT("not ready", 0, dqlite_server_set_not_ready(s, "it is warming up"));

@@ -209,7 +209,7 @@ static void start_fails(void)
         n = new_node(2, dir, "127.0.0.1:0");
         unsetenv("LIBDQLITE_SQL_WORKERS");
         INT("a wrong variable", 1, dqlite_node_start(n));
-        TEXT("a wrong variable", "LIBDQLITE_SQL_WORKERS: a number from 1 to 64 expected, found 'many'",
+        TEXT("a wrong variable", "LIBDQLITE_SQL_WORKERS: expected a number from 1 to 64, found 'many'",
              dqlite_node_errmsg(n));
         dqlite_node_destroy(n);
 

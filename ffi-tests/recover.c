@@ -87,7 +87,7 @@ static void sizes(void)
         recovered += table[i].result == 0;
         INT("segments", recovered, segment_count(dir));
         if (is_ours()) {
-            PREFIX("text", "raft_recover(): server 0 of the list: a size of 32", dqlite_node_errmsg(n));
+            PREFIX("text", "raft_recover(): server 0 of the list: expected a size of 32", dqlite_node_errmsg(n));
         } else {
             TEXT("no text", "", dqlite_node_errmsg(n));
         }
@@ -125,9 +125,9 @@ static void lists(void)
 
     if (is_ours()) {
         INT("none", 2, dqlite_node_recover_ext(n, ext, 0));
-        PREFIX("text", "raft_recover(): servers: at least one expected, found none", dqlite_node_errmsg(n));
+        PREFIX("text", "raft_recover(): servers: expected at least one, found none", dqlite_node_errmsg(n));
         INT("no voter", 2, dqlite_node_recover_ext(n, ext + 1, 2));
-        PREFIX("text", "raft_recover(): servers: a voter expected, found none", dqlite_node_errmsg(n));
+        PREFIX("text", "raft_recover(): servers: expected a voter, found none", dqlite_node_errmsg(n));
         INT("-1", 2, dqlite_node_recover_ext(n, ext, -1));
         INT("NULL", 2, dqlite_node_recover_ext(n, NULL, 1));
         INT("NULL", 2, dqlite_node_recover(n, NULL, 1));
@@ -141,9 +141,9 @@ static void lists(void)
         INT("no address", 2, dqlite_node_recover_ext(n, ext, 3));
         plain[1].address = NULL;
         INT("no address", 2, dqlite_node_recover(n, plain, 2));
-        PREFIX("text", "raft_recover(): server 1 of the list: an address expected, found NULL", dqlite_node_errmsg(n));
+        PREFIX("text", "raft_recover(): server 1 of the list: expected an address, found NULL", dqlite_node_errmsg(n));
         INT("no place", 2, dqlite_node_describe_last_entry(n, NULL, NULL));
-        PREFIX("text", "dqlite_node_describe_last_entry(): two output pointers expected", dqlite_node_errmsg(n));
+        PREFIX("text", "dqlite_node_describe_last_entry(): expected two output pointers", dqlite_node_errmsg(n));
     }
     last_entry(n, 2, 1);
     snprintf(name, sizeof name, "%016d-%016d", 3, 3);

@@ -111,7 +111,7 @@ static void while_running(dqlite_node *n)
         uint64_t index = 7, term = 8;
         INT("describe", 2, dqlite_node_describe_last_entry(n, &index, &term));
         INT("outputs are untouched", 1, index == 7 && term == 8);
-        TEXT("describe says why", "dqlite_node_describe_last_entry(): a node that was neither started nor failed expected",
+        TEXT("describe says why", "dqlite_node_describe_last_entry(): expected a node that was neither started nor failed",
              dqlite_node_errmsg(n));
     }
 }

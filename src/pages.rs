@@ -133,10 +133,10 @@ impl fmt::Display for CommitDenied {
             Self::Damaged => write!(f, "the database is damaged on this node: run dqlite-node verify"),
             Self::NoDescriptors => write!(f, "the node's process has no free file descriptors"),
             Self::Unwritten { found, max } => {
-                write!(f, "at most {max} new pages that are not written expected, found {found}")
+                write!(f, "expected at most {max} new pages that are not written, found {found}")
             }
             Self::PageSize => f.write_str(
-                "the database is read-only: pages of at most 32768 bytes expected, found 65536; load a backup of it \
+                "the database is read-only: expected pages of at most 32768 bytes, found 65536; load a backup of it \
                  under another name",
             ),
             Self::TooLarge { max, member } => write!(
@@ -225,23 +225,23 @@ impl fmt::Display for ApplyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Speculation { transactions } => {
-                write!(f, "no unreplicated transaction expected, {transactions} found")
+                write!(f, "expected no unreplicated transaction, found {transactions}")
             }
-            Self::Empty => write!(f, "at least one page expected, none found"),
+            Self::Empty => write!(f, "expected at least one page, found none"),
             Self::PageSize { expected, found } => {
-                write!(f, "a page of {expected} bytes expected, {found} found")
+                write!(f, "expected a page of {expected} bytes, found {found}")
             }
             Self::PageNumber { found } => {
                 write!(
                     f,
-                    "a page number from 1 to {PAGE_NO_MAX}, not of the lock page, expected, {found} found"
+                    "expected a page number from 1 to {PAGE_NO_MAX}, not of the lock page, found {found}"
                 )
             }
             Self::PageCount { found, pages } => {
                 write!(f, "page 1 says that the database has {found} pages, and comes with {pages} pages")
             }
             Self::StagedFirstPage => write!(f, "expected page 1 in the last entry, found it in a part"),
-            Self::Missing { page } => write!(f, "page {page} expected, not found"),
+            Self::Missing { page } => write!(f, "expected page {page}, found none"),
         }
     }
 }

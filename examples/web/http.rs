@@ -14,7 +14,7 @@ pub fn serve(listener: &TcpListener, mut respond: impl FnMut(&str, &str) -> (&'s
             let line = request_line(&client)?;
             let (status, body) = match line.split(' ').collect::<Vec<_>>().as_slice() {
                 [method, path, _version] => respond(method, path.trim_start_matches('/')),
-                _ => ("400 Bad Request", "an HTTP request expected".to_owned()),
+                _ => ("400 Bad Request", "expected an HTTP request".to_owned()),
             };
             let headers = format!("Content-Type: text/plain\r\nContent-Length: {}", body.len() + 1);
             client.write_all(format!("HTTP/1.0 {status}\r\n{headers}\r\n\r\n{body}\n").as_bytes())

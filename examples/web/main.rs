@@ -44,7 +44,7 @@ fn respond(db: &mut Connection, method: &str, name: &str) -> (&'static str, Stri
             TransactionBehavior::Immediate,
             "INSERT INTO counters VALUES(?, 1) ON CONFLICT(name) DO UPDATE SET value = value + 1 RETURNING value",
         ),
-        _ => return ("501 Not Implemented", "GET or POST expected".to_owned()),
+        _ => return ("501 Not Implemented", "expected GET or POST".to_owned()),
     };
     match transact(db, behavior, |tx| tx.query_row(sql, [name], |row| row.get::<_, i64>(0))) {
         Ok(value) => ("200 OK", value.to_string()),

@@ -46,7 +46,7 @@ impl NodeOptions {
                 self.set_network_latency_ms(ms)
             }
             _ => Err(refused(format_args!(
-                "network latency: 1 ms to an hour expected, found {nanoseconds} ns"
+                "network latency: expected 1 ms to an hour, found {nanoseconds} ns"
             ))),
         }
     }
@@ -58,7 +58,7 @@ impl NodeOptions {
     pub fn set_network_latency_ms(&mut self, milliseconds: u32) -> Result<(), AdminError> {
         if !(1..=LATENCY_MS_MAX).contains(&milliseconds) {
             let text =
-                format_args!("network latency: 1 to {LATENCY_MS_MAX} ms expected, found {milliseconds}");
+                format_args!("network latency: expected 1 to {LATENCY_MS_MAX} ms, found {milliseconds}");
             return Err(refused(text));
         }
         self.set_timeouts(milliseconds);
@@ -84,14 +84,14 @@ impl NodeOptions {
             0 => false,
             1 => true,
             found => {
-                let text = format_args!("snapshot parameters: 0 or 1 expected as strategy, found {found}");
+                let text = format_args!("snapshot parameters: expected 0 or 1 as strategy, found {found}");
                 return Err(refused(text));
             }
         };
         let least = TRAILING_MIN.max(threshold);
         if trailing < least {
             let text = format_args!(
-                "snapshot parameters: at least {least} trailing entries expected, found {trailing}"
+                "snapshot parameters: expected at least {least} trailing entries, found {trailing}"
             );
             return Err(refused(text));
         }
@@ -106,7 +106,7 @@ impl NodeOptions {
     pub fn set_block_size(&mut self, bytes: usize) -> Result<(), AdminError> {
         if !bytes.is_power_of_two() || !(BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX).contains(&bytes) {
             let text = format_args!(
-                "block size: a power of two from {BLOCK_BYTES_MIN} to {BLOCK_BYTES_MAX} expected, found {bytes}"
+                "block size: expected a power of two from {BLOCK_BYTES_MIN} to {BLOCK_BYTES_MAX}, found {bytes}"
             );
             return Err(AdminError::logged(Code::Error, text));
         }

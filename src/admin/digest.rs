@@ -18,7 +18,7 @@ pub fn file_digest(file: &File) -> io::Result<Option<u64>> {
     file.read_exact_at(&mut head, 0)?;
     let size = header::stated_page_size(&head);
     if size < 512 || !size.is_power_of_two() {
-        return Err(io::Error::other(format!("a page size from 512 to 65536 expected, found {size}")));
+        return Err(io::Error::other(format!("expected a page size from 512 to 65536, found {size}")));
     }
     let stored = u32::try_from(file.metadata()?.len() / u64::from(size)).map_err(io::Error::other)?;
     let image = |no: PageNo| {

@@ -138,7 +138,7 @@ impl Source<'_> {
         drop(log);
         let earliest = plans.iter().map(ReplayPlan::start).min().ok_or_else(|| match has_log {
             true => format!("{place} has neither a snapshot nor the beginning of its log"),
-            false => format!("{place} has no log and no snapshot: the data directory of a node expected"),
+            false => format!("{place} has no log and no snapshot: expected the data directory of a node"),
         })?;
         if let Some(position) = self.position.filter(|position| *position < earliest) {
             return Err(format!("position {position} is too early: the oldest snapshot is at {earliest}"));
@@ -314,7 +314,7 @@ fn apply_segment(
     }
     match segment.end {
         _ if *last == end => Ok(()),
-        Ok(()) => Err(Failure::Source(format!("entry {} expected, found none", last.next()))),
+        Ok(()) => Err(Failure::Source(format!("expected entry {}, found none", last.next()))),
         Err(error) => Err(Failure::Source(error.text)),
     }
 }

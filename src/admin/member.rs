@@ -15,12 +15,12 @@ pub fn role_from_api(number: u64) -> Role {
 /// Checks that a list can be the members of a cluster.
 pub fn check(members: &[Member]) -> Result<(), String> {
     if members.is_empty() {
-        return Err("servers: at least one expected, found none".to_owned());
+        return Err("servers: expected at least one, found none".to_owned());
     }
     for (index, member) in members.iter().enumerate() {
         let address = String::from_utf8_lossy(&member.address);
         if member.id.0 == 0 {
-            return Err(format!("server '{address}': an id other than 0 expected"));
+            return Err(format!("server '{address}': expected an id other than 0"));
         }
         let mut before = members.iter().take(index);
         if before.any(|other| other.id == member.id || other.address == member.address) {
@@ -31,7 +31,7 @@ pub fn check(members: &[Member]) -> Result<(), String> {
         }
     }
     if !members.iter().any(|member| member.role == Role::Voter) {
-        return Err("servers: a voter expected, found none; without one there is never a leader".to_owned());
+        return Err("servers: expected a voter, found none; without one there is never a leader".to_owned());
     }
     Ok(())
 }

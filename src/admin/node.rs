@@ -63,12 +63,12 @@ impl Node {
         let mut invalid = None;
         match std::str::from_utf8(address.unwrap_or_default()) {
             Ok(address) => address.clone_into(&mut options.address),
-            Err(_) => invalid = Some("dqlite_node_start(): an address in UTF-8 expected".to_owned()),
+            Err(_) => invalid = Some("dqlite_node_start(): expected an address in UTF-8".to_owned()),
         }
         let failure = if address.is_none() {
-            Some(AdminError::misuse("dqlite_node_create(): an address expected, found NULL"))
+            Some(AdminError::misuse("dqlite_node_create(): expected an address, found NULL"))
         } else if directory.is_none() {
-            Some(AdminError::misuse("dqlite_node_create(): a data directory expected, found NULL"))
+            Some(AdminError::misuse("dqlite_node_create(): expected a data directory, found NULL"))
         } else {
             directory::prepare(&options.directory).err().map(AdminError::error)
         };
@@ -155,7 +155,7 @@ impl Node {
         match &mut self.phase {
             Phase::Created(place) => *place = Some(listener),
             Phase::Failed | Phase::Running(_) | Phase::Stopped => {
-                let text = "bind: a new node expected, found one that failed or was stopped";
+                let text = "bind: expected a new node, found one that failed or was stopped";
                 return Err(AdminError::logged(Code::Misuse, text));
             }
         }
@@ -174,13 +174,13 @@ impl Node {
             Phase::Running(_) => return Err(self.in_use()),
             Phase::Created(None) => {
                 let text = format!(
-                    "dqlite_node_start(): a bind address expected, none was set{}",
+                    "dqlite_node_start(): expected a bind address, but none was set{}",
                     self.refused_address
                 );
                 return Err(AdminError::misuse(text));
             }
             Phase::Failed | Phase::Stopped => {
-                return Err(AdminError::misuse("dqlite_node_start(): a new node expected, found a used one"));
+                return Err(AdminError::misuse("dqlite_node_start(): expected a new node, found a used one"));
             }
         }
         if let Some(text) = &self.invalid {
@@ -294,7 +294,7 @@ impl Node {
                 recover::recover(&self.options, members)
             }
             Phase::Failed => {
-                Err(AdminError::misuse("raft_recover(): a new node expected, found one that failed"))
+                Err(AdminError::misuse("raft_recover(): expected a new node, found one that failed"))
             }
         }
     }
@@ -308,7 +308,7 @@ impl Node {
         match &self.phase {
             Phase::Created(_) => restore::restore(&self.options, databases),
             Phase::Failed | Phase::Running(_) | Phase::Stopped => {
-                Err(AdminError::misuse("dqlite_node_restore(): a node that was never started expected"))
+                Err(AdminError::misuse("dqlite_node_restore(): expected a node that was never started"))
             }
         }
     }
@@ -321,7 +321,7 @@ impl Node {
         match &self.phase {
             Phase::Created(_) | Phase::Stopped => recover::describe_last_entry(&self.options),
             Phase::Failed | Phase::Running(_) => Err(AdminError::misuse(
-                "dqlite_node_describe_last_entry(): a node that was neither started nor failed expected",
+                "dqlite_node_describe_last_entry(): expected a node that was neither started nor failed",
             )),
         }
     }
@@ -330,7 +330,8 @@ impl Node {
         match &self.phase {
             Phase::Failed | Phase::Created(_) | Phase::Stopped => Ok(()),
             Phase::Running(_) => {
-                let text = format!("setting: a stopped node expected, node {} is running", self.options.id);
+                let text =
+                    format!("setting: expected a stopped node, but node {} is running", self.options.id);
                 Err(AdminError::logged(Code::Misuse, text))
             }
         }
@@ -341,7 +342,7 @@ impl Node {
             Phase::Running(running) => Ok(running),
             Phase::Failed | Phase::Created(_) | Phase::Stopped => {
                 let text =
-                    format!("{call}: a running node expected, node {} is not running", self.options.id);
+                    format!("{call}: expected a running node, but node {} is not running", self.options.id);
                 Err(AdminError::logged(Code::Misuse, text))
             }
         }

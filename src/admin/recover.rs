@@ -95,7 +95,7 @@ fn configuration(members: Vec<Member>) -> Result<Configuration, String> {
     member::check(&members)?;
     let server = |Member { id, address, role }| {
         let address =
-            String::from_utf8(address).map_err(|_| format!("server {id}: an address in UTF-8 expected"));
+            String::from_utf8(address).map_err(|_| format!("server {id}: expected an address in UTF-8"));
         address.map(|address| Server { id, address, role })
     };
     Ok(Configuration { servers: members.into_iter().map(server).collect::<Result<_, _>>()? })

@@ -60,13 +60,13 @@ fn check_names(databases: &[DatabaseFile]) -> Result<(), String> {
         if name.len() > DATABASE_NAME_BYTES_MAX {
             let max = DATABASE_NAME_BYTES_MAX;
             let found = name.len();
-            return Err(format!("a database name of at most {max} bytes expected, found one of {found}"));
+            return Err(format!("expected a database name of at most {max} bytes, found one of {found}"));
         }
         if !is_name_allowed(name) {
-            return Err(format!("the name of a database expected, found '{shown}'"));
+            return Err(format!("expected the name of a database, found '{shown}'"));
         }
         if !names.insert(name) {
-            return Err(format!("each database once expected, found '{shown}' twice"));
+            return Err(format!("expected each database once, found '{shown}' twice"));
         }
     }
     Ok(())
@@ -78,7 +78,7 @@ fn write(options: &NodeOptions, databases: &[DatabaseFile]) -> Result<(), String
     let mut disk = RealDisk::open(&options.directory).map_err(|error| error.to_string())?;
     if !loader::make_new(&mut disk).map_err(|error| error.to_string())? {
         let place = options.directory.display();
-        return Err(format!("an empty directory expected, '{place}' has a node, or a part of one"));
+        return Err(format!("expected an empty directory, but '{place}' has a node, or a part of one"));
     }
     super::identity::restoring(&mut disk, |disk| begin(disk, options, &sources))
 }
@@ -141,7 +141,7 @@ impl SourceFile {
         let failed = |error: io::Error| format!("{shown}: {error}");
         let found = fs::metadata(&database.path).map_err(failed)?;
         if !found.is_file() {
-            return Err(format!("{shown}: an SQLite file expected"));
+            return Err(format!("{shown}: expected an SQLite file"));
         }
         // SQLite keeps its other files beside the target of a link.
         let target = fs::canonicalize(&database.path).map_err(failed)?;
@@ -150,7 +150,7 @@ impl SourceFile {
             beside.push(kind);
             if fs::metadata(beside).is_ok_and(|found| found.len() > 0) {
                 return Err(format!(
-                    "{shown}: a closed database expected, found a file with {kind}: open it with SQLite once"
+                    "{shown}: expected a closed database, found a file with {kind}: open it with SQLite once"
                 ));
             }
         }
@@ -200,24 +200,24 @@ fn open_source(path: &Path) -> io::Result<File> {
 /// Checks the first page of a file of this length; returns the number of pages.
 fn check_header(first: &[u8], length: u64) -> Result<u32, String> {
     if !first.starts_with(header::MAGIC) {
-        return Err("an SQLite file expected".to_owned());
+        return Err("expected an SQLite file".to_owned());
     }
     let size = header::stated_page_size(first);
     let reserved = header::reserved_bytes(first);
     if size != PAGE_BYTES || reserved != 0 {
         return Err(format!(
-            "pages of {PAGE_BYTES} bytes with 0 reserved expected, found {size} with {reserved}: copy it into a new \
+            "expected pages of {PAGE_BYTES} bytes with 0 reserved, found {size} with {reserved}: copy it into a new \
              database with .dump of SQLite's shell"
         ));
     }
     let n_pages = u32::try_from(length / u64::from(PAGE_BYTES)).unwrap_or(u32::MAX);
     if first.len() < PAGE_BYTES as usize || !length.is_multiple_of(PAGE_BYTES.into()) || n_pages > PAGE_NO_MAX
     {
-        return Err(format!("whole pages of {PAGE_BYTES} bytes expected, found {length} bytes"));
+        return Err(format!("expected whole pages of {PAGE_BYTES} bytes, found {length} bytes"));
     }
     match header::page_count(first) {
         Some(count) if count > n_pages => {
-            Err(format!("{count} pages expected, found {n_pages}: the file is truncated"))
+            Err(format!("expected {count} pages, found {n_pages}: the file is truncated"))
         }
         // A program may have reserved space after the last page.
         count => Ok(count.unwrap_or(n_pages)),

@@ -147,7 +147,7 @@ impl ManagedServer {
     pub fn take_over(&mut self, id: NodeId, members: Vec<Member>) -> Result<(), String> {
         member::check(&members)?;
         if !members.iter().any(|member| member.id == id) {
-            return Err(format!("servers: node {id} expected among them"));
+            return Err(format!("servers: expected node {id} among them"));
         }
         self.taken_over = Some((id, members));
         Ok(())
@@ -164,10 +164,10 @@ impl ManagedServer {
     /// The reason, which the C API keeps for `dqlite_server_errmsg`.
     pub fn start(&mut self) -> Result<(), ServerError> {
         if self.started.is_some() {
-            return Err("a stopped server expected, found a started one".to_owned().into());
+            return Err("expected a stopped server, found a started one".to_owned().into());
         }
         if self.auto_bootstrap && !self.auto_join.is_empty() {
-            return Err("either auto-bootstrap or servers to join expected, found both".to_owned().into());
+            return Err("expected either auto-bootstrap or servers to join, found both".to_owned().into());
         }
         let period = Settings::with_environment(&self.settings)?.server_refresh;
         let lost = fs::metadata(self.directory.join(SERVER_INFO)).is_ok_and(|found| found.len() == 0);
@@ -178,7 +178,7 @@ impl ManagedServer {
         let store = decode_store(&store).map_err(|error| error.to_string())?;
         let has_list = store.is_some();
         if info.is_none() && store.is_some() {
-            return Err(format!("{NODE_STORE}: no servers expected without {SERVER_INFO}, found some").into());
+            return Err(format!("{NODE_STORE}: expected no servers without {SERVER_INFO}, found some").into());
         }
         let (info, store) = match &self.taken_over {
             // An earlier start may have failed between writing the two files.
@@ -204,7 +204,7 @@ impl ManagedServer {
         if !new && knows_nobody && !BOOTSTRAP_IDS.contains(&info.id) {
             let ServerInfo { address, id } = info;
             return Err(format!(
-                "a server to ask expected, none is known: {NODE_STORE} is empty. Give a member to join, or for an only \
+                "expected a server to ask, found none: {NODE_STORE} is empty. Give a member to join, or for an only \
                  member write the four lines v1, {address}, {id} and voter into it"
             ).into());
         }
@@ -284,10 +284,10 @@ impl ManagedServer {
 
     /// Identity of a server that was never started.
     fn new_info(&self) -> Result<ServerInfo, String> {
-        let address = self.address.as_deref().ok_or("an address expected, none was set")?;
+        let address = self.address.as_deref().ok_or("expected an address, but none was set")?;
         let id = if self.auto_bootstrap { BOOTSTRAP_IDS[1] } else { node_id::generate_now(address) };
         let address = String::from_utf8(address.to_vec()).ok().filter(|address| !address.contains('\n'));
-        Ok(ServerInfo { address: address.ok_or("an address of one line of UTF-8 expected")?, id })
+        Ok(ServerInfo { address: address.ok_or("expected an address of one line of UTF-8")?, id })
     }
 
     /// The id that the cluster has for this address. A power failure right after joining may leave the
@@ -456,7 +456,7 @@ impl ManagedServer {
 
     fn running(&self, call: &str) -> Result<&Started, String> {
         self.started.as_ref().ok_or_else(|| {
-            let text = format!("{call}: a running server expected");
+            let text = format!("{call}: expected a running server");
             logging::log_refusal(format_args!("server '{}': {text}", self.directory.display()));
             text
         })
@@ -485,7 +485,7 @@ fn known(id: NodeId, members: &[Member]) -> Result<ServerInfo, String> {
     let own = members.iter().find(|member| member.id == id);
     let address = own.and_then(|own| String::from_utf8(own.address.clone()).ok());
     let address = address.filter(|address| !address.contains('\n'));
-    Ok(ServerInfo { address: address.ok_or("an address of one line of UTF-8 expected")?, id })
+    Ok(ServerInfo { address: address.ok_or("expected an address of one line of UTF-8")?, id })
 }
 
 impl Drop for ManagedServer {

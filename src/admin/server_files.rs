@@ -24,7 +24,7 @@ pub fn read_or_create(directory: &Path, name: &str) -> io::Result<String> {
     if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            "at most 16 MiB expected, found a larger file",
+            "expected at most 16 MiB, found a larger file",
         ));
     }
     dqlite_formats::text::decode(&bytes)

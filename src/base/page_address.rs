@@ -51,7 +51,7 @@ impl PageAddress {
         let [.., a, b, c, d] = self.0.get().to_be_bytes();
         match (u32::from_be_bytes([a, b, c, d]), crc::page_checksum(image)) {
             (expected, found) if expected == found => Ok(()),
-            (expected, found) => Err(format!("checksum {expected:08x} expected, found {found:08x}")),
+            (expected, found) => Err(format!("expected checksum {expected:08x}, found {found:08x}")),
         }
     }
 }

@@ -61,13 +61,13 @@ impl fmt::Display for MembershipError {
         match self {
             Self::Field(error) => write!(f, "configuration: {error}"),
             Self::DuplicateId(id) => {
-                write!(f, "configuration: each id once expected, found {id} twice")
+                write!(f, "configuration: expected each id once, found {id} twice")
             }
             Self::DuplicateAddress(address) => {
-                write!(f, "configuration: each address once expected, found '{address}' twice")
+                write!(f, "configuration: expected each address once, found '{address}' twice")
             }
             Self::AddressText(id) => {
-                write!(f, "configuration: address of server {id}: UTF-8 text expected, found other bytes")
+                write!(f, "configuration: address of server {id}: expected UTF-8 text, found other bytes")
             }
         }
     }
@@ -214,11 +214,11 @@ mod tests {
         let mut bytes = three().encode();
         bytes[0] = 2;
         let text = Configuration::decode(&bytes).unwrap_err().to_string();
-        assert_eq!(text, "configuration: encoding version: 1 expected, found 2");
+        assert_eq!(text, "configuration: encoding version: expected 1, found 2");
         let mut bytes = three().encode();
         bytes[32] = 3;
         let text = Configuration::decode(&bytes).unwrap_err().to_string();
-        assert!(text.ends_with("expected, found 3"), "{text}");
+        assert!(text.ends_with("or 2 (spare), found 3"), "{text}");
     }
 
     #[test]

@@ -410,7 +410,7 @@ fn same_content(one: &Entry, other: &Entry) -> bool {
 /// Refuses appends that no correct node sends.
 fn check_append(append: &AppendEntries) -> Result<(), String> {
     if append.prev_index > Index(0) && append.prev_term == Term(0) {
-        return Err(format!("a term expected with index {}, found none", append.prev_index));
+        return Err(format!("expected a term with index {}, found none", append.prev_index));
     }
     let mut expected = append.prev_index;
     for entry in &append.entries {
@@ -423,14 +423,14 @@ fn check_append(append: &AppendEntries) -> Result<(), String> {
 fn check_entry(entry: &Entry, expected: Index, term: Term) -> Result<(), String> {
     let index = entry.index;
     if index != expected {
-        return Err(format!("entry {expected} expected, found {index}"));
+        return Err(format!("expected entry {expected}, found {index}"));
     }
     if entry.term == Term(0) || entry.term > term {
-        return Err(format!("entry {index}: a term between 1 and {term} expected, found {}", entry.term));
+        return Err(format!("entry {index}: expected a term between 1 and {term}, found {}", entry.term));
     }
     let len = entry.payload.len();
     if len == 0 || !len.is_multiple_of(8) {
-        return Err(format!("entry {index}: a length that is a multiple of 8 expected, found {len}"));
+        return Err(format!("entry {index}: expected a length that is a multiple of 8, found {len}"));
     }
     if entry.kind == EntryKind::Change {
         Configuration::decode(&entry.payload.contiguous())

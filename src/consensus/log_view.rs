@@ -123,7 +123,7 @@ impl LogView {
         let first = restored.first_index.0;
         for (expected, entry) in (first..).zip(&entries) {
             if entry.index.0 != expected {
-                return Err(format!("log entry: index {expected} expected, found {}", entry.index));
+                return Err(format!("log entry: expected index {expected}, found {}", entry.index));
             }
         }
 
@@ -137,7 +137,10 @@ impl LogView {
             return Ok(view);
         }
         if first == 0 || first > covered + 1 {
-            return Err(format!("first log entry: index {} at most expected, found {first}", covered + 1));
+            return Err(format!(
+                "first log entry: expected an index of at most {}, found {first}",
+                covered + 1
+            ));
         }
 
         if first <= covered {
@@ -150,7 +153,7 @@ impl LogView {
             // With another term here, the later entries were made for other databases than the snapshot's.
             if view.term_at(Index(covered)) != Some(Term(covered_term)) {
                 return Err(format!(
-                    "log entry {covered}: term {covered_term} of the snapshot expected, found {:?}",
+                    "log entry {covered}: expected term {covered_term} of the snapshot, found {:?}",
                     view.term_at(Index(covered))
                 ));
             }
@@ -380,7 +383,7 @@ impl LogView {
         let Some(first) = entries.first() else { return done };
         assert!(
             first.index > self.before.0 && first.index <= self.last() + 1,
-            "entry to append: index between {} and {} expected, found {}",
+            "entry to append: expected an index between {} and {}, found {}",
             self.first(),
             self.last() + 1,
             first.index
@@ -407,7 +410,11 @@ impl LogView {
 
     /// Drops all entries from `from` on, and everything staged.
     pub(super) fn truncate(&mut self, from: Index) {
-        assert!(from.0 > self.before.0, "truncation: index above {} expected, found {from}", self.before.0);
+        assert!(
+            from.0 > self.before.0,
+            "truncation: expected an index above {}, found {from}",
+            self.before.0
+        );
         self.pinned_after = self.pinned_after.min(from.0 - 1);
         self.fingerprints.truncate(from);
         while self.last() >= from.0 {

@@ -304,7 +304,7 @@ impl RaftReplica {
         let len = payload.len();
         assert!(
             len > 0 && len.is_multiple_of(8),
-            "proposal: a length that is a multiple of 8 expected, found {len}"
+            "proposal: expected a length that is a multiple of 8, found {len}"
         );
         let appended = self.call("propose", |raw| {
             let index = Index(raw.raft.raft_log.last_index() + 1);

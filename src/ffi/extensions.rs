@@ -68,7 +68,7 @@ pub unsafe extern "C" fn dqlite_server_set_role_targets(
     let set = |server: &mut crate::admin::ManagedServer| {
         if voters < 1 || standbys < 0 {
             return Err(refused(format!(
-                "role targets: at least one voter and no negative number expected, found {voters} and {standbys}"
+                "role targets: expected at least one voter and no negative number, found {voters} and {standbys}"
             )));
         }
         server.set_role_targets(RoleTargets { voters, standbys });
@@ -102,7 +102,7 @@ pub unsafe extern "C" fn dqlite_server_set_not_ready(
         if reason
             .is_some_and(|reason| reason.len() > REASON_BYTES_MAX || reason.iter().any(u8::is_ascii_control))
         {
-            return Err(refused(format!("not ready: one line of at most {REASON_BYTES_MAX} bytes expected")));
+            return Err(refused(format!("not ready: expected one line of at most {REASON_BYTES_MAX} bytes")));
         }
         server.set_not_ready(reason.map(|reason| String::from_utf8_lossy(reason).into_owned()));
         Ok(())
@@ -125,7 +125,7 @@ pub unsafe extern "C" fn dqlite_server_take_over(
 ) -> c_int {
     let take_over = |server: &mut crate::admin::ManagedServer| {
         let count = usize::try_from(n_info).ok().filter(|count| *count == 0 || !infos.is_null());
-        let count = count.ok_or_else(|| refused("take over: a list of servers expected".to_owned()))?;
+        let count = count.ok_or_else(|| refused("take over: expected a list of servers".to_owned()))?;
         // SAFETY: the caller passes an array of `n_info` servers whose addresses are strings or null.
         let members: Result<Vec<_>, _> =
             (0..count).map(|index| unsafe { member(infos.add(index)) }).collect();

@@ -129,7 +129,7 @@ pub unsafe extern "C" fn dqlite_node_set_bind_address(n: *mut dqlite_node, addre
     let set = |node: &mut Node, handle: &dqlite_node| {
         // SAFETY: the caller passes null or a string.
         let address = unsafe { bytes(address) }
-            .ok_or_else(|| AdminError::logged(Code::Misuse, "bind: an address expected, found NULL"))?;
+            .ok_or_else(|| AdminError::logged(Code::Misuse, "bind: expected an address, found NULL"))?;
         let reported = node.bind(address).map_err(AdminError::to_log)?;
         // The text came from a C string, or is a socket name without a NUL in it.
         handle.set_bind_address(

@@ -29,7 +29,7 @@ pub unsafe extern "C" fn dqlite_node_restore(
     n_files: c_uint,
 ) -> c_int {
     let missing =
-        || AdminError::misuse("dqlite_node_restore(): a name and a file for each database expected");
+        || AdminError::misuse("dqlite_node_restore(): expected a name and a file for each database");
     let read = |index: usize| {
         // SAFETY: the caller passes two arrays of `n_files` strings or nulls; neither is null, see below.
         let (name, file) = unsafe { (bytes(*names.add(index)), bytes(*files.add(index))) };

@@ -27,13 +27,13 @@ pub unsafe extern "C" fn dqlite_node_recover(
 ) -> c_int {
     if !n.is_null() && n_info < 0 {
         // The C library returns this code for a negative count, and sets no message.
-        logging::log_refusal(format_args!("recover: a count of servers expected, found {n_info}"));
+        logging::log_refusal(format_args!("recover: expected a count of servers, found {n_info}"));
         return NOMEM;
     }
     // SAFETY: the caller passes an array of `n_info` servers whose addresses are strings or null.
     let read = |index| unsafe {
         let info = &*infos.add(index);
-        let address = bytes(info.address).ok_or("an address expected, found NULL")?;
+        let address = bytes(info.address).ok_or("expected an address, found NULL")?;
         Ok(Member { id: NodeId(info.id), address: address.to_vec(), role: Role::Voter })
     };
     // SAFETY: the caller passes null or a live handle.
@@ -73,15 +73,15 @@ pub(super) unsafe fn member(info: *const dqlite_node_info_ext) -> Result<Member,
     // SAFETY: the caller's contract above.
     unsafe {
         if !is_understood(info) {
-            return Err("a size of 32, or a longer struct with zeros after that, expected");
+            return Err("expected a size of 32, or a longer struct with zeros after that");
         }
         let info = &*info;
         // On 32 bits GCC extends the sign of a pointer that is cast to this field.
         let address = usize::try_from(info.address)
             .or_else(|_| isize::try_from(info.address.cast_signed()).map(isize::cast_unsigned))
-            .map_err(|_| "an address expected, found another number")?;
+            .map_err(|_| "expected an address, found another number")?;
         let address = bytes(with_exposed_provenance::<c_char>(address));
-        let address = address.ok_or("an address expected, found NULL")?;
+        let address = address.ok_or("expected an address, found NULL")?;
         Ok(Member { id: NodeId(info.id), address: address.to_vec(), role: role_from_api(info.dqlite_role) })
     }
 }
@@ -115,7 +115,7 @@ unsafe fn recover(
             let count = usize::try_from(n_info).unwrap_or(0);
             let wrong = |text| AdminError::misuse(format!("raft_recover(): {text}; nothing was changed"));
             if no_list {
-                return Err(wrong("a list of servers expected, found NULL".to_owned()));
+                return Err(wrong("expected a list of servers, found NULL".to_owned()));
             }
             let read =
                 |index| read(index).map_err(|text| wrong(format!("server {index} of the list: {text}")));
@@ -140,7 +140,7 @@ pub unsafe extern "C" fn dqlite_node_describe_last_entry(
     unsafe {
         with_node(n, |node, _| {
             if !places {
-                let text = "dqlite_node_describe_last_entry(): two output pointers expected, found NULL";
+                let text = "dqlite_node_describe_last_entry(): expected two output pointers, found NULL";
                 return Err(AdminError::misuse(text));
             }
             let last = node.describe_last_entry()?;

@@ -58,7 +58,7 @@ pub(super) fn refused(text: String) -> String {
 unsafe fn text<'a>(what: &str, text: *const c_char) -> Result<&'a [u8], String> {
     // SAFETY: the caller's contract is the same.
     let found = unsafe { bytes(text) };
-    found.ok_or_else(|| refused(format!("{what}: a string expected, found NULL")))
+    found.ok_or_else(|| refused(format!("{what}: expected a string, found NULL")))
 }
 
 /// Create a server that keeps its files in the directory at path, which must exist when the server is started.
@@ -71,7 +71,7 @@ pub unsafe extern "C" fn dqlite_server_create(path: *const c_char, server: *mut 
         // SAFETY: the caller passes null or a string.
         let Ok(path) = (unsafe { text("directory", path) }) else { return ERROR };
         if server.is_null() {
-            refused("an output pointer for the server expected, found NULL".to_owned());
+            refused("expected an output pointer for the server, found NULL".to_owned());
             return ERROR;
         }
         // SAFETY: not null, and the caller passes a place for the handle.
@@ -107,7 +107,7 @@ pub unsafe extern "C" fn dqlite_server_set_auto_join(
 ) -> c_int {
     let add = |server: &mut ManagedServer| {
         if addrs.is_null() && n > 0 {
-            return Err(refused(format!("{n} addresses to join expected, found NULL")));
+            return Err(refused(format!("expected {n} addresses to join, found NULL")));
         }
         let count = usize::try_from(n).map_err(|error| error.to_string())?;
         // SAFETY: the caller passes an array of `n` strings; a null among them is refused.

@@ -30,7 +30,7 @@ pub fn compress(mut reader: impl Read, content_size: u64, writer: impl Write) ->
     let mut encoder = FrameEncoder::with_frame_info(info, writer);
     let copied = copy(&mut reader, &mut encoder)?;
     if copied != content_size {
-        let text = format!("{content_size} bytes to compress expected, {copied} found");
+        let text = format!("expected {content_size} bytes to compress, found {copied}");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     encoder.finish()?.flush()
@@ -73,7 +73,7 @@ impl<R: Read> Lz4Reader<R> {
         let mut head = Vec::new();
         reader.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
         if !head.starts_with(&MAGIC) {
-            let text = "LZ4F_getFrameInfo ERROR_frameType_unknown: 04224d18 expected as first bytes";
+            let text = "LZ4F_getFrameInfo ERROR_frameType_unknown: expected 04224d18 as first bytes";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         let Some((head_size, flags)) = head.get(6..14).zip(head.get(4)) else {
@@ -81,7 +81,7 @@ impl<R: Read> Lz4Reader<R> {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
         };
         if flags & CONTENT_SIZE_FLAG == 0 {
-            let text = "LZ4 frame: a content size expected, none found";
+            let text = "LZ4 frame: expected a content size, found none";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         let mut size = [0; 8];
@@ -253,6 +253,6 @@ mod tests {
     #[test]
     fn a_reader_of_another_length_is_refused() {
         let error = compress(&[0; 10][..], 11, Vec::new()).unwrap_err().to_string();
-        assert_eq!(error, "11 bytes to compress expected, 10 found");
+        assert_eq!(error, "expected 11 bytes to compress, found 10");
     }
 }

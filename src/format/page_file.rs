@@ -60,17 +60,17 @@ pub fn check(header: Option<&PageFileHeader>, len: u64, table: &PageTable) -> Re
     let text = match header {
         None if len == 0 => "missing or empty".to_owned(),
         Some(header) if header.generations.is_empty() => "missing or empty".to_owned(),
-        None => "the header of a page file expected, found other bytes".to_owned(),
+        None => "expected the header of a page file, found other bytes".to_owned(),
         Some(PageFileHeader { id, .. }) if *id != table.file_id => {
-            format!("id {:016x} expected, found {id:016x}: it belongs to another node", table.file_id)
+            format!("expected id {:016x}, found {id:016x}: it belongs to another node", table.file_id)
         }
         Some(PageFileHeader { generations, .. }) if !generations.contains(&table.generation) => format!(
-            "generation {} expected, found {} to {}: it was copied at a different time",
+            "expected generation {}, found {} to {}: it was copied at a different time",
             table.generation,
             generations.start,
             generations.end.saturating_sub(1)
         ),
-        Some(_) if len < needed => format!("{needed} bytes at least expected, found {len}"),
+        Some(_) if len < needed => format!("expected at least {needed} bytes, found {len}"),
         Some(_) => return Ok(()),
     };
     Err(FormatError::new(Class::Corrupt, format!("file '{PAGES}': {text}")))

@@ -120,14 +120,14 @@ fn decode(bytes: &[u8]) -> Result<PageTable, FormatError> {
     if expected != found {
         return Err(FormatError::new(
             Class::Corrupt,
-            format!("checksum {expected:08x} expected, found {found:08x}"),
+            format!("expected checksum {expected:08x}, found {found:08x}"),
         ));
     }
     let mut reader = Reader::new(covered);
     let magic = reader.take("magic", MAGIC.len())?;
     let format = reader.u64("format")?;
     if (magic, format) != (&MAGIC, FORMAT) {
-        return Err(malformed(format!("format {FORMAT} expected, found {format}")));
+        return Err(malformed(format!("expected format {FORMAT}, found {format}")));
     }
     let file_id = reader.u64("id of the page file")?;
     let generation = reader.u64("generation")?;
@@ -139,7 +139,7 @@ fn decode(bytes: &[u8]) -> Result<PageTable, FormatError> {
     }
     match reader.rest().len() {
         0 => Ok(PageTable { file_id, generation, databases }),
-        left => Err(malformed(format!("its end expected, found {left} bytes more"))),
+        left => Err(malformed(format!("expected its end, found {left} bytes more"))),
     }
 }
 
@@ -150,7 +150,7 @@ fn decode_database(reader: &mut Reader<'_>) -> Result<TableDatabase, FormatError
         super::snapshot::valid_page_size(u32::try_from(found).unwrap_or(u32::MAX)).map_err(malformed)?;
     let count = reader.count("number of images", PAGES_MAX, page_size as usize)?;
     if count == 0 {
-        return Err(malformed("the image of page 1 expected, found none".to_owned()));
+        return Err(malformed("expected the image of page 1, found none".to_owned()));
     }
     let images = (0..count).map(|_| reader.take("image", page_size as usize).map(Arc::from));
     let images = images.collect::<Result<_, _>>()?;
@@ -218,11 +218,11 @@ mod tests {
             PageTable::decode(&encoded(table)).unwrap_err().text
         };
         assert_eq!(refused(|it| it.name = b"a".to_vec()), "page table: database 'a': found twice");
-        assert_eq!(refused(|it| it.images.clear()), "page table: the image of page 1 expected, found none");
+        assert_eq!(refused(|it| it.images.clear()), "page table: expected the image of page 1, found none");
         assert_eq!(
             refused(|it| it.addresses.push(None)),
             "page table: number of addresses: at most 0, found 1"
         );
-        assert!(refused(|it| it.page_size = 0).contains("page size: a power of two"));
+        assert!(refused(|it| it.page_size = 0).contains("page size: expected a power of two"));
     }
 }

@@ -301,7 +301,7 @@ pub fn plan_log(
     planner.certain = planner.next().prev();
     planner.open()?;
     if planner.certain < reach {
-        let text = format!("closed segments up to index {reach} expected, found up to {}", planner.certain);
+        let text = format!("expected closed segments up to index {reach}, found up to {}", planner.certain);
         return Err(FormatError::new(Class::Corrupt, text));
     }
     planner.finish()
@@ -382,7 +382,7 @@ impl Planner<'_> {
             && first.kind != EntryKind::Change
         {
             let text =
-                format!("entry 1: a configuration (type 3) expected, type {} found", first.kind.code());
+                format!("entry 1: expected a configuration (type 3), found type {}", first.kind.code());
             return Err(FormatError::new(Class::Malformed, text));
         }
         Ok(self.plan)

@@ -279,13 +279,13 @@ fn decode_headers(headers: &[u8]) -> Result<(Vec<EntryHeader>, u64), FormatError
             fields().map_err(|error: crate::base::DecodeError| malformed(error.to_string()))?;
         let Some(kind) = EntryKind::from_code(code) else {
             return Err(malformed(format!(
-                "type of entry {}: 1 (command), 2 (barrier) or 3 (change) expected, found {code}",
+                "type of entry {}: expected 1 (command), 2 (barrier) or 3 (change), found {code}",
                 found.len() + 1
             )));
         };
         if !size.is_multiple_of(8) {
             let number = found.len() + 1;
-            return Err(malformed(format!("size of entry {number}: a multiple of 8 expected, found {size}")));
+            return Err(malformed(format!("size of entry {number}: expected a multiple of 8, found {size}")));
         }
         let len = usize::try_from(size).map_err(|error| malformed(error.to_string()))?;
         total = total.saturating_add(size.into());

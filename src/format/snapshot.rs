@@ -66,12 +66,12 @@ pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), F
     let configuration_index = field()?;
     let len = field()?;
     if format != FORMAT {
-        let text = format!("read {name}: bad format version {format}, 1 expected");
+        let text = format!("read {name}: bad format version {format}: expected 1");
         return Err(FormatError::new(Class::Malformed, text));
     }
     if len == 0 || len > CONFIGURATION_BYTES_MAX {
         let text = format!(
-            "read {name}: a configuration of 1 to {CONFIGURATION_BYTES_MAX} bytes expected, {len} found"
+            "read {name}: expected a configuration of 1 to {CONFIGURATION_BYTES_MAX} bytes, found {len}"
         );
         return Err(FormatError::new(Class::Corrupt, text));
     }
@@ -82,7 +82,7 @@ pub fn decode_meta(name: &str, bytes: &[u8]) -> Result<(Configuration, Index), F
     let found = checksum(0, covered);
     // C compares only the lower half.
     if u64::from(found) != expected & u64::from(u32::MAX) {
-        let text = format!("read {name}: checksum mismatch: {expected:08x} expected, {found:08x} found");
+        let text = format!("read {name}: checksum mismatch: expected {expected:08x}, found {found:08x}");
         return Err(FormatError::new(Class::Corrupt, text));
     }
     let configuration = Configuration::decode(encoded)

@@ -51,7 +51,7 @@ impl Database {
     /// If `page_size` is not one of SQLite's: a power of two from 512 to 65536.
     pub fn new(name: &[u8], page_size: u32, sqlite_version: u32) -> Arc<Self> {
         let valid = page_size.is_power_of_two() && (512..=65536).contains(&page_size);
-        assert!(valid, "a power of two from 512 to 65536 expected as page size, found {page_size}");
+        assert!(valid, "expected a power of two from 512 to 65536 as page size, found {page_size}");
         let mut tree = Tree::new();
         tree.set(PageNo(1), page1::base(page_size, sqlite_version));
         Self::with(

@@ -21,7 +21,7 @@ impl EntryShape {
     pub(super) fn check(self, pages: &[(PageNo, Page)]) -> Result<(), String> {
         let Self { page_size, before, n_pages, deletes } = self;
         if !(1..=PAGE_NO_MAX).contains(&n_pages) {
-            return Err(format!("1 to {PAGE_NO_MAX} pages expected, found {n_pages}"));
+            return Err(format!("expected 1 to {PAGE_NO_MAX} pages, found {n_pages}"));
         }
 
         let mut lowest = 1;
@@ -29,12 +29,12 @@ impl EntryShape {
         for (no, image) in pages {
             if !(lowest..=n_pages).contains(&no.0) || *no == lock_page {
                 return Err(format!(
-                    "a page from {lowest} to {n_pages}, not {lock_page}, expected, found {no}"
+                    "expected a page from {lowest} to {n_pages}, not {lock_page}, found {no}"
                 ));
             }
             let found = image.as_slice().len();
             if found != page_size as usize {
-                return Err(format!("page {no}: {page_size} bytes expected, found {found}"));
+                return Err(format!("page {no}: expected {page_size} bytes, found {found}"));
             }
             lowest = no.0 + 1;
         }
@@ -43,14 +43,14 @@ impl EntryShape {
         // database than the leader has.
         match pages.first().filter(|(no, _)| *no == PageNo(1)).map(|(_, image)| image.as_slice()) {
             None if n_pages != before => {
-                Err(format!("page 1 expected, since {before} pages became {n_pages}"))
+                Err(format!("expected page 1, since {before} pages became {n_pages}"))
             }
             Some(first) if !page1::is_sound(first, n_pages) => Err(format!(
-                "a header in stored form for {n_pages} pages expected, found one for {}",
+                "expected a header in stored form for {n_pages} pages, found one for {}",
                 page1::page_count(first)
             )),
             first if deletes != first.is_some_and(page1::is_marker) => {
-                Err("a deletion mark expected in a deletion, and only there".to_owned())
+                Err("expected a deletion mark in a deletion, and only there".to_owned())
             }
             _ => Ok(()),
         }
@@ -75,14 +75,14 @@ mod tests {
             assert_eq!(shape.check(pages), Ok(()));
         }
         for (shape, pages, flaw) in [
-            (same(0), vec![], "pages expected, found 0"),
-            (same(u32::MAX), vec![], "pages expected, found 4294967295"),
+            (same(0), vec![], "pages, found 0"),
+            (same(u32::MAX), vec![], "pages, found 4294967295"),
             (same(9), zeros(&[0]), "found 0"),
             (same(9), zeros(&[10]), "found 10"),
             (same(9), zeros(&[3, 3]), "from 4 to 9"),
             (same(PAGE_NO_MAX), zeros(&[2_097_153]), "found 2097153"),
-            (EntryShape { page_size: 1024, ..same(9) }, zeros(&[2]), "1024 bytes expected"),
-            (EntryShape { before: 8, ..same(9) }, zeros(&[9]), "page 1 expected"),
+            (EntryShape { page_size: 1024, ..same(9) }, zeros(&[2]), "expected 1024 bytes"),
+            (EntryShape { before: 8, ..same(9) }, zeros(&[9]), "expected page 1"),
             (same(9), base.clone(), "found one for 1"),
             (deletion, [mark.clone(), zeros(&[2])].concat(), "found 2"),
             (deletion, base, "deletion mark"),

@@ -135,6 +135,6 @@ mod tests {
         let merged =
             |second| merge([record(VersionSeq(1), 3), record(VersionSeq(2), second)].iter(), 512, 9).unwrap();
         assert_eq!(merged(3).unwrap().transactions, 2);
-        assert_eq!(merged(4).unwrap_err(), "page 1 expected, since 3 pages became 4");
+        assert_eq!(merged(4).unwrap_err(), "expected page 1, since 3 pages became 4");
     }
 }

@@ -158,10 +158,10 @@ pub fn is_sound(image: &[u8], n_pages: u32) -> bool {
 /// A text with what was expected.
 pub fn check_format(image: &[u8]) -> Result<(), String> {
     if !image.starts_with(MAGIC) {
-        return Err("the header of a SQLite database expected in page 1".to_owned());
+        return Err("expected the header of a SQLite database in page 1".to_owned());
     }
     if header::stated_page_size(image) as usize != image.len() {
-        return Err(format!("a page size of {} in page 1 expected", image.len()));
+        return Err(format!("expected a page size of {} in page 1", image.len()));
     }
     Ok(())
 }
@@ -173,14 +173,14 @@ pub fn check_format(image: &[u8]) -> Result<(), String> {
 pub fn check_written(image: &[u8], n_pages: u32) -> Result<(), String> {
     check_format(image)?;
     if reserves_bytes(image) {
-        return Err("pages without reserved bytes expected".to_owned());
+        return Err("expected pages without reserved bytes".to_owned());
     }
     let found = page_count(image);
     if found != n_pages {
-        return Err(format!("a page count of {n_pages} in page 1 expected, found {found}"));
+        return Err(format!("expected a page count of {n_pages} in page 1, found {found}"));
     }
     let format = field(image, SCHEMA_FORMAT);
-    if format > 4 { Err(format!("a schema format up to 4 expected, found {format}")) } else { Ok(()) }
+    if format > 4 { Err(format!("expected a schema format up to 4, found {format}")) } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -273,6 +273,6 @@ mod tests {
         let mut image = base(512, 1).as_slice().to_vec();
         assert_eq!(check_written(&image, 1), Ok(()));
         image[20] = 8;
-        assert_eq!(check_written(&image, 1), Err("pages without reserved bytes expected".to_owned()));
+        assert_eq!(check_written(&image, 1), Err("expected pages without reserved bytes".to_owned()));
     }
 }

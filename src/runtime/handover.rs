@@ -78,7 +78,7 @@ impl Handover {
                 }
                 Ok(HandoverStep::Ended { leader: Some(leader) }) => break (configuration, leader),
                 Ok(_) if budget.left().is_some_and(|left| left > RETRY) => std::thread::park_timeout(RETRY),
-                Ok(_) | Err(_) => return Err("another leader expected, none is known".to_owned()),
+                Ok(_) | Err(_) => return Err("expected another leader, but none is known".to_owned()),
             }
         };
         let mut answers = asked.map(|(answers, _)| answers).unwrap_or_default();

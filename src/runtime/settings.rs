@@ -324,11 +324,11 @@ mod tests {
     #[test]
     fn a_wrong_value_is_refused_with_what_was_expected_and_found() {
         let refused = Settings::read(|name| (name == "LIBDQLITE_SQL_WORKERS").then(|| "0".to_owned()));
-        assert_eq!(refused.unwrap_err(), "LIBDQLITE_SQL_WORKERS: a number from 1 to 64 expected, found '0'");
+        assert_eq!(refused.unwrap_err(), "LIBDQLITE_SQL_WORKERS: expected a number from 1 to 64, found '0'");
         let refused = Settings::read(|name| (name == "LIBDQLITE_SQLITE_THREADS").then(|| "x".to_owned()));
         assert_eq!(
             refused.unwrap_err(),
-            "LIBDQLITE_SQLITE_THREADS: auto, keep, lock or free expected, found 'x'"
+            "LIBDQLITE_SQLITE_THREADS: expected auto, keep, lock or free, found 'x'"
         );
     }
 
@@ -344,7 +344,7 @@ mod tests {
         }
         assert_eq!(
             metrics("some where").unwrap_err(),
-            "LIBDQLITE_METRICS: address: an IP address or the name of a host expected, found 'some where'"
+            "LIBDQLITE_METRICS: address: expected an IP address or the name of a host, found 'some where'"
         );
     }
 
@@ -374,7 +374,7 @@ mod tests {
         assert_eq!(memory(most), Ok(MemorySetting::Budget(MemoryBudget::new(most << 20))));
         for mib in [15, most + 1] {
             let text =
-                format!("LIBDQLITE_MEMORY_MIB: 0 or a number from 16 to {most} expected, found '{mib}'");
+                format!("LIBDQLITE_MEMORY_MIB: expected 0 or a number from 16 to {most}, found '{mib}'");
             assert_eq!(memory(mib), Err(text));
         }
     }
@@ -433,7 +433,7 @@ mod tests {
         }
         assert_eq!(
             read(&[("LIBDQLITE_MEMORY_MIB", "5s")]).unwrap_err(),
-            "LIBDQLITE_MEMORY_MIB: a number of MiB or a size in K, M, G or T expected, found '5s'"
+            "LIBDQLITE_MEMORY_MIB: expected a number of MiB or a size in K, M, G or T, found '5s'"
         );
     }
 }

@@ -140,7 +140,7 @@ impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Gone => f.write_str("closed by the client"),
-            Self::Protocol(word) => write!(f, "protocol word: 1 expected, found {word:#x}"),
+            Self::Protocol(word) => write!(f, "protocol word: expected 1, found {word:#x}"),
             Self::Frame(error) => error.fmt(f),
             Self::Body(error) => error.fmt(f),
         }

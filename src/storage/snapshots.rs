@@ -254,7 +254,7 @@ fn read_back<D: Disk, T>(
     match found {
         Ok(found) if (found_len, found_sum) == (len, sum) => Ok(found),
         Ok(_) => Err(io.fail(format!(
-            "read back {name}: {len} bytes with checksum {sum:08x} expected, {found_len} with {found_sum:08x} found"
+            "read back {name}: expected {len} bytes with checksum {sum:08x}, found {found_len} with {found_sum:08x}"
         ))),
         Err(error) => Err(StorageError::Refused { text: format!("read back {name}: {error}") }),
     }

@@ -190,7 +190,7 @@ impl<D: Disk> DirectoryWriter<D> {
         let mut next = self.next_index;
         for entry in batches.iter().flatten() {
             if entry.index != next {
-                let text = format!("append: entry {next} expected, entry {} found", entry.index);
+                let text = format!("append: expected entry {next}, found entry {}", entry.index);
                 return Err(self.io.fail(text));
             }
             next = next.next();

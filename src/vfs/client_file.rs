@@ -299,7 +299,7 @@ fn check_numbers(
 ) -> Result<(), String> {
     let size = pin.page_size() as usize;
     if images.len() != pages.len().saturating_mul(size) {
-        return Err(format!("{} pages of {size} bytes expected, found {} bytes", pages.len(), images.len()));
+        return Err(format!("expected {} pages of {size} bytes, found {} bytes", pages.len(), images.len()));
     }
     let wrong = |no: &&PageNo| !range.contains(&no.0) || **no == pending_page(pin.page_size());
     if let Some(no) = pages.iter().find(wrong) {
@@ -309,7 +309,7 @@ fn check_numbers(
         ));
     }
     if !pages.is_sorted_by(|a, b| a < b) {
-        return Err("ascending page numbers expected".to_owned());
+        return Err("expected ascending page numbers".to_owned());
     }
     Ok(())
 }
@@ -318,12 +318,12 @@ fn check_numbers(
 /// here.
 fn check_commit(pin: &Version, n_pages: u32, pages: &[PageNo], images: &[u8]) -> Result<(), String> {
     if n_pages == 0 || n_pages > PAGE_NO_MAX {
-        return Err(format!("a database of 1 to {PAGE_NO_MAX} pages expected, found {n_pages}"));
+        return Err(format!("expected a database of 1 to {PAGE_NO_MAX} pages, found {n_pages}"));
     }
     check_numbers(pin, 1..=n_pages, pages, images)?;
     match pages.first() {
         Some(PageNo(1)) => page1::check_written(images.part(..pin.page_size() as usize), n_pages),
-        _ if n_pages != pin.n_pages() => Err("page 1 expected, since the page count has changed".to_owned()),
+        _ if n_pages != pin.n_pages() => Err("expected page 1, since the page count has changed".to_owned()),
         _ => Ok(()),
     }
 }
@@ -392,12 +392,12 @@ mod tests {
         let first = [PageNo(1)];
         let both = [PageNo(1), PageNo(2)];
         let cases: [(u32, &[PageNo], Vec<u8>, &str); 9] = [
-            (1, &first, vec![0; 100], "1 pages of 512 bytes expected, found 100 bytes"),
+            (1, &first, vec![0; 100], "expected 1 pages of 512 bytes, found 100 bytes"),
             (0, &[], vec![], "a database of 1 to"),
             (1, &both, images(1, &[7]), "a page number from 1 to 1"),
             (2, &[PageNo(2), PageNo(1)], images(2, &[7]), "ascending"),
-            (2, &[PageNo(2)], vec![7; SIZE], "page 1 expected"),
-            (2, &both, images(3, &[7]), "a page count of 2 in page 1 expected, found 3"),
+            (2, &[PageNo(2)], vec![7; SIZE], "expected page 1"),
+            (2, &both, images(3, &[7]), "expected a page count of 2 in page 1, found 3"),
             (1, &first, vec![7; SIZE], "SQLite"),
             (2, &both, [images(2, &[7])[..16].to_vec(), vec![0; 2 * SIZE - 16]].concat(), "page size"),
             (1, &[PageNo(0)], vec![7; SIZE], "a page number"),

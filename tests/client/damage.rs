@@ -100,7 +100,7 @@ fn a_node_does_not_start_without_one_of_its_segments_and_names_the_gap() {
     let closed = segments(place.path(), |first| first.is_ascii_digit());
     fs::remove_file(closed.last().unwrap()).unwrap();
     let text = start(place.path()).err().unwrap();
-    assert!(text.contains(" begins with entry ") && text.contains(" are lost; "), "{text}");
+    assert!(text.contains(" first, found entry ") && text.contains(" are lost; "), "{text}");
 }
 
 #[test]

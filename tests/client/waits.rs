@@ -65,7 +65,7 @@ fn a_wait_in_a_transaction_or_with_a_bad_argument_fails_and_changes_nothing() {
         client.exec("COMMIT", &[]).assert_ok();
     }
     assert!(
-        client.query("PRAGMA dqlite_wait(5)", &[]).failure().1.contains("'POSITION MILLISECONDS' expected")
+        client.query("PRAGMA dqlite_wait(5)", &[]).failure().1.contains("expected 'POSITION MILLISECONDS'")
     );
     assert_eq!(
         client.query("PRAGMA dqlite_wait('0 0'); SELECT 1", &[]).failure().1,

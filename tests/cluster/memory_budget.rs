@@ -162,7 +162,10 @@ fn an_inspection_finds_a_flipped_bit_in_the_page_file() {
     let mut damage = Vec::new();
     let note = |subject, text| damage.extend((subject == Subject::Damage).then_some(text));
     assert!(inspect(node.directory(), NodeId(1), note));
-    assert!(damage.len() == 2 && damage[0].contains("page 2 of database 'test': checksum"), "{damage:?}");
+    assert!(
+        damage.len() == 2 && damage[0].contains("page 2 of database 'test': expected checksum"),
+        "{damage:?}"
+    );
 }
 
 #[test]

@@ -199,8 +199,8 @@ fn what_cannot_be_recovered_says_what_to_do() {
     machine.stop();
     let spare = Member { role: Role::Spare, ..machine.voter() };
     for (members, expected) in [
-        (vec![], "servers: at least one expected, found none"),
-        (vec![spare], "servers: a voter expected, found none; without one there is never a leader"),
+        (vec![], "servers: expected at least one, found none"),
+        (vec![spare], "servers: expected a voter, found none; without one there is never a leader"),
         (vec![machine.voter(), machine.voter()], "the id or the address is in the list twice"),
     ] {
         let before = machine.last_entry();

@@ -451,7 +451,7 @@ const LOSSES: &[(&str, &str, Option<i64>)] = &[
 
 /// Errors where C has no text of its own: it crashes, or starts with a useless node.
 const REFUSALS: &[(&str, &str)] = &[
-    ("corrupt-first-entry-not-configuration", "io: entry 1: a configuration (type 3) expected, type 1 found"),
+    ("corrupt-first-entry-not-configuration", "io: entry 1: expected a configuration (type 3), found type 1"),
     (
         "corrupt-open-bad-type",
         "io: load open segment open-1: entries batch 7 starting at byte 29168: type of entry 1",

@@ -192,8 +192,8 @@ fn creating(table: &mut Table) {
     refused(&path(twice.path()), &["raft_init(): io: metadata1 and metadata2 are both at version 3"]);
     let directory = path(root);
     for (address, data, text) in [
-        (null(), directory.as_ptr(), "dqlite_node_create(): an address expected, found NULL"),
-        (c"1".as_ptr(), null(), "dqlite_node_create(): a data directory expected, found NULL"),
+        (null(), directory.as_ptr(), "dqlite_node_create(): expected an address, found NULL"),
+        (c"1".as_ptr(), null(), "dqlite_node_create(): expected a data directory, found NULL"),
     ] {
         let mut node = null_mut();
         // SAFETY: null or strings, and a place for the handle.
@@ -216,21 +216,21 @@ fn starting(table: &mut Table) {
             "node_start",
             node,
             (2, dqlite_node_start(node)),
-            &["dqlite_node_start(): a bind address expected"],
+            &["dqlite_node_start(): expected a bind address"],
         );
         let node = create(1, root);
         table.logs(
             "node_set_bind_address",
             node,
             (2, dqlite_node_set_bind_address(node, null())),
-            "an address expected",
+            "expected an address",
         );
         let address = c"127.0.0.1:x";
         let found = dqlite_node_set_bind_address(node, address.as_ptr());
-        table.logs("node_set_bind_address", node, (1, found), "a port from 0 to 65535 expected");
+        table.logs("node_set_bind_address", node, (1, found), "expected a port from 0 to 65535");
         let parts = [
-            "dqlite_node_start(): a bind address expected, none was set (dqlite_node_set_bind_address(): '127.0.0.1:x': ",
-            "a port from 0 to 65535 expected",
+            "dqlite_node_start(): expected a bind address, but none was set (dqlite_node_set_bind_address(): '127.0.0.1:x': ",
+            "expected a port from 0 to 65535",
         ];
         table.says("node_start", node, (2, dqlite_node_start(node)), &parts);
         destroy(node);
@@ -241,7 +241,7 @@ fn starting(table: &mut Table) {
         let second = create(1, root);
         assert_eq!(dqlite_node_set_bind_address(second, c"@".as_ptr()), 0);
         table.says("node_start", second, (1, dqlite_node_start(second)), &lock);
-        let parts = ["dqlite_node_start(): a new node expected, found a used one"];
+        let parts = ["dqlite_node_start(): expected a new node, found a used one"];
         table.says("node_start", second, (2, dqlite_node_start(second)), &parts);
         destroy(second);
         assert_eq!(dqlite_node_stop(node), 0);
@@ -250,7 +250,7 @@ fn starting(table: &mut Table) {
 
         let (node, _) = try_create(1, &c([0xff]), &path(root));
         assert_eq!(dqlite_node_set_bind_address(node, c"@".as_ptr()), 0);
-        let parts = ["dqlite_node_start(): an address in UTF-8 expected"];
+        let parts = ["dqlite_node_start(): expected an address in UTF-8"];
         table.says("node_start", node, (1, dqlite_node_start(node)), &parts);
         destroy(node);
 
@@ -258,7 +258,7 @@ fn starting(table: &mut Table) {
         let node = create(1, root);
         std::env::remove_var("LIBDQLITE_SQL_WORKERS");
         assert_eq!(dqlite_node_set_bind_address(node, c"@".as_ptr()), 0);
-        let parts = ["LIBDQLITE_SQL_WORKERS: a number from 1 to 64 expected, found 'many'"];
+        let parts = ["LIBDQLITE_SQL_WORKERS: expected a number from 1 to 64, found 'many'"];
         table.says("node_start", node, (1, dqlite_node_start(node)), &parts);
         destroy(node);
     }
@@ -370,14 +370,14 @@ fn lists(table: &mut Table) {
     let no_address = dqlite_node_info_ext { address: 0, ..a(1) };
     let short = dqlite_node_info_ext { size: 24, ..a(1) };
     let wrong: [(Vec<dqlite_node_info_ext>, &[&str]); 8] = [
-        (vec![], &["raft_recover(): servers: at least one expected, found none; nothing was changed"]),
+        (vec![], &["raft_recover(): servers: expected at least one, found none; nothing was changed"]),
         (vec![a(1), b(1)], &["raft_recover(): server 1 'b': ", twice]),
         (vec![a(1), a(2)], &["raft_recover(): server 2 'a': ", twice]),
-        (vec![a(0)], &["raft_recover(): server 'a': an id other than 0 expected"]),
-        (vec![member(1, c"a", 1)], &["raft_recover(): servers: a voter expected, found none; "]),
-        (vec![member(1, &no_text, 0)], &["raft_recover(): server 1: an address in UTF-8 expected"]),
-        (vec![no_address], &["raft_recover(): server 0 of the list: an address expected, found NULL"]),
-        (vec![short], &["raft_recover(): server 0 of the list: a size of 32, "]),
+        (vec![a(0)], &["raft_recover(): server 'a': expected an id other than 0"]),
+        (vec![member(1, c"a", 1)], &["raft_recover(): servers: expected a voter, found none; "]),
+        (vec![member(1, &no_text, 0)], &["raft_recover(): server 1: expected an address in UTF-8"]),
+        (vec![no_address], &["raft_recover(): server 0 of the list: expected an address, found NULL"]),
+        (vec![short], &["raft_recover(): server 0 of the list: expected a size of 32, "]),
     ];
     for (mut list, parts) in wrong {
         let count = c_int::try_from(list.len()).unwrap();
@@ -385,18 +385,18 @@ fn lists(table: &mut Table) {
         let found = unsafe { dqlite_node_recover_ext(node, list.as_mut_ptr(), count) };
         table.says("node_recover_ext", node, (2, found), parts);
     }
-    let list = "raft_recover(): a list of servers expected, found NULL";
+    let list = "raft_recover(): expected a list of servers, found NULL";
     let mut nameless = dqlite_node_info { id: 1, address: null() };
     // SAFETY: live handles, destroyed last, and lists of the length that is said.
     unsafe {
         table.says("node_recover_ext", node, (2, dqlite_node_recover_ext(node, null_mut(), 1)), &[list]);
         table.says("node_recover", node, (2, dqlite_node_recover(node, null_mut(), 1)), &[list]);
-        let parts = ["raft_recover(): server 0 of the list: an address expected"];
+        let parts = ["raft_recover(): server 0 of the list: expected an address"];
         table.says("node_recover", node, (2, dqlite_node_recover(node, &raw mut nameless, 1)), &parts);
         destroy(node);
         let node = create(1, place.path());
         let found = dqlite_node_recover(node, &raw mut nameless, -1);
-        table.logs("node_recover", node, (3, found), "a count of servers expected, found -1");
+        table.logs("node_recover", node, (3, found), "expected a count of servers, found -1");
         destroy(node);
     }
 }
@@ -418,16 +418,16 @@ fn recovering(table: &mut Table) {
         table.says("node_recover_ext", node, (1, found), &parts);
         let found = dqlite_node_describe_last_entry(node, &raw mut index, &raw mut term);
         let parts =
-            ["dqlite_node_describe_last_entry(): a node that was neither started nor failed expected"];
+            ["dqlite_node_describe_last_entry(): expected a node that was neither started nor failed"];
         table.says(call, node, (2, found), &parts);
         let found = dqlite_node_describe_last_entry(node, &raw mut index, null_mut());
-        let parts = ["dqlite_node_describe_last_entry(): two output pointers expected, found NULL"];
+        let parts = ["dqlite_node_describe_last_entry(): expected two output pointers, found NULL"];
         table.says(call, node, (2, found), &parts);
         destroy(node);
 
         let (failed, _) = try_create(1, c"1", c"");
         let found = dqlite_node_recover_ext(failed, list.as_mut_ptr(), 1);
-        let parts = ["raft_recover(): a new node expected, found one that failed"];
+        let parts = ["raft_recover(): expected a new node, found one that failed"];
         table.says("node_recover_ext", failed, (2, found), &parts);
         destroy(failed);
 
@@ -457,24 +457,24 @@ fn settings(table: &mut Table) {
             "node_set_network_latency",
             2,
             ns(node, 999_999),
-            "1 ms to an hour expected, found 999999 ns",
+            "expected 1 ms to an hour, found 999999 ns",
         );
-        refused("node_set_network_latency", 2, ns(node, u64::MAX), "1 ms to an hour expected, found");
-        refused("node_set_network_latency_ms", 2, ms(node, 0), "1 to 3600000 ms expected, found 0");
+        refused("node_set_network_latency", 2, ns(node, u64::MAX), "expected 1 ms to an hour, found");
+        refused("node_set_network_latency_ms", 2, ms(node, 0), "expected 1 to 3600000 ms, found 0");
         let few = dqlite_node_set_snapshot_params(node, 0, 3);
-        refused("node_set_snapshot_params", 2, few, "at least 4 trailing entries expected, found 3");
+        refused("node_set_snapshot_params", 2, few, "expected at least 4 trailing entries, found 3");
         let few = dqlite_node_set_snapshot_params_v2(node, 9, 8, 0);
-        refused("node_set_snapshot_params_v2", 2, few, "at least 9 trailing entries expected, found 8");
+        refused("node_set_snapshot_params_v2", 2, few, "expected at least 9 trailing entries, found 8");
         let unknown = dqlite_node_set_snapshot_params_v2(node, 9, 9, 7);
-        refused("node_set_snapshot_params_v2", 2, unknown, "0 or 1 expected as strategy, found 7");
+        refused("node_set_snapshot_params_v2", 2, unknown, "expected 0 or 1 as strategy, found 7");
         let odd = dqlite_node_set_block_size(node, 1000);
-        refused("node_set_block_size", 1, odd, "a power of two from 512 to 262144 expected, found 1000");
-        refused("node_stop", 2, dqlite_node_stop(node), "a running node expected");
-        refused("node_handover", 2, dqlite_node_handover(node), "a running node expected");
+        refused("node_set_block_size", 1, odd, "expected a power of two from 512 to 262144, found 1000");
+        refused("node_stop", 2, dqlite_node_stop(node), "expected a running node");
+        refused("node_handover", 2, dqlite_node_handover(node), "expected a running node");
         destroy(node);
 
         let node = running(place.path());
-        let mut refused = |call, found| table.logs(call, node, (2, found), "a stopped node expected");
+        let mut refused = |call, found| table.logs(call, node, (2, found), "expected a stopped node");
         refused("node_set_bind_address", dqlite_node_set_bind_address(node, c"@".as_ptr()));
         refused("node_set_connect_func", dqlite_node_set_connect_func(node, None, null_mut()));
         refused("node_set_network_latency", ns(node, 1_000_000));
@@ -487,8 +487,8 @@ fn settings(table: &mut Table) {
         table.logs("node_handover", node, (1, alone), "nothing more to hand over: ");
         assert_eq!(dqlite_node_stop(node), 0);
         let found = dqlite_node_set_bind_address(node, c"@".as_ptr());
-        table.logs("node_set_bind_address", node, (2, found), "a new node expected");
-        table.logs("node_stop", node, (2, dqlite_node_stop(node)), "a running node expected");
+        table.logs("node_set_bind_address", node, (2, found), "expected a new node");
+        table.logs("node_stop", node, (2, dqlite_node_stop(node)), "expected a running node");
         destroy(node);
     }
 }
@@ -544,7 +544,7 @@ fn servers(table: &mut Table) {
         refused(
             "server_create",
             dqlite_server_create(null(), &raw mut server),
-            "directory: a string expected",
+            "directory: expected a string",
         );
         refused(
             "server_create",
@@ -555,12 +555,12 @@ fn servers(table: &mut Table) {
         refused(
             "server_set_address",
             dqlite_server_set_address(server, null()),
-            "address: a string expected",
+            "address: expected a string",
         );
         refused(
             "server_set_bind_address",
             dqlite_server_set_bind_address(server, null()),
-            "bind address: a string",
+            "bind address: expected a string",
         );
         let one: [*const c_char; 1] = [null()];
         let list = one.as_ptr();
@@ -568,16 +568,16 @@ fn servers(table: &mut Table) {
         refused(
             "server_set_auto_join",
             dqlite_server_set_auto_join(server, list, 1),
-            "address to join: a string",
+            "address to join: expected a string",
         );
         refused(
             "server_set_auto_join",
             dqlite_server_set_auto_join(server, nobody, 1),
-            "1 addresses to join expected",
+            "expected 1 addresses to join",
         );
-        refused("server_stop", dqlite_server_stop(server), "stop: a running server expected");
-        refused("server_handover", dqlite_server_handover(server), "handover: a running server expected");
-        refused("server_start", dqlite_server_start(server), "an address expected, none was set");
+        refused("server_stop", dqlite_server_stop(server), "stop: expected a running server");
+        refused("server_handover", dqlite_server_handover(server), "handover: expected a running server");
+        refused("server_start", dqlite_server_start(server), "expected an address, but none was set");
         assert_eq!(dqlite_server_set_address(server, c"127.0.0.1:x".as_ptr()), 0);
         assert_eq!(dqlite_server_set_auto_bootstrap(server, true), 0);
         refused(
@@ -590,7 +590,7 @@ fn servers(table: &mut Table) {
         refused(
             "server_start",
             dqlite_server_start(server),
-            "either auto-bootstrap or servers to join expected",
+            "expected either auto-bootstrap or servers to join",
         );
         fs::write(place.path().join("server-info"), "v9\n").unwrap();
         assert_eq!(dqlite_server_set_auto_bootstrap(server, false), 0);
@@ -618,17 +618,17 @@ fn server_extensions(table: &mut Table) {
         assert_eq!(dqlite_server_create(path(place.path()).as_ptr(), &raw mut server), 0);
         assert_eq!((dqlite_server_errcode(server), dqlite_server_errcode(null_mut())), (0, 1));
         let mut refused = |call, found, part| table.logs(call, null_mut(), (1, found), part);
-        refused("server_check", dqlite_server_check(server), "check: a running server expected");
-        let line = "not ready: one line of at most 1000 bytes expected";
+        refused("server_check", dqlite_server_check(server), "check: expected a running server");
+        let line = "not ready: expected one line of at most 1000 bytes";
         refused("server_set_not_ready", dqlite_server_set_not_ready(server, c"two\nlines".as_ptr()), line);
-        let few = "role targets: at least one voter and no negative number expected, found 0 and 3";
+        let few = "role targets: expected at least one voter and no negative number, found 0 and 3";
         refused("server_set_role_targets", dqlite_server_set_role_targets(server, 0, 3), few);
         let alone = [member(1, c"127.0.0.1:1", 0)];
         for (list, count, text) in [
-            (null(), 1, "take over: a list of servers expected"),
-            (alone.as_ptr(), -1, "take over: a list of servers expected"),
-            (alone.as_ptr(), 0, "take over: servers: at least one expected, found none"),
-            (alone.as_ptr(), 1, "take over: servers: node 2 expected among them"),
+            (null(), 1, "take over: expected a list of servers"),
+            (alone.as_ptr(), -1, "take over: expected a list of servers"),
+            (alone.as_ptr(), 0, "take over: servers: expected at least one, found none"),
+            (alone.as_ptr(), 1, "take over: servers: expected node 2 among them"),
         ] {
             refused("server_take_over", dqlite_server_take_over(server, 2, list, count), text);
             assert_eq!(CStr::from_ptr(dqlite_server_errmsg(server)).to_str(), Ok(text));
@@ -668,9 +668,9 @@ fn offline(table: &mut Table) {
     // SAFETY: live handles, destroyed last; arrays of as many strings as is said, and a function with its argument.
     unsafe {
         let found = dqlite_node_restore(node, name.as_ptr(), [file.as_ptr()].as_ptr(), 1);
-        let parts = ["dqlite_node_restore(): ", "letter: an SQLite file expected"];
+        let parts = ["dqlite_node_restore(): ", "letter: expected an SQLite file"];
         table.says(call, node, (1, found), &parts);
-        let parts = ["dqlite_node_restore(): a name and a file for each database expected"];
+        let parts = ["dqlite_node_restore(): expected a name and a file for each database"];
         for (names, files) in
             [(name.as_ptr(), null()), (null(), name.as_ptr()), (name.as_ptr(), none.as_ptr())]
         {
@@ -678,7 +678,7 @@ fn offline(table: &mut Table) {
         }
         destroy(node);
         let node = running(place.path());
-        let parts = ["dqlite_node_restore(): a node that was never started expected"];
+        let parts = ["dqlite_node_restore(): expected a node that was never started"];
         table.says(call, node, (2, dqlite_node_restore(node, null(), null(), 0)), &parts);
         let mut inspect =
             |directory| dqlite_directory_inspect(directory, 1, Some(keep), (&raw mut said).cast());

@@ -7,4 +7,5 @@ mod architecture;
 mod build_script;
 mod header;
 mod log_messages;
+mod message_form;
 mod workspace;

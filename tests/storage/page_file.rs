@@ -284,11 +284,11 @@ fn a_page_file_that_does_not_belong_is_refused_in_words_and_nothing_changes() {
     let pages = |disk: &SimulatedDisk| disk.content("pages");
     for (file, expected) in [
         (None, "file 'pages': missing or empty"),
-        (pages(&now).map(|bytes| bytes[..8192].to_vec()), "bytes at least expected, found 8192"),
-        (pages(&now).map(|bytes| [b"x", &bytes[1..]].concat()), "the header of a page file expected"),
+        (pages(&now).map(|bytes| bytes[..8192].to_vec()), "bytes, found 8192"),
+        (pages(&now).map(|bytes| [b"x", &bytes[1..]].concat()), "expected the header of a page file"),
         (pages(&other), "it belongs to another node"),
-        (pages(&earlier), "generation 6 expected, found 3 to 4: it was copied at a different time"),
-        (pages(&later), "generation 6 expected, found 7 to 8: it was copied at a different time"),
+        (pages(&earlier), "expected generation 6, found 3 to 4: it was copied at a different time"),
+        (pages(&later), "expected generation 6, found 7 to 8: it was copied at a different time"),
     ] {
         for memory in [TABLES, MemorySetting::Unset, MemorySetting::Unlimited] {
             let mut disk = now.fork(1);

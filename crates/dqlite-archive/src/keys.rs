@@ -27,7 +27,7 @@ impl Recipients {
     pub fn parse(list: &str) -> anyhow::Result<Self> {
         ensure!(
             !list.to_uppercase().contains(SECRET),
-            "a public key expected, found a secret key: see age-keygen -y"
+            "expected a public key, found a secret key: see age-keygen -y"
         );
         let list = list.replace("Public key:", "").replace("# public key:", "");
         let mut texts: Vec<&str> = words(&list).collect();
@@ -35,14 +35,14 @@ impl Recipients {
         let count = texts.len();
         ensure!(
             (1..=RECIPIENTS_MAX).contains(&count),
-            "1 to {RECIPIENTS_MAX} public keys expected, found {count}"
+            "expected 1 to {RECIPIENTS_MAX} public keys, found {count}"
         );
         let parse = |text: &&str| -> anyhow::Result<Box<dyn Recipient + Send + Sync>> {
             match (text.parse::<x25519::Recipient>(), text.parse::<pq::Recipient>()) {
                 (Ok(key), _) => Ok(Box::new(key)),
                 (_, Ok(key)) => Ok(Box::new(key)),
                 // The text may be a secret key, which must not get into a log.
-                _ => bail!("a public key expected, as age-keygen prints it: age1..."),
+                _ => bail!("expected a public key, as age-keygen prints it: age1..."),
             }
         };
         let fingerprint = XxHash3_64::oneshot(texts.join(",").as_bytes()).max(1);
@@ -75,7 +75,7 @@ impl Identities {
         let bytes = dqlite_wire::read_small_file(path);
         ensure!(
             bytes.is_ok() || !path.to_string_lossy().to_uppercase().contains(SECRET),
-            "the name of a file expected, found a secret key: save it in a file, or pipe it to /dev/stdin"
+            "expected the name of a file, found a secret key: save it in a file, or pipe it to /dev/stdin"
         );
         bytes.map_err(Into::into).and_then(Self::parse).with_context(|| path.display().to_string())
     }
@@ -104,7 +104,7 @@ impl Identities {
             (_, true) => "only a public key",
             _ => "none",
         };
-        ensure!(!keys.is_empty(), "a secret key of age expected, found {found}");
+        ensure!(!keys.is_empty(), "expected a secret key of age, found {found}");
         Ok(Self(keys))
     }
 }

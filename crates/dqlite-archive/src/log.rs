@@ -54,7 +54,7 @@ pub fn mark(store: &dyn Store) -> Result<(), ArchiverFault> {
     };
     if create()? && create()? {
         return Err(ArchiverFault::NoFence(anyhow!(
-            "{}: a store with conditional writes (If-None-Match) expected, found one that overwrites",
+            "{}: expected a store with conditional writes (If-None-Match), found one that overwrites",
             store.describe("")
         )));
     }

@@ -47,7 +47,7 @@ pub fn confirm(
 ) -> anyhow::Result<Option<u64>> {
     let place = store.describe("");
     let ownership = survey(store)?;
-    ensure!(ownership.timelines().len() > 0, "{place}: an archive expected, found none");
+    ensure!(ownership.timelines().len() > 0, "{place}: expected an archive, found none");
 
     let mut waiting = ownership.awaiting_confirmation();
     // Never choose a clone's branch by default: the operator may not know that the clone exists.

@@ -71,7 +71,7 @@ impl fmt::Display for Unconditional {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{}: a store with conditional writes (If-None-Match) expected, found one that refuses them",
+            "{}: expected a store with conditional writes (If-None-Match), found one that refuses them",
             self.0
         )
     }

@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Span, Timestamp, ZonedDateTime};
 use self::fields::Fields;
 
 const FORMS: &str =
-    "a time such as 2026-01-31T14:02:00Z, \"2026-01-31 14:02\", 14:02 or \"10 minutes ago\" expected";
+    "expected a time such as 2026-01-31T14:02:00Z, \"2026-01-31 14:02\", 14:02 or \"10 minutes ago\"";
 
 /// RFC 3339 in the local time zone, with every digit, so that [`parse`] returns the same time again.
 pub fn show(microseconds: u64) -> String {
@@ -40,7 +40,7 @@ pub fn parse(text: &str, now: &ZonedDateTime) -> anyhow::Result<u64> {
     let time = if text == "now" {
         now.timestamp()
     } else if let Some(seconds) = text.strip_prefix('@') {
-        unix(seconds).context("@ and the seconds since 1970 expected")?
+        unix(seconds).context("expected @ and the seconds since 1970")?
     } else if text.ends_with(" ago") {
         let one = text.strip_prefix("an ").or(text.strip_prefix("a ")).map(|rest| format!("1 {rest}"));
         now.checked_add(one.as_ref().unwrap_or(text).parse::<Span>().ok().context(FORMS)?)?.timestamp()
@@ -49,7 +49,7 @@ pub fn parse(text: &str, now: &ZonedDateTime) -> anyhow::Result<u64> {
     } else {
         Fields::parse(text).context(FORMS)?.resolve(now)?
     };
-    time.as_microsecond().try_into().map_err(|_| anyhow!("a time from 1970 on expected"))
+    time.as_microsecond().try_into().map_err(|_| anyhow!("expected a time from 1970 on"))
 }
 
 fn unix(seconds: &str) -> Option<Timestamp> {

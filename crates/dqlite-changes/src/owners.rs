@@ -96,7 +96,7 @@ impl Owners {
             self.set(number, Use { mark: Mark::Claimed, ..new });
         }
         if self.unmatched > 0 {
-            return Err(Error::Damaged("one use of each page expected, found two".to_owned()));
+            return Err(Error::Damaged("expected one use of each page, found two".to_owned()));
         }
         self.uses.truncate((page_count as usize).saturating_add(1));
         Ok(())

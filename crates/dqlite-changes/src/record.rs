@@ -36,7 +36,7 @@ pub fn fields(record: &[u8], count: usize) -> Checked<Vec<Value>> {
     let mut kinds = record.iter().copied();
     let mut read = 0;
     let header = usize::try_from(next_varint(&mut kinds, &mut read)?).unwrap_or(usize::MAX);
-    let wrong = || format!("a record of {} bytes expected, found a header for another length", record.len());
+    let wrong = || format!("expected a record of {} bytes, found a header for another length", record.len());
     if header > HEADER_BYTES_MAX {
         return Err(wrong());
     }

@@ -157,7 +157,7 @@ impl<'a> State<'a> {
         let count = self.page_count();
         if !(1..=count).contains(&number) {
             return Err(Error::Damaged(format!(
-                "a page from 1 to {count} expected, found a link to {number}"
+                "expected a page from 1 to {count}, found a link to {number}"
             )));
         }
         let page = self.source.read(number).map_err(Error::Read)?;

@@ -40,5 +40,5 @@ pub struct Pages<'a> {
 
 /// Formats the message for a damaged page.
 pub fn unlike(page: u32, expected: &str, found: impl std::fmt::Display) -> String {
-    format!("page {page}: {expected} expected, found {found}")
+    format!("page {page}: expected {expected}, found {found}")
 }

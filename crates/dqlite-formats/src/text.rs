@@ -31,7 +31,7 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
     text_or_line(bytes).map_err(|line| {
         io::Error::new(
             ErrorKind::InvalidData,
-            format!("line {line}: text in UTF-8 expected, found other bytes"),
+            format!("line {line}: expected text in UTF-8, found other bytes"),
         )
     })
 }

@@ -104,7 +104,7 @@ pub unsafe fn adopt(source: Source) -> Result<&'static Api, String> {
     unsafe {
         let version = source.find::<unsafe extern "C" fn() -> c_int>(c"sqlite3_libversion_number")?();
         if version < VERSION_MIN {
-            return Err(format!("SQLite 3.34 or newer expected, found 3.{}", version / 1000 % 1000));
+            return Err(format!("expected SQLite 3.34 or newer, found 3.{}", version / 1000 % 1000));
         }
         let api = Api::find(source)?;
         let is_known = get().is_some_and(|known| ptr::fn_addr_eq(known.create_function, api.create_function));

@@ -46,7 +46,7 @@ pub fn begin(work: Work) -> Result<i64, Failure> {
 
 /// Takes the result; NULL if there is none within `limit`.
 pub fn wait(id: i64, limit: Duration) -> Result<Answer, Failure> {
-    let unknown = || Failure::Misuse(format!("call: one whose result was not taken expected, found {id}"));
+    let unknown = || Failure::Misuse(format!("call: expected one whose result was not taken, found {id}"));
     let call = own_calls().get(&id).cloned().ok_or_else(unknown)?;
     let waited = call.ended.wait_timeout_while(call.result(), limit, |result| result.is_none());
     let (mut slot, _) = waited.unwrap_or_else(PoisonError::into_inner);

@@ -131,7 +131,7 @@ unsafe extern "C" fn handle_call(
         // virtual tables. All those run inside a transaction.
         if (api.txn_state)((api.context_db_handle)(context), null()) != ffi::SQLITE_TXN_NONE {
             return Err(Failure::Misuse(
-                "a call outside any transaction expected, in a SELECT without tables".to_owned(),
+                "expected a call outside any transaction, in a SELECT without tables".to_owned(),
             ));
         }
         let name = FUNCTIONS.get((api.user_data)(context).addr()).map_or("", |it| it.0);
@@ -168,7 +168,7 @@ unsafe fn argument(api: &Api, value: *mut sqlite3_value) -> Result<Argument, Fai
         let bytes = usize::try_from((api.value_bytes)(value)).unwrap_or(0);
         if bytes > ARGUMENT_BYTES_MAX {
             return Err(Failure::Misuse(format!(
-                "an argument of at most {ARGUMENT_BYTES_MAX} bytes expected, found {bytes}"
+                "expected an argument of at most {ARGUMENT_BYTES_MAX} bytes, found {bytes}"
             )));
         }
         Ok(Argument::Bytes(if text.is_null() {

@@ -45,7 +45,7 @@ pub fn call(name: &str, arguments: &[Argument]) -> Result<Answer, Failure> {
             let function = function.text("function")?;
             let work = blocking(function, rest)?.ok_or_else(|| {
                 Failure::Misuse(format!(
-                    "start, stop, health, members, leader, ready, databases or delete_database with its arguments expected, \
+                    "expected start, stop, health, members, leader, ready, databases or delete_database with its arguments, \
                      found {function:?} with {}",
                     rest.len()
                 ))
@@ -94,7 +94,7 @@ fn blocking(name: &str, arguments: &[Argument]) -> Result<Option<Work>, Failure>
 
 fn usage(name: &str, count: usize) -> Failure {
     let parameters = FUNCTIONS.iter().find(|it| it.0 == name).map_or("", |it| it.1);
-    Failure::Misuse(format!("dqlite_{name}({parameters}) expected, found {count} arguments"))
+    Failure::Misuse(format!("expected dqlite_{name}({parameters}), found {count} arguments"))
 }
 
 fn question(node: &Argument, ask: fn(&Node) -> Result<Value, Error>) -> Result<Work, Failure> {

@@ -27,7 +27,7 @@ impl Nodes {
     /// Returns `None` if the node has been stopped.
     fn find(&mut self, id: i64) -> Result<Option<&mut Entry>, Failure> {
         if !(1..=self.last).contains(&id) {
-            return Err(Failure::Misuse(format!("node: a result of dqlite_start expected, found {id}")));
+            return Err(Failure::Misuse(format!("node: expected a result of dqlite_start, found {id}")));
         }
         Ok(self.entries.get_mut(&id))
     }

@@ -25,11 +25,11 @@ pub fn builder(directory: &Argument, options: Option<&Argument>) -> Result<Build
             "timeout" => {
                 let limit = value.as_f64().and_then(duration);
                 builder.timeout(
-                    limit.ok_or_else(|| invalid(format!("timeout: seconds expected, found {value}")))?,
+                    limit.ok_or_else(|| invalid(format!("timeout: expected seconds, found {value}")))?,
                 )
             }
             "attach-only" => builder.attach_only(
-                value.as_bool().ok_or_else(|| invalid(format!("{name}: true or false expected")))?,
+                value.as_bool().ok_or_else(|| invalid(format!("{name}: expected true or false")))?,
             ),
             "config" => builder.config(name_text(&name, &value)?),
             "restore-identity" if value == false => builder,
@@ -61,7 +61,7 @@ fn entries(options: Option<&Argument>) -> Result<impl Iterator<Item = (String, V
     let object = match options {
         None | Some(Argument::Null) => Map::new(),
         Some(given) => serde_json::from_slice(given.bytes("options")?)
-            .map_err(|error| invalid(format!("options: a JSON object expected: {error}")))?,
+            .map_err(|error| invalid(format!("options: expected a JSON object: {error}")))?,
     };
     let has_value = |value: &Value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty);
     Ok(object.into_iter().filter(move |it| has_value(&it.1) || (it.0 == "peers" && it.1.is_array())))
@@ -76,7 +76,7 @@ fn text(name: &str, value: &Value) -> Result<String, Failure> {
         }
         Value::Null | Value::Object(_) => {
             // Do not print the value: Node.js serialises a buffer as an object, and the buffer may hold a key.
-            Err(invalid(format!("{name}: text, a number, a boolean or a list of those expected")))
+            Err(invalid(format!("{name}: expected text, a number, a boolean or a list of those")))
         }
     }
 }
@@ -86,7 +86,7 @@ fn name_text(name: &str, value: &Value) -> Result<String, Failure> {
     let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     match items.iter().find(|item| item.is_boolean() || item.is_number()) {
         Some(item) => {
-            Err(invalid(format!("{name}: text expected, found {item}; if that is its name, give \"{item}\"")))
+            Err(invalid(format!("{name}: expected text, found {item}; if that is its name, give \"{item}\"")))
         }
         None => text(name, value),
     }

@@ -51,7 +51,7 @@ impl Argument {
             Self::Number(number) => number.to_string(),
             Self::Bytes(bytes) => format!("'{}'", bytes.escape_ascii()),
         };
-        Failure::Misuse(format!("{name}: {expected} expected, found {found}"))
+        Failure::Misuse(format!("{name}: expected {expected}, found {found}"))
     }
 }
 

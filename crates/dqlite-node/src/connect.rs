@@ -42,7 +42,7 @@ impl Options {
         }
         let given = addresses::split(&self.servers);
         let Some(path) = &self.config else {
-            ensure!(!given.is_empty(), "--servers: HOST:PORT expected, found an empty list");
+            ensure!(!given.is_empty(), "--servers: expected HOST:PORT, found an empty list");
             return Ok(Cluster::new(tls::connector(self.tls.identity()?), &given));
         };
         let node = Settings::read_config(path)?;
@@ -55,7 +55,7 @@ impl Options {
             }
             servers => servers.to_vec(),
         };
-        ensure!(!servers.is_empty(), "{}: address or join expected, or --servers", path.display());
+        ensure!(!servers.is_empty(), "{}: expected address or join, or --servers", path.display());
         let tls = if self.tls.is_empty() { &node.tls } else { &self.tls };
         Ok(Cluster::new(tls::connector(tls.identity()?), &servers))
     }

@@ -62,7 +62,7 @@ pub fn recover(path: &Path) -> anyhow::Result<()> {
         database.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
         database.pragma_update(None, "writable_schema", true)?;
         let mode: String = database.query_row("PRAGMA journal_mode = DELETE", [], |row| row.get(0))?;
-        ensure!(mode == "delete", "journal mode delete expected, found {mode}");
+        ensure!(mode == "delete", "expected journal mode delete, found {mode}");
         Ok(database.close().map_err(|(_, error)| error)?)
     })
 }

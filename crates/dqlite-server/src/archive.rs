@@ -39,14 +39,14 @@ pub fn parse_interval(text: &str) -> anyhow::Result<Duration> {
     let duration =
         text.parse().ok().and_then(|it| Duration::try_from_secs_f64(it).ok()).or(parse_duration(text));
     let limits = Duration::from_millis(10)..=Duration::from_secs(3600);
-    duration.filter(|it| limits.contains(it)).context("a duration from 10ms to 1h expected")
+    duration.filter(|it| limits.contains(it)).context("expected a duration from 10ms to 1h")
 }
 
 /// Parses the retention period. A number without a unit is refused: in the wrong unit it would delete backups.
 pub fn parse_keep_for(text: &str) -> anyhow::Result<Duration> {
     let duration = parse_duration(text).filter(|it| it.as_secs() > 0);
-    ensure!(duration.is_none_or(|it| it <= KEEP_FOR_MAX), "a duration of at most 100,000 years expected");
-    duration.context("a duration of at least 1s expected, with a unit up to weeks: 12h, 30d")
+    ensure!(duration.is_none_or(|it| it <= KEEP_FOR_MAX), "expected a duration of at most 100,000 years");
+    duration.context("expected a duration of at least 1s, with a unit up to weeks: 12h, 30d")
 }
 
 /// A duration with a unit, as for all other options, or one of jiff's further forms, such as `P7D` and `01:30:00`.

@@ -70,7 +70,7 @@ pub fn remove(directory: &Path) -> io::Result<()> {
 
 /// Replaces a file, durably. A failed write leaves the old file in place, and no temporary file.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
-    let mut name = path.file_name().context("the name of a file expected")?.to_owned();
+    let mut name = path.file_name().context("expected the name of a file")?.to_owned();
     name.push(".tmp");
     let temporary = path.with_file_name(name);
     store(path, &temporary, bytes, mode)

@@ -168,10 +168,10 @@ impl Refusal {
                 .map(|it| spelling.option(it));
         match self {
             Self::NoDirectory => {
-                format!("a directory for the node's data expected ({data} DIR), or a subcommand: see --help")
+                format!("expected a directory for the node's data ({data} DIR), or a subcommand: see --help")
             }
             Self::NoDirectoryInConfig { config } => {
-                format!("{config}: data = \"DIR\" expected, or {data} DIR")
+                format!("{config}: expected data = \"DIR\", or {data} DIR")
             }
             Self::ConfigIsStoredOptions { config } => {
                 format!("{config}: the node keeps its options in this file: put yours elsewhere")
@@ -236,7 +236,7 @@ impl Refusal {
                  node's address, and the ID that follows this address in the file node-store"
             ),
             Self::NoAddress => {
-                format!("the address by which other nodes reach this one expected ({address} HOST:PORT)")
+                format!("expected the address by which other nodes reach this one ({address} HOST:PORT)")
             }
             Self::InvalidAddress(text) => {
                 spelling.0.map_or_else(|| text.clone(), |named| named.respell(text))
@@ -257,17 +257,17 @@ impl Refusal {
             ),
             Self::NewClusterWithPeers => {
                 format!(
-                    "--new-cluster or {peers} expected, found both: the peers found the cluster themselves"
+                    "expected --new-cluster or {peers}, found both: the peers found the cluster themselves"
                 )
             }
             Self::NotAmongPeers { own, found } => {
-                format!("{peers}: the addresses of all nodes expected, with this one's, {own}; found {found}")
+                format!("{peers}: expected the addresses of all nodes, with this one's, {own}; found {found}")
             }
             Self::PeersNeedAddress => format!(
                 "{peers}, {join} and {bind} need the address by which other nodes reach this one ({address} HOST:PORT)"
             ),
             Self::JoinsItself { own } => {
-                format!("{join}: the address of another node expected, found {own}, this one's own")
+                format!("{join}: expected the address of another node, found {own}, this one's own")
             }
             Self::OriginalRuns { directory, original, option } => format!(
                 "{0}: {directory} is a copy of the node that runs at {original}, and would lead a second cluster: to \
@@ -295,7 +295,7 @@ impl Refusal {
                 "{join}: the nodes answer, but none knows a leader: start more nodes of the cluster, or name another one"
             ),
             Self::OnlyItselfAnswers { servers } => {
-                format!("{join}: the address of another node expected, but {servers} leads only to this one")
+                format!("{join}: expected the address of another node, but {servers} leads only to this one")
             }
             Self::NobodyAnswers { reasons } => {
                 format!("{join}: no node of the cluster can be used: {reasons}")
@@ -332,7 +332,7 @@ impl Display for Wait {
             ),
             Self::SeveralLeaders(leaders) => write!(
                 f,
-                "one cluster expected, found the leaders {leaders}. Keep the cluster with the right data; stop the nodes \
+                "expected one cluster, found the leaders {leaders}. Keep the cluster with the right data; stop the nodes \
                  of the other, move their directories away, and start them again to join"
             ),
             Self::NoLeader(error) => write!(

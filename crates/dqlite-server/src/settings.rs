@@ -154,20 +154,20 @@ impl Settings {
             let key = known.iter().find(|it| letters(it) == letters(key.get_ref())).unwrap_or(key.get_ref());
             ensure!(
                 known.contains(key) || later.keys().contains(key),
-                "line {line}: one of {} expected, found '{:.80}'",
+                "line {line}: expected one of {}, found '{:.80}'",
                 known.join(", "),
                 key.escape_debug().to_string()
             );
             // An empty path would mean the current directory.
             ensure!(
                 key != "data" || value.as_str() != Some(""),
-                "line {line}: data: a value expected, found none"
+                "line {line}: data: expected a value, found none"
             );
             Table::from_iter([(key.clone(), value.clone())])
                 .try_into::<Self>()
                 .map_err(|error| anyhow!("line {line}: {key}: {:.200}", error.message()))?;
             let is_new = table.insert(key.clone(), value.clone()).is_none();
-            ensure!(is_new, "line {line}: one {key} expected, found it in two spellings");
+            ensure!(is_new, "line {line}: expected one {key}, found it in two spellings");
         }
         let settings: Self = table.try_into().map_err(|error| in_one_line(text, &error))?;
         let home = Home::parse(text);
@@ -185,7 +185,7 @@ impl Settings {
     pub fn checked(mut self) -> anyhow::Result<Self> {
         self.join = addresses::split(&self.join);
         self.peers = addresses::split(&self.peers);
-        ensure!(self.join.is_empty() || self.peers.is_empty(), "join or peers expected, found both");
+        ensure!(self.join.is_empty() || self.peers.is_empty(), "expected join or peers, found both");
         for address in [&mut self.address, &mut self.bind].into_iter().flatten() {
             *address = address.trim().to_owned();
         }
@@ -284,8 +284,8 @@ mod tests {
         assert!(refused("adress = 'a'").ends_with("found 'adress'"), "{}", refused("adress = 'a'"));
         assert!(refused("\naddress = 7").starts_with("line 2: "), "{}", refused("\naddress = 7"));
         assert!(refused("\n\ncert = 7").starts_with("line 3: cert: "), "{}", refused("\n\ncert = 7"));
-        assert!(refused("join = 'a'\npeers = 'b'").starts_with("join or peers expected"));
-        assert!(refused("\ndata = ''").starts_with("line 2: data: a value expected"));
+        assert!(refused("join = 'a'\npeers = 'b'").starts_with("expected join or peers"));
+        assert!(refused("\ndata = ''").starts_with("line 2: data: expected a value"));
         assert!(refused(&format!("a = {}", "[".repeat(100_000))).starts_with("line 1: "));
         assert!(refused("a\n").starts_with("line 1: "));
         assert!(refused("pages = 'all'").contains("`off`, `read`"), "{}", refused("pages = 'all'"));

@@ -242,7 +242,7 @@ impl MainFile {
         let size = self.page_size as usize;
         let page = match page {
             Some(page) if within + bytes.len() <= size => page,
-            _ => return Err(VfsError::new(code::IOERR, "a write within one page expected")),
+            _ => return Err(VfsError::new(code::IOERR, "expected a write within one page")),
         };
         if bytes.len() == size {
             return self.write_page(page, bytes);
@@ -275,7 +275,7 @@ impl MainFile {
 }
 
 fn not_writing() -> VfsError {
-    VfsError::new(code::IOERR, "a write transaction expected")
+    VfsError::new(code::IOERR, "expected a write transaction")
 }
 
 /// Returns a range of a page. A short page is an error: if we padded it, SQLite would write the zeros back
@@ -283,7 +283,7 @@ fn not_writing() -> VfsError {
 fn part_of(image: &[u8], page: u32, range: std::ops::Range<usize>) -> Result<&[u8], VfsError> {
     let expected = range.end;
     let found = image.len();
-    let text = || format!("at least {expected} bytes of page {page} expected, found {found}");
+    let text = || format!("expected at least {expected} bytes of page {page}, found {found}");
     image.get(range).ok_or_else(|| VfsError::new(code::IOERR, text()))
 }
 

@@ -49,7 +49,7 @@ pub fn register_linked(host: Embedder) -> Result<(), String> {
         // SAFETY: the linker has bound these functions for the life of the process.
         && !unsafe { crate::sqlite::set_table(crate::sqlite::Functions::linked()) }
     {
-        return Err("one SQLite in a process expected, found a second one".to_owned());
+        return Err("expected one SQLite in a process, found a second one".to_owned());
     }
     match crate::vfs::register() {
         libsqlite3_sys::SQLITE_OK => Ok(()),

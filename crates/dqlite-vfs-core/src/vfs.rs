@@ -110,7 +110,7 @@ unsafe extern "C" fn open(
             }
             Err(refuse(
                 text,
-                &format!("a stub of at most {} bytes expected, found a longer one", stub::BYTES_MAX),
+                &format!("expected a stub of at most {} bytes, found a longer one", stub::BYTES_MAX),
             ))
         }
         Ok(Some(file)) => file,

@@ -31,7 +31,7 @@ pub unsafe extern "C" fn sqlite3_dqlitevfs_init(
     let Some(functions) = functions else { return ffi::SQLITE_ERROR };
     // SAFETY: the functions belong to the calling SQLite, which stays loaded.
     if !unsafe { vfs::set_table(functions) } {
-        vfs::print("one SQLite in a process expected, found a second one: only the first opens stubs");
+        vfs::print("expected one SQLite in a process, found a second one: only the first opens stubs");
         return ffi::SQLITE_ERROR;
     }
     match vfs::register() {

@@ -45,10 +45,10 @@ pub fn string(text: &[u8]) -> String {
 pub fn describe(error: &DecodeError) -> String {
     match error {
         DecodeError::Short { field, wanted, found } => {
-            format!("{field}: {wanted} bytes expected, found {found}")
+            format!("{field}: expected {wanted} bytes, found {found}")
         }
-        DecodeError::Range { field, max, found } => format!("{field}: at most {max} expected, found {found}"),
-        DecodeError::Unterminated { field } => format!("{field}: a NUL expected"),
+        DecodeError::Range { field, max, found } => format!("{field}: expected at most {max}, found {found}"),
+        DecodeError::Unterminated { field } => format!("{field}: expected a NUL"),
         DecodeError::Value { .. } => error.to_string(),
     }
 }

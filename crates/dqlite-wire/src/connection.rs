@@ -219,7 +219,7 @@ impl Connection {
                 || str::from_utf8(sql).map_or(*tail < sql.len(), |sql| sql.is_char_boundary(*tail))
         };
         match tail.map(|tail| usize::try_from(tail).ok().filter(is_boundary)) {
-            Some(None) => Err(self.malformed("tail: an offset in the statement expected".to_owned())),
+            Some(None) => Err(self.malformed("tail: expected an offset in the statement".to_owned())),
             tail => Ok(Statement { id, tail: tail.flatten() }),
         }
     }
@@ -547,7 +547,7 @@ impl Connection {
 /// Rejects text that contains a NUL, where the server would truncate it.
 fn without_nul<T: AsRef<[u8]> + ?Sized>(text: &T) -> Result<&[u8], Error> {
     if text.as_ref().contains(&0) {
-        return Err(Error::Invalid("a text without NUL characters expected".to_owned()));
+        return Err(Error::Invalid("expected a text without NUL characters".to_owned()));
     }
     Ok(text.as_ref())
 }
@@ -557,7 +557,7 @@ pub fn check_name(database: &[u8]) -> Result<(), Error> {
     match database.len() {
         ..=NAME_BYTES_MAX => Ok(()),
         found => Err(Error::Invalid(format!(
-            "a database name of at most {NAME_BYTES_MAX} bytes expected, found one of {found}"
+            "expected a database name of at most {NAME_BYTES_MAX} bytes, found one of {found}"
         ))),
     }
 }

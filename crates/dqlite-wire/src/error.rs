@@ -62,7 +62,7 @@ impl fmt::Display for Error {
             Self::Io { address, error } => write!(f, "{address}: {error}"),
             Self::WithoutTls { address, to_secure } => write!(f, "{address} expects TLS: {to_secure}"),
             Self::Malformed { address, text } => {
-                write!(f, "{address}: an answer of a dqlite server expected: {text}")
+                write!(f, "{address}: expected an answer of a dqlite server: {text}")
             }
             Self::NoLeader(reports) => write!(f, "no leader found: {}", reports.join("; ")),
         }

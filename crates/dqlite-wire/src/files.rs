@@ -73,7 +73,7 @@ impl Files {
     }
 
     fn wrong(&self, expected: &str) -> Error {
-        self.connection.malformed(format!("{expected} expected, found {} bytes", self.left))
+        self.connection.malformed(format!("expected {expected}, found {} bytes", self.left))
     }
 }
 
@@ -164,7 +164,7 @@ impl Parts {
             answer::EMPTY => self.word().map(|_| None),
             answer::PART => {
                 let name = read_name(|| self.word())?;
-                let name = name.ok_or_else(|| self.connection.malformed("a name expected".to_owned()))?;
+                let name = name.ok_or_else(|| self.connection.malformed("expected a name".to_owned()))?;
                 Ok(Some((name, u64::from_le_bytes(self.word()?))))
             }
             answer::FAILURE => Err(self.connection.rest_of_failure(length)),
@@ -180,7 +180,7 @@ impl Parts {
     fn word(&mut self) -> Result<[u8; WORD], Error> {
         match self.left.checked_sub(WORD as u64) {
             Some(left) => self.left = left,
-            None => return Err(self.connection.malformed("a longer part expected".to_owned())),
+            None => return Err(self.connection.malformed("expected a longer part".to_owned())),
         }
         self.connection.word()
     }

@@ -284,11 +284,11 @@ impl Follower {
         let databases = self.options.databases.clone();
         if databases.len() > DATABASES_MAX {
             let found = databases.len();
-            return Err(Error::Invalid(format!("at most {DATABASES_MAX} databases expected, found {found}")));
+            return Err(Error::Invalid(format!("expected at most {DATABASES_MAX} databases, found {found}")));
         }
         if databases.iter().any(|name| name.is_empty() || name.contains(&0)) {
             return Err(Error::Invalid(
-                "database names that are not empty and have no NUL expected".to_owned(),
+                "expected database names that are not empty and have no NUL".to_owned(),
             ));
         }
         let pace_ms = u64::try_from(self.options.pace.as_millis()).unwrap_or(u64::MAX).min(PACE_MS_MAX);

@@ -84,7 +84,7 @@ impl Connection {
     fn send_part(&mut self, request: &LoadRequest, bytes: u64, file: &mut dyn Read) -> Result<(), Error> {
         let head = request.encode_head(bytes);
         self.send_bytes(
-            &head.ok_or_else(|| Error::Invalid("whole pages below 32 GiB expected".to_owned()))?,
+            &head.ok_or_else(|| Error::Invalid("expected whole pages below 32 GiB".to_owned()))?,
         )?;
         let mut chunk = vec![0; CHUNK_BYTES];
         let mut left = bytes;

@@ -13,7 +13,7 @@ pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
     if File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            "at most 1 MiB expected, found a larger file",
+            "expected at most 1 MiB, found a larger file",
         ));
     }
     Ok(bytes)

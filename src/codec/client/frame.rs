@@ -18,7 +18,7 @@ pub enum FrameError {
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Empty => write!(f, "message body: at least 1 word expected, found 0"),
+            Self::Empty => write!(f, "message body: expected at least 1 word, found 0"),
             Self::TooLong { found, max } => write!(f, "message body: at most {max} bytes, found {found}"),
         }
     }

@@ -113,14 +113,14 @@ fn every_field_is_checked_and_named() {
         command[at..at + bytes.len()].copy_from_slice(bytes);
         Command::decode(&command).map(|_| ()).map_err(|error| error.to_string()).unwrap_err()
     };
-    assert_eq!(refused(0, &[2]), "command format: 1 expected, found 2");
+    assert_eq!(refused(0, &[2]), "command format: expected 1, found 2");
     assert!(refused(1, &[9]).starts_with("command type: "));
-    assert_eq!(refused(8, &[0]), "database name length: at least 1 byte expected, found 0");
+    assert_eq!(refused(8, &[0]), "database name length: expected at least 1 byte, found 0");
     assert_eq!(refused(32, &[3]), "page count: at most 2, found 3");
     assert_eq!(refused(32, &[255; 4]), "page count: at most 2, found 4294967295");
-    assert!(refused(36, &[0, 0]).starts_with("page size: a power of two"));
-    assert!(refused(36, &[0, 1]).starts_with("page size: a power of two"));
-    assert_eq!(refused(40, &[0]), "page number: at least 1 expected, found 0");
+    assert!(refused(36, &[0, 0]).starts_with("page size: expected a power of two"));
+    assert!(refused(36, &[0, 1]).starts_with("page size: expected a power of two"));
+    assert_eq!(refused(40, &[0]), "page number: expected at least 1, found 0");
     assert!(refused(40, &[0, 0, 0, 0x80]).starts_with("page number: at most 2147483647"));
     assert!(refused(40, &[1, 0, 0x20, 0]).contains("pending byte"));
 }

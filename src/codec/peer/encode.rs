@@ -60,10 +60,10 @@ impl fmt::Display for EncodeError {
                 write!(f, "bytes of a message's entries: at most {max}, found {found}")
             }
             Self::EntryBytes { index, found } => {
-                write!(f, "bytes of entry {index}: a multiple of 8 expected, found {found}")
+                write!(f, "bytes of entry {index}: expected a multiple of 8, found {found}")
             }
             Self::EntryIndex { expected, found } => {
-                write!(f, "entries of a message: entry {expected} expected, found {found}")
+                write!(f, "entries of a message: expected entry {expected}, found {found}")
             }
             Self::ConfigurationBytes { found } => {
                 let max = limits::CONFIGURATION_BYTES_MAX;

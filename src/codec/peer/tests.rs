@@ -178,24 +178,24 @@ fn trailing_unused_and_upper_bytes_are_ignored() {
 
 #[test]
 fn what_1_18_7_refuses_is_refused_with_what_was_expected_and_found() {
-    assert_eq!(refused(&[1, 0]), "header of entries: at least 40 bytes expected, found 0");
-    assert_eq!(refused(&[99, 24]), "message type: 1 to 6 expected, found 99");
+    assert_eq!(refused(&[1, 0]), "header of entries: expected at least 40 bytes, found 0");
+    assert_eq!(refused(&[99, 24]), "message type: expected 1 to 6, found 99");
     assert_eq!(refused(&[1, (4 << 20) + 8]), "bytes of a header: at most 4194304, found 4194312");
-    assert_eq!(refused(&[2, 40]), "header of an answer to entries: 24 or 32 bytes expected, found 40");
-    assert_eq!(refused(&[3, 48]), "header of a request for a vote: 32 or 40 bytes expected, found 48");
-    let text = "header of an answer to a request for a vote: 16 or 24 bytes expected, found 32";
+    assert_eq!(refused(&[2, 40]), "header of an answer to entries: expected 24 or 32 bytes, found 40");
+    assert_eq!(refused(&[3, 48]), "header of a request for a vote: expected 32 or 40 bytes, found 48");
+    let text = "header of an answer to a request for a vote: expected 16 or 24 bytes, found 32";
     assert_eq!(refused(&[4, 32]), text);
-    assert_eq!(refused(&[5, 40]), "header of a snapshot: at least 48 bytes expected, found 40");
-    assert_eq!(refused(&[6, 16]), "header of a TimeoutNow request: 24 bytes expected, found 16");
+    assert_eq!(refused(&[5, 40]), "header of a snapshot: expected at least 48 bytes, found 40");
+    assert_eq!(refused(&[6, 16]), "header of a TimeoutNow request: expected 24 bytes, found 16");
     assert_eq!(refused(&[1, 40, 1, 0, 0, 0, 1]), "number of entries: at most 0, found 1");
     assert_eq!(
         refused(&[1, 56, 1, 0, 0, 0, u64::MAX, 0, 0]),
         format!("number of entries: at most 1, found {}", u64::MAX)
     );
     let entry = |kind: u64, length: u64| refused(&[1, 56, 1, 0, 0, 0, 1, 1, kind | length << 32]);
-    let text = "type of an entry: 1 (command), 2 (barrier) or 3 (change) expected, found 9";
+    let text = "type of an entry: expected 1 (command), 2 (barrier) or 3 (change), found 9";
     assert_eq!(entry(9, 8), text);
-    assert_eq!(entry(1, 9), "bytes of an entry: a multiple of 8 expected, found 9");
+    assert_eq!(entry(1, 9), "bytes of an entry: expected a multiple of 8, found 9");
     let text = "bytes of a message's entries: at most 524288000, found 524288008";
     assert_eq!(entry(1, 524_288_008), text);
     let text = refused(&[1, 56, 1, u64::MAX, 0, 0, 1, 1, 1]);
@@ -204,7 +204,7 @@ fn what_1_18_7_refuses_is_refused_with_what_was_expected_and_found() {
         let words = [&[5, 40 + 8 * bytes.len() as u64, 1, 1, 1, 1, length], bytes].concat();
         refused(&words)
     };
-    assert_eq!(configuration(8, &[2, 0]), "snapshot: configuration: encoding version: 1 expected, found 2");
+    assert_eq!(configuration(8, &[2, 0]), "snapshot: configuration: encoding version: expected 1, found 2");
     let text = "bytes of a snapshot's configuration: at most 8, found 16";
     assert_eq!(configuration(16, &[1]), text);
 }
@@ -278,9 +278,9 @@ fn what_would_break_the_other_server_is_never_written() {
         error.to_string()
     };
     let odd = append(5, vec![entry(6, EntryKind::Command, &[0; 12])]);
-    assert_eq!(unsendable(odd), "bytes of entry 6: a multiple of 8 expected, found 12");
+    assert_eq!(unsendable(odd), "bytes of entry 6: expected a multiple of 8, found 12");
     let gap = append(5, vec![entry(7, EntryKind::Command, &[0; 8])]);
-    assert_eq!(unsendable(gap), "entries of a message: entry 6 expected, found 7");
+    assert_eq!(unsendable(gap), "entries of a message: expected entry 6, found 7");
     let one = entry(0, EntryKind::Barrier, &[0; 8]);
     let many = |n| (1..=n).map(|index| Entry { index: Index(index), ..one.clone() }).collect();
     assert!(encode_head(&append(0, many(262_141))).is_ok());

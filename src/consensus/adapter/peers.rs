@@ -24,7 +24,7 @@ impl Consensus {
         }
         if message.term().0 >= INVALID_TERMS_FROM {
             log::error!(
-                "message of node {from} refused: a term below {INVALID_TERMS_FROM} expected, found {}",
+                "message of node {from} refused: expected a term below {INVALID_TERMS_FROM}, found {}",
                 message.term()
             );
             return;

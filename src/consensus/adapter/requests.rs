@@ -23,7 +23,7 @@ impl Consensus {
     /// When the payload is empty or not a multiple of 8 bytes long (peers cut entries at such boundaries), or
     /// when `kind` is a configuration, which only [`Consensus::propose_change`] may append.
     pub fn propose(&mut self, kind: EntryKind, payload: Payload) -> Result<(Index, Term), ConsensusError> {
-        assert!(kind != EntryKind::Change, "proposal: a command or barrier expected, found a configuration");
+        assert!(kind != EntryKind::Change, "proposal: expected a command or barrier, found a configuration");
         self.may_propose()?;
         if !self.is_only_voter() && !self.replica.fits_backlog(payload.len()) {
             if payload.len() as u64 > limits::BACKLOG_BYTES_MAX {
@@ -209,7 +209,7 @@ impl Consensus {
     /// If more than one voter is added or removed, since the old and new majorities might not overlap.
     pub fn propose_change(&mut self, next: &Configuration) -> Result<(Index, Term), ChangeError> {
         let changed = voters_changed(self.configuration(), next);
-        assert!(changed <= 1, "configuration change: one voter at most expected to change, found {changed}");
+        assert!(changed <= 1, "configuration change: expected at most one voter to change, found {changed}");
         self.may_change()?;
         // Notify the holders of read leases first, while the configuration still has their addresses.
         self.notify_holders();

@@ -240,9 +240,9 @@ fn logs_that_do_not_join_are_refused_in_words() {
     let start = |restored| Consensus::new(config(1), restored, Time(0)).err().unwrap();
     let mut stored = Stored::fresh(&voters(&[1]));
     stored.entries.push(entry(3, 1, EntryKind::Command, bytes(3)));
-    assert_eq!(start(stored.restored()), "log entry: index 2 expected, found 3");
+    assert_eq!(start(stored.restored()), "log entry: expected index 2, found 3");
     stored.entries.remove(0);
-    assert_eq!(start(stored.restored()), "first log entry: index 1 at most expected, found 3");
+    assert_eq!(start(stored.restored()), "first log entry: expected an index of at most 1, found 3");
     let meta = SnapshotMeta {
         index: Index(3),
         term: Term(7),
@@ -251,7 +251,7 @@ fn logs_that_do_not_join_are_refused_in_words() {
     };
     stored.snapshot = Some(meta);
     let found = start(stored.restored());
-    assert_eq!(found, "log entry 3: term 7 of the snapshot expected, found Some(Term(1))");
+    assert_eq!(found, "log entry 3: expected term 7 of the snapshot, found Some(Term(1))");
 }
 
 #[test]

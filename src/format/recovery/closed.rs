@@ -61,7 +61,7 @@ impl<'a> Planner<'a> {
                 self.plan.notes.push(format!("{} deleted: no entries in it", segment.file.name));
                 self.unlink(&segment.file.name);
             } else {
-                self.put_aside(&segment.file.name, "no entries expected, other bytes found");
+                self.put_aside(&segment.file.name, "expected no entries, found other bytes");
             }
         }
         let chain = self.continuing_the_snapshot(chain)?;
@@ -123,7 +123,7 @@ impl<'a> Planner<'a> {
         match run.first() {
             Some(first) if first.first > index.next() => {
                 let text = format!(
-                    "closed segment {} is past last snapshot {}; entries from index {} on expected, {} found",
+                    "closed segment {} is past last snapshot {}; expected entries from index {} on, found {}",
                     first.file.name,
                     snapshot.data,
                     index.next(),

@@ -286,7 +286,7 @@ impl Planner<'_> {
                     self.lose(defect.text, false);
                     return false;
                 }
-                _ => format!("{} begins with entry {first} where entry {next} is expected", file.name),
+                _ => format!("{}: expected entry {next} first, found entry {first}", file.name),
             };
             let is_outdated = is_intact && self.has_entries_of(file, first);
             self.lose(why, true);
@@ -331,7 +331,7 @@ impl ClosedSegment {
             if found != index {
                 let name = &self.file.name;
                 return Some(format!(
-                    "load closed segment {name}: entry {index} expected, entry {found} found"
+                    "load closed segment {name}: expected entry {index}, found entry {found}"
                 ));
             }
             index = after(index, batch.count);

@@ -251,7 +251,7 @@ fn the_log_must_reach_the_newer_snapshot_that_is_damaged() {
     let older = snapshot(1, 16);
     assert_eq!(range(&plan_log(&log, Some(&older), Index(20), STRICT).unwrap()), (9, 22));
     let error = plan_log(&log, Some(&older), Index(21), STRICT).unwrap_err().text;
-    assert_eq!(error, "closed segments up to index 21 expected, found up to 20");
+    assert_eq!(error, "expected closed segments up to index 21, found up to 20");
 }
 
 #[test]

@@ -82,7 +82,7 @@ fn an_unknown_type_under_a_good_checksum_is_malformed() {
     bytes[80..84].copy_from_slice(&crc.to_le_bytes());
     let segment = decode(&bytes);
     assert_eq!(segment.end.as_ref().unwrap_err().class, Class::Malformed);
-    assert!(end_of(&segment).ends_with("expected, found 9"));
+    assert!(end_of(&segment).ends_with("or 3 (change), found 9"));
     assert_eq!(segment.entries.len(), 2);
 }
 

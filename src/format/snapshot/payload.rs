@@ -38,7 +38,7 @@ pub(super) fn decode_into<P>(
     let mut source = Source { reader, left: len, ahead: Vec::new() };
     let format = source.u64("format")?;
     if format != FORMAT {
-        return Err(malformed(format!("format: {FORMAT} expected, found {format}")));
+        return Err(malformed(format!("format: expected {FORMAT}, found {format}")));
     }
     let count = source.u64("number of databases")?;
     let fits = source.left / ENTRY_BYTES_MIN;
@@ -87,7 +87,7 @@ fn decode_database<R: Read, P>(
         if found.trusted && announced > main_size && wal_size <= WAL_HEADER_BYTES {
             let size = found.page_size;
             return Err(format!(
-                "{} pages of {size} bytes expected by page 1, {main_size} bytes found",
+                "expected {} pages of {size} bytes, as page 1 says, found {main_size} bytes",
                 found.n_pages
             ));
         }
@@ -97,7 +97,7 @@ fn decode_database<R: Read, P>(
     let mut pages = Vec::new();
     if let Some(size) = page_size {
         if !main_size.is_multiple_of(u64::from(size)) {
-            return Err(format!("main size: a multiple of the page size {size} expected, found {main_size}"));
+            return Err(format!("main size: expected a multiple of the page size {size}, found {main_size}"));
         }
         for _ in 0..main_size / u64::from(size) {
             pages.push(keep(source.page(size)?)?);
@@ -135,7 +135,7 @@ fn overlay<R: Read, P>(
     let frames = (wal_size - WAL_HEADER_BYTES) / frame;
     if !(wal_size - WAL_HEADER_BYTES).is_multiple_of(frame) {
         return Err(format!(
-            "WAL size: a header and whole frames of {frame} bytes expected, found {wal_size}"
+            "WAL size: expected a header and whole frames of {frame} bytes, found {wal_size}"
         ));
     }
     let mut newest = BTreeMap::new();
@@ -151,7 +151,7 @@ fn overlay<R: Read, P>(
         newest.insert(number, keep(image)?);
     }
     if n_pages == 0 {
-        return Err("WAL: a commit expected as last frame, found one that is not".to_owned());
+        return Err("WAL: expected a commit as last frame, found another frame".to_owned());
     }
     // Up to 1.18.1 the size in a commit frame never shrinks. SQLite trusts page 1.
     let n_pages = stated.map_or(n_pages, |stated| stated.min(n_pages));
@@ -162,7 +162,7 @@ fn overlay<R: Read, P>(
         let image = match newest.remove(&number).or(below) {
             Some(image) => image,
             None if number == header::pending_page(size) => keep(vec![0; size as usize].into())?,
-            None => return Err(format!("{n_pages} pages expected, page {number} found nowhere")),
+            None => return Err(format!("expected {n_pages} pages, found page {number} nowhere")),
         };
         pages.push(image);
     }
@@ -173,7 +173,7 @@ pub(in crate::format) fn valid_page_size(found: u32) -> Result<u32, String> {
     if found.is_power_of_two() && (512..=65536).contains(&found) {
         Ok(found)
     } else {
-        Err(format!("page size: a power of two from 512 to 65536 expected, found {found}"))
+        Err(format!("page size: expected a power of two from 512 to 65536, found {found}"))
     }
 }
 
@@ -189,7 +189,7 @@ impl Header {
     fn read(bytes: &[u8]) -> Result<Self, String> {
         if bytes.len() < DATABASE_HEADER_BYTES {
             return Err(format!(
-                "main part: a header of {DATABASE_HEADER_BYTES} bytes expected, {} found",
+                "main part: expected a header of {DATABASE_HEADER_BYTES} bytes, found {}",
                 bytes.len()
             ));
         }
@@ -214,7 +214,7 @@ struct Source<R> {
 impl<R: Read> Source<R> {
     fn check(&self, field: &str, len: u64) -> Result<(), String> {
         if len > self.left {
-            return Err(format!("{field}: {len} bytes expected, {} left", self.left));
+            return Err(format!("{field}: expected {len} bytes, found only {}", self.left));
         }
         Ok(())
     }

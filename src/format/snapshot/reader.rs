@@ -72,7 +72,7 @@ impl<R: Read> SnapshotReader<R> {
                 (frame.content_size(), Content::Compressed(Box::new(frame)))
             }
             DataForm::Table => {
-                return Err(FormatError::new(Class::Malformed, "pages expected, found a page table"));
+                return Err(FormatError::new(Class::Malformed, "expected pages, found a page table"));
             }
         };
         Ok(Self { content, expected, payload_bytes, left: payload_bytes, failure: None })
@@ -141,7 +141,7 @@ impl<R: Read> SnapshotReader<R> {
     fn check_end(&mut self) -> Result<(), FormatError> {
         match (&mut self.content, self.expected) {
             (Content::Uncompressed(_, found), Some(expected)) if *found != expected => {
-                let text = format!("checksum mismatch: {expected:08x} expected, {found:08x} found");
+                let text = format!("checksum mismatch: expected {expected:08x}, found {found:08x}");
                 Err(FormatError::new(Class::Corrupt, text))
             }
             (Content::Uncompressed(..), _) => Ok(()),

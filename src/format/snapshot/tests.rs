@@ -104,11 +104,15 @@ fn the_newest_page_one_decides_when_the_wal_states_a_larger_size() {
 fn a_wal_that_leaves_a_page_out_or_does_not_end_with_a_commit_is_refused() {
     let wal = [vec![0; 32], wal_frame(1, 3, 3)].concat();
     let text = decode(&with_wal(&page(1, 1), &wal)).unwrap_err();
-    assert_eq!(text, "snapshot payload: database 'db': 3 pages expected, page 2 found nowhere");
+    assert_eq!(text, "snapshot payload: database 'db': expected 3 pages, found page 2 nowhere");
     let wal = [vec![0; 32], wal_frame(1, 0, 3)].concat();
-    assert!(decode(&with_wal(&page(1, 1), &wal)).unwrap_err().contains("a commit expected as last frame"));
+    assert!(decode(&with_wal(&page(1, 1), &wal)).unwrap_err().contains("expected a commit as last frame"));
     let wal = [vec![0; 32], wal_frame(1, 1, 1), vec![0; 9]].concat();
-    assert!(decode(&with_wal(&page(1, 1), &wal)).unwrap_err().contains("whole frames of 536 bytes expected"));
+    assert!(
+        decode(&with_wal(&page(1, 1), &wal))
+            .unwrap_err()
+            .contains("expected a header and whole frames of 536 bytes")
+    );
 }
 
 #[test]
@@ -120,7 +124,7 @@ fn page_one_decides_when_the_main_part_is_longer_and_refuses_when_it_is_shorter(
     assert_eq!(decode(&with_wal(&not_trusted, &[])).unwrap()[0].n_pages, 3);
     let shorter = [page(1, 3), page(2, 3)].concat();
     let text = decode(&with_wal(&shorter, &[])).unwrap_err();
-    let expected = "3 pages of 512 bytes expected by page 1, 1024 bytes found";
+    let expected = "expected 3 pages of 512 bytes, as page 1 says, found 1024 bytes";
     assert_eq!(text, format!("snapshot payload: database 'db': {expected}"));
 }
 
@@ -129,7 +133,8 @@ fn a_main_size_cut_to_32_bits_is_refused_when_the_bytes_are_not_there() {
     // 2^23 pages of 512 bytes are 4 GiB: with three more the 32-bit size is that of three pages.
     let wrapped = [page(1, (1 << 23) + 3), page(2, 3), page(3, 3)].concat();
     let text = decode(&with_wal(&wrapped, &[])).unwrap_err();
-    let expected = "main part, whose size was cut to 32 bits, and WAL: 4294968832 bytes expected, 1536 left";
+    let expected =
+        "main part, whose size was cut to 32 bits, and WAL: expected 4294968832 bytes, found only 1536";
     assert_eq!(text, format!("snapshot payload: database 'db': {expected}"));
 }
 
@@ -172,7 +177,7 @@ fn a_meta_file_comes_back_and_its_defects_have_the_texts_of_c() {
     };
     assert!(refused(&change(50, 9)).text.starts_with("read s.meta: checksum mismatch"));
     assert_eq!(refused(&change(0, 2)).class, Class::Malformed);
-    assert!(refused(&change(31, 9)).text.contains("1 to 1048576 bytes expected"));
+    assert!(refused(&change(31, 9)).text.contains("expected a configuration of 1 to 1048576 bytes"));
 }
 
 #[test]

@@ -132,7 +132,7 @@ pub(super) fn position_row(position: u64) -> Reply {
 
 pub(super) fn bad_argument() -> Failure {
     let text = format!(
-        "dqlite_wait: 'POSITION MILLISECONDS' expected, with at most {WAIT_MS_MAX} ms, as in '0 5000'"
+        "dqlite_wait: expected 'POSITION MILLISECONDS', with at most {WAIT_MS_MAX} ms, as in '0 5000'"
     );
     Failure::new(ERROR, text)
 }

@@ -163,16 +163,16 @@ impl Peers {
         let own = node.config.id();
         if id.0 == 0 || id == own {
             return Err(format!(
-                "an id that is neither 0 nor this server's own {own} expected, found {id}: does it belong \
+                "expected an id that is neither 0 nor this server's own {own}, found {id}: does it belong \
                  to another cluster, or does it have the wrong id?"
             ));
         }
         if address.len() > ADDRESS_BYTES_MAX {
             let found = address.len();
-            return Err(format!("an address of at most {ADDRESS_BYTES_MAX} bytes expected, found {found}"));
+            return Err(format!("expected an address of at most {ADDRESS_BYTES_MAX} bytes, found {found}"));
         }
         let address = String::from_utf8(address)
-            .map_err(|error| format!("a UTF-8 address expected, found {:?}", error.as_bytes()))?;
+            .map_err(|error| format!("expected a UTF-8 address, found {:?}", error.as_bytes()))?;
         self.check_claim(id, &address, node)?;
         if let Some(successor) = self.admission.admit((id, &address), identity, node, outbox)? {
             self.adopt(successor, node, outbox);

@@ -252,7 +252,7 @@ impl Core {
             SessionEvent::Add { id, address } => match String::from_utf8(address) {
                 Ok(_) if id == NodeId(0) => return Err(failure::BAD_ID),
                 Ok(address) => Change::Add { id, address },
-                Err(_) => return Err(Failure::new(1, "server address is not valid: UTF-8 text expected")),
+                Err(_) => return Err(Failure::new(1, "server address is not valid: expected UTF-8 text")),
             },
             SessionEvent::Assign { id, role } => Change::Assign { id, role },
             SessionEvent::Remove { id } => Change::Remove { id },

@@ -395,7 +395,7 @@ fn a_damaged_or_missing_image_is_an_error_and_not_a_page() {
     lock(&file.bytes).iter_mut().for_each(|byte| *byte ^= 1);
     let errors: Vec<_> = (2..=300).filter_map(|no| version.scan(PageNo(no)).err()).collect();
     assert!(errors.len() > 200, "all but those in the cache");
-    assert!(errors.iter().all(|error| error.0.contains(": checksum ")));
+    assert!(errors.iter().all(|error| error.0.contains(": expected checksum ")));
     assert_eq!(*lock(&file.errors), errors);
     lock(&file.bytes).clear();
     let text = "page file, slot 1: page 2 of database 'test': unexpected end of file";

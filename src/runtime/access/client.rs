@@ -78,7 +78,7 @@ impl LocalNode {
 fn explain_absence(directory: &Path) -> String {
     let place = directory.display();
     if let Err(error) = fs::read_dir(directory) {
-        return format!("a node's data directory expected at {place}: {error}");
+        return format!("expected a node's data directory at {place}: {error}");
     }
     if !has_node(directory) {
         let mut below = nodes_below(directory, SEARCH_DEPTH);

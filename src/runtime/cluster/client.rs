@@ -182,7 +182,7 @@ impl Client {
             Response::Server { address: [], .. } => Ok(None),
             Response::Server { id, address } => {
                 let address = String::from_utf8(address.to_vec());
-                let address = address.map_err(|_| broken("leader: an address in UTF-8 expected"))?;
+                let address = address.map_err(|_| broken("leader: expected an address in UTF-8"))?;
                 Ok(Some((id, address)))
             }
             other => Err(unexpected("the leader", &other)),
@@ -247,12 +247,12 @@ impl Client {
         if *request != VerifyRequest::Poll
             && self.exchange(Request::Client { id: extension::ASK }, budget, offers)? & verify::OFFERED == 0
         {
-            return Err(broken("a node that can verify expected"));
+            return Err(broken("expected a node that can verify"));
         }
         self.exchange(Request::Verify { body: &request.encode() }, budget, |frame| {
             match VerifyResponse::decode(frame.body) {
                 Ok(response) if frame.header.kind == VERIFY => Ok(response.task),
-                _ => Err(broken("the state of a task expected")),
+                _ => Err(broken("expected the state of a task")),
             }
         })
     }
@@ -303,7 +303,7 @@ impl Client {
         answer: impl FnOnce(Frame<'_>) -> Result<R, AskError>,
     ) -> Result<R, AskError> {
         let message =
-            request.encode().ok_or_else(|| broken("a request that fits into a message expected"))?;
+            request.encode().ok_or_else(|| broken("expected a request that fits into a message"))?;
         self.write(&message, budget)?;
         self.receive(budget, answer)
     }
@@ -364,7 +364,7 @@ fn unexpected(expected: &str, found: &Response<'_>) -> AskError {
         Response::Failure { code, text } => {
             AskError::Refused { code: *code, text: String::from_utf8_lossy(text).into_owned() }
         }
-        _ => AskError::Broken(format!("{expected} expected, found another answer")),
+        _ => AskError::Broken(format!("expected {expected}, found another answer")),
     }
 }
 

@@ -86,7 +86,7 @@ impl EventLoop {
     pub(super) fn expect_archive(&self, expected: Option<String>) {
         self.change_record(
             move |disk| records::expect_archive(disk, expected.as_deref()),
-            |error| log::info!("the next start will not know whether an archive is expected: {error}"),
+            |error| log::info!("the next start will not know whether to expect an archive: {error}"),
         );
     }
 

@@ -30,7 +30,7 @@ fn moves<D: Disk>(disk: &mut D) -> Result<Moves, String> {
         bytes => bytes.map_err(|error| error.to_string())?,
     };
     if bytes.len() as u64 > CONFIGURATION_BYTES_MAX / 2 {
-        return Err(format!("at most {} bytes expected, found {}", CONFIGURATION_BYTES_MAX / 2, bytes.len()));
+        return Err(format!("expected at most {} bytes, found {}", CONFIGURATION_BYTES_MAX / 2, bytes.len()));
     }
     Moves::decode(&String::from_utf8_lossy(&bytes))
 }

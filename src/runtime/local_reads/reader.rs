@@ -259,7 +259,7 @@ impl LocalReader {
 
 fn copy_page(version: &Version, page: u32, out: &mut [u8]) -> Result<(), String> {
     if !(1..=version.n_pages()).contains(&page) || out.len() != version.page_size() as usize {
-        return Err(format!("a page of {version:?} expected, found page {page} of {} bytes", out.len()));
+        return Err(format!("expected a page of {version:?}, found page {page} of {} bytes", out.len()));
     }
     match version.read(PageNo(page)).map_err(|error| error.0)? {
         Some(image) => out.copy_from_slice(image.as_slice()),

@@ -49,7 +49,7 @@ impl AddressError {
 
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "address: {} expected, found '{}'", self.what, self.found)
+        write!(f, "address: expected {}, found '{}'", self.what, self.found)
     }
 }
 
@@ -283,6 +283,6 @@ mod tests {
     #[test]
     fn a_refusal_says_what_was_expected_and_found() {
         let error = parse_bind(b"127.0.0.1:x").unwrap_err();
-        assert_eq!(error.to_string(), "address: a port from 0 to 65535 expected, found 'x'");
+        assert_eq!(error.to_string(), "address: expected a port from 0 to 65535, found 'x'");
     }
 }

@@ -51,7 +51,7 @@ impl fmt::Display for ConnectError {
             Self::Refused(NO_CONNECTION) => f.write_str("the node is down or unreachable, or refused the connection"),
             Self::Refused(code) => write!(f, "the program's connect function failed with code {code}"),
             Self::NotAStreamSocket => f.write_str(
-                "connect function: a connected TCP or Unix stream socket expected, found another file descriptor",
+                "connect function: expected a connected TCP or Unix stream socket, found another file descriptor",
             ),
         }
     }

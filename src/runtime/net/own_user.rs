@@ -55,7 +55,7 @@ impl OwnUser {
             Ok(None) | Err(_) => "a connection of unknown origin".to_owned(),
         };
         let text = format!(
-            "root or the node's user {own} expected, found {found}: to admit others, start the node with --cert and \
+            "expected root or the node's user {own}, found {found}: to admit others, start the node with --cert and \
              --key, or with --insecure"
         );
         log::debug!("a client was rejected: {text}");

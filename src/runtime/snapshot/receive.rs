@@ -278,13 +278,13 @@ mod tests {
         let (intake, reported) = start(&disk, bytes.len() as u64);
         intake.push(bytes.clone());
         let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err().text;
-        assert!(text.contains("database 'test': page 1: a b-tree page expected"), "{text}");
+        assert!(text.contains("database 'test': page 1: expected a b-tree page"), "{text}");
 
         let (intake, reported) = start(&disk, bytes.len() as u64);
         intake.push(bytes[..100].to_vec());
         drop(intake);
         let text = reported.recv_timeout(TIMEOUT).unwrap().unwrap_err().text;
-        assert!(text.contains("more bytes expected, none arrived"), "{text}");
+        assert!(text.contains("more bytes, but none arrived"), "{text}");
         assert_eq!(disk.clone().list().unwrap(), []);
     }
 

@@ -210,7 +210,7 @@ fn wait(socket: &mut TcpStream, bytes: u64) -> Result<(), String> {
     let said = |why: String| Err(format!("after all {bytes} bytes: {why}"));
     match socket.read(&mut [0]) {
         Ok(0) => said("the peer closed the connection before it answered".to_owned()),
-        Ok(_) => said("silence expected, found bytes".to_owned()),
+        Ok(_) => said("expected silence, found bytes".to_owned()),
         Err(error) => said(error.to_string()),
     }
 }
@@ -363,7 +363,7 @@ mod tests {
 
         let (near, _far) = pair();
         let text = run(&SimulatedDisk::new(1), &job(), near, &end, LONG).unwrap_err().text;
-        assert_eq!(text, "a snapshot at 9 or later expected, none found");
+        assert_eq!(text, "expected a snapshot at 9 or later, found none");
     }
 
     #[test]

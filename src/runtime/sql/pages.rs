@@ -203,7 +203,7 @@ pub(super) fn read(file: &mut ClientFile, pages: &[PageNo]) -> Result<Reply, Fai
     let version = file.version().ok_or_else(no_version)?;
     let exists = |no: &PageNo| (1..=version.n_pages()).contains(&no.0);
     if let Some(missing) = pages.iter().find(|no| !exists(no)) {
-        let text = format!("pages: a page from 1 to {} expected, found {}", version.n_pages(), missing.0);
+        let text = format!("pages: expected a page from 1 to {}, found {}", version.n_pages(), missing.0);
         return Err(Failure::new(failure::REQUEST_TYPE.code, text));
     }
     send(file, &version, Some(Vec::new()), pages.to_vec(), Vec::new())

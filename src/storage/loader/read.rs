@@ -125,7 +125,7 @@ pub fn snapshot<D: Disk, P: LoadedPage>(
     let mut unconfirmed_checksum = None;
     let databases = if is_table {
         let databases = checked_table(disk, &files.data)?.databases.into_iter().map(from_table);
-        let text = format!("{}: pages expected, found a page table", files.data);
+        let text = format!("{}: expected pages, found a page table", files.data);
         databases.collect::<Option<_>>().ok_or_else(|| FormatError::new(Class::Malformed, text))?
     } else {
         let named = |mut error: FormatError| {

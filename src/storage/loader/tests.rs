@@ -169,7 +169,7 @@ fn a_damaged_snapshot_whose_entries_are_not_in_the_log_is_refused_with_both_reas
     let text = start(&mut disk, 2).unwrap_err();
     assert!(text.starts_with("io: LZ4F_getFrameInfo ERROR_frameHeader_incomplete"), "{text}");
     assert!(
-        text.contains("in snapshot-1-20-5; without it: closed segments up to index 20 expected"),
+        text.contains("in snapshot-1-20-5; without it: expected closed segments up to index 20"),
         "{text}"
     );
     assert_eq!(disk.list().unwrap(), before);

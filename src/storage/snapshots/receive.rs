@@ -60,7 +60,7 @@ impl<R: Read> Read for Exactly<R> {
         let len = self.inner.read(room)?;
         self.left -= len as u64;
         if len == 0 {
-            let text = format!("{} more bytes expected, none arrived", self.left);
+            let text = format!("expected {} more bytes, but none arrived", self.left);
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
         }
         Ok(len)

@@ -53,7 +53,7 @@ impl<D: Disk + Clone> SnapshotSource<D> {
             found.retain(|name| name.index >= wanted.1);
             let exact = found.iter().rfind(|name| (name.term, name.index) == wanted);
             let Some(name) = exact.or(found.last()).copied() else {
-                return Err(format!("a snapshot at {} or later expected, none found", wanted.1));
+                return Err(format!("expected a snapshot at {} or later, found none", wanted.1));
             };
             // A file has its length when it gets this name, and keeps it.
             let data = names::snapshot_name(name);

@@ -53,14 +53,14 @@ impl<D: Disk> DirectoryWriter<D> {
         let mut next = self.closed.front().map_or(self.next_index, |&(first, _)| first);
         for &(first, last) in &self.closed {
             if first != next || last < first {
-                let text = format!("begin: a segment from {next} on expected, {first}-{last} found");
+                let text = format!("begin: expected a segment from {next} on, found {first}-{last}");
                 return Err(self.io.fail(text));
             }
             next = last.next();
         }
         if next != self.next_index || (self.closed.is_empty() && next != self.snapshot_index.next()) {
             let text = format!(
-                "begin: a log up to {} after a snapshot at {} expected, segments up to {} found",
+                "begin: expected a log up to {} after a snapshot at {}, found segments up to {}",
                 self.next_index.prev(),
                 self.snapshot_index,
                 next.prev()

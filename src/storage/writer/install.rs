@@ -62,14 +62,14 @@ impl<D: Disk> DirectoryWriter<D> {
         let SnapshotName { term, index, .. } = snap.name;
         if index >= self.next_index || index < self.snapshot_index {
             let text = format!(
-                "install snapshot: an index from {} to {} expected, {index} found",
+                "install snapshot: expected an index from {} to {}, found {index}",
                 self.snapshot_index,
                 self.next_index.prev()
             );
             return Err(StorageError::Refused { text });
         }
         if let Some(other) = self.snapshots()?.iter().find(|other| other.term > term) {
-            let text = format!("install snapshot: a term from {} on expected, {term} found", other.term);
+            let text = format!("install snapshot: expected a term from {} on, found {term}", other.term);
             return Err(StorageError::Refused { text });
         }
         // Preserve the anchor invariant (see `writer`): with no closed segment in front of it, the segment in use would

@@ -45,7 +45,7 @@ impl<D: Disk> DirectoryWriter<D> {
 
         let candidate_lengths = self.candidate_lengths(len, used + bytes);
         let Some(current) = &mut self.current else {
-            return Err(self.io.fail("append: a prepared segment expected, none found".to_owned()));
+            return Err(self.io.fail("append: expected a prepared segment, found none".to_owned()));
         };
         first_that_fits(candidate_lengths, |len| current.grow(&mut self.io, len))
     }

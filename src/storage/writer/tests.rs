@@ -150,7 +150,7 @@ fn nothing_is_appended_to_segments_that_do_not_lead_up_to_the_next_entry() {
         let state = WriterState { next_index: Index(6), closed, ..WriterState::default() };
         let mut writer = DirectoryWriter::new(disk.clone(), state, small(false));
         let text = writer.append(&[entries(6, 1, 1, 8)]).unwrap_err().to_string();
-        assert!(text.contains("begin: a "), "{text}");
+        assert!(text.contains("begin: expected a "), "{text}");
         assert_eq!(disk.operations(), 0);
     }
 }

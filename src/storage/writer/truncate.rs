@@ -27,7 +27,7 @@ impl<D: Disk> DirectoryWriter<D> {
         // The snapshot already has the effects of these entries, so others cannot take their place.
         if from <= self.snapshot_index {
             let text = format!(
-                "truncate: an index above the snapshot's, {}, expected, {from} found",
+                "truncate: expected an index above the snapshot's, {}, found {from}",
                 self.snapshot_index
             );
             return Err(StorageError::Refused { text });
@@ -114,7 +114,7 @@ fn cut_segment(name: &str, bytes: &[u8], first: Index, from: Index) -> Result<Ve
     }
 
     // The result replaces the segment, so fewer entries than its new name promises would be a loss.
-    let short = || format!("{name}: entries up to {} expected, fewer found", from.prev());
+    let short = || format!("{name}: expected entries up to {}, found fewer", from.prev());
     let place = |at: u64| usize::try_from(at).ok();
     let mut cut = place(end).and_then(|end| bytes.get(..end)).ok_or_else(short)?.to_vec();
     let kept = place(skipped).zip(place(skipped + left));

@@ -226,7 +226,7 @@ def test_mistyped_options_make_no_folder_and_an_existing_one_stays_in_use(site):
     for expected, *options in [
         ("a remote place", "--new-cluster", "--archive", "nas:/backups"),
         ("needs a shell", "--new-cluster", "--archive", "~/backups"),
-        ("--archive LOCATION expected", "--new-cluster", RESTORE),
+        ("expected --archive LOCATION", "--new-cluster", RESTORE),
         ("may still run", "--archive", "x", RESTORE),
         ("found a secret key", "--new-cluster", "--restore-identity", KEY_FILE.read_text()),
     ]:

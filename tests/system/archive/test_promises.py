@@ -245,15 +245,15 @@ def test_a_relative_archive_does_not_move_with_the_current_directory(cluster):
 def test_bad_input_is_refused(cluster, archive):
     node, _ = first_node(cluster)
     archive_to, location = ("archive", "--servers", node.address, "--to"), archive.store.location
-    archive.refused("s3://BUCKET/PREFIX expected", *archive_to, "gs://bucket")
+    archive.refused("expected a directory or s3://BUCKET/PREFIX", *archive_to, "gs://bucket")
     archive.refused("without a node's data", *archive_to, "node")
-    archive.refused("public key expected", *archive_to, location, "--recipient", "age1x")
+    archive.refused("expected a public key", *archive_to, location, "--recipient", "age1x")
     archive.refused("with a unit", *archive_to, location, "--keep-for", "7")
     new = "--data", "new", "--address", free_address(), "--new-cluster"
     archive.refused("outside the data directory", *new, "--archive", "new/archive")
     archive.refused("--archive-keep-for", *new, "--archive", location, "--archive-keep-for", "soon")
-    archive.refused("an archive expected", "history", "node")
-    archive.refused("an archive expected", "restore", "--new", "new", "--address", "127.0.0.1:1", "--from", "missing")
+    archive.refused("expected an archive", "history", "node")
+    archive.refused("expected an archive", "restore", "--new", "new", "--address", "127.0.0.1:1", "--from", "missing")
     archive.refused("needs an archive", "export", "--from", "node", "--at", "1 minute ago", "app", "x.db")
     archive.refused("cannot be used with", "export", "--from", location, "--at", "14:02", "--position", "3", "app", "x.db")
     (cluster.folder / "empty").mkdir()

@@ -19,7 +19,7 @@ def test_a_staging_cluster_only_reads_the_archive_of_production(cluster, archive
     (cluster.folder / "own").mkdir()
     options = "--restore-from", archive.store.location, "--archive", str(cluster.folder / "own")
     early = found(cluster, *options)
-    early.wait_for("--restore-from will try again: an archive with data expected")
+    early.wait_for("--restore-from will try again: expected an archive with data")
     early.kill()
 
     [production] = cluster.grow(1, "--archive", archive.store.location)
@@ -58,4 +58,4 @@ def test_all_databases_are_exported_from_an_archive_or_a_directory_as_a_backup_h
     for target, source in {"archived": archive.store.location, "stored": node.directory}.items():
         assert archive.run("export", "--from", source, "--all", target).startswith(f"{target}: 3 databases")
         assert contents(target) == contents("backup")
-        archive.refused("a new directory expected", "export", "--from", source, "--all", target)
+        archive.refused("expected a new directory", "export", "--from", source, "--all", target)

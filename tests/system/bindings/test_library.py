@@ -81,23 +81,23 @@ def test_errors_begin_with_their_kind(python):
         _, sql = loading_connection()
         assert sql("dqlite_start('data')") == 1
         for expression, start in {
-            "dqlite_start()": "misuse: dqlite_start(directory [, options]) expected",
-            "dqlite_start(NULL)": "misuse: directory: text expected, found NULL",
-            "dqlite_start(zeroblob(70000))": "misuse: an argument of at most 65536 bytes",
+            "dqlite_start()": "misuse: expected dqlite_start(directory [, options])",
+            "dqlite_start(NULL)": "misuse: directory: expected text, found NULL",
+            "dqlite_start(zeroblob(70000))": "misuse: expected an argument of at most 65536 bytes",
             "dqlite_start('')": "directory: ",
             "dqlite_start('a' || char(0))": "directory: ",
             "dqlite_start('.')": "directory: ",
-            "dqlite_start('a', '[]')": "invalid-option: options: a JSON object expected",
-            '''dqlite_start('a', '{"adress": 1}')''': "invalid-option: one of the options",
+            "dqlite_start('a', '[]')": "invalid-option: options: expected a JSON object",
+            '''dqlite_start('a', '{"adress": 1}')''': "invalid-option: expected one of the options",
             '''dqlite_start('a', '{"peers": [{}]}')''': "invalid-option: peers: ",
             '''dqlite_start('a', '{"timeout": -1}')''': "invalid-option: timeout: ",
             '''dqlite_database(1, 'app', '{"stale": -1}')''': "invalid-option: ",
             "dqlite_database(1, 'app-wal')": "invalid-name: ",
-            "dqlite_database(1, x'ff')": "misuse: name: UTF-8 expected",
-            "dqlite_health(1.5)": "misuse: node: a whole number expected",
-            "dqlite_stop(99)": "misuse: node: a result of dqlite_start expected",
+            "dqlite_database(1, x'ff')": "misuse: name: expected UTF-8",
+            "dqlite_health(1.5)": "misuse: node: expected a whole number",
+            "dqlite_stop(99)": "misuse: node: expected a result of dqlite_start",
             "dqlite_ready(1, -1)": "misuse: seconds: ",
-            "dqlite_async('async', 'stop', 1)": "misuse: start, stop",
+            "dqlite_async('async', 'stop', 1)": "misuse: expected start, stop",
             "dqlite_await(99, 0)": "misuse: call: ",
         }.items():
             assert (text := str(failure(sql, expression))).startswith(start), (expression, text)

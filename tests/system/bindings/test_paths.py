@@ -87,7 +87,7 @@ def test_a_file_that_was_moved_over_a_path_is_refused_until_it_is_loaded(python)
         assert run(path, "SELECT * FROM t") == [7, 8]
         assert run(shutil.copy("moved.db", path + ".bak"), "SELECT * FROM t") == [7, 8], "no database has this path"
     """)
-    assert re.search(r'the stub of "app" expected.*dqlite-node load --data ".*/data" "app" FILE', done.stderr)
+    assert re.search(r'expected the stub of "app".*dqlite-node load --data ".*/data" "app" FILE', done.stderr)
 
 
 def test_provisional_is_an_option_of_a_path(python):

@@ -63,7 +63,7 @@ def test_a_blank_list_of_peers_is_refused(python):
 
         def check(**options):
             error = failure(Node, "data", address=sys.argv[1], **options)
-            assert error.kind == "invalid-option" and "peers: addresses expected" in str(error), error
+            assert error.kind == "invalid-option" and "peers: expected addresses" in str(error), error
             assert not os.path.exists("data")
 
         for blank in "", " , ", [], [""]:

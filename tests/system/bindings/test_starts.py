@@ -204,7 +204,7 @@ def test_false_turns_an_option_off_and_no_other_type_becomes_a_path_or_an_addres
         for name in "archive", "address", "bind", "peers", "cert", "key", "ca", "config", "restore_from", "restore_identity":
             for value in True, 0, [False]:
                 error = failure(Node, "data", **{name: value})
-                assert error.kind == "invalid-option" and f"{name}: text expected" in str(error), error
+                assert error.kind == "invalid-option" and f"{name}: expected text" in str(error), error
         assert failure(Node, "data", archive_recipient=False).kind == "invalid-option"
         assert sorted(os.listdir()) == sorted([*before, "restored"])
     """)

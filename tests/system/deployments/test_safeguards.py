@@ -38,8 +38,8 @@ def test_a_loopback_port_admits_other_users_only_on_request(cluster, users) -> N
         assert "private" in cluster.program.sql(address, "SELECT * FROM t"), "root"
         refused = other.run("sql", "--servers", address, "app", "SELECT * FROM t")
         assert (refused.returncode, refused.stdout) == (1, "")
-        assert f"root or the node's user {OWNER} expected, found user {OTHER}" in refused.stderr and "--insecure" in refused.stderr
-        assert "unknown: the cluster could not be asked: root or" in other.run("status", "--servers", address).stdout
+        assert f"expected root or the node's user {OWNER}, found user {OTHER}" in refused.stderr and "--insecure" in refused.stderr
+        assert "unknown: the cluster could not be asked: expected root or" in other.run("status", "--servers", address).stdout
         assert CANNOT_TELL not in node.output()
         node.stop()
     for options in (["--insecure"], []):

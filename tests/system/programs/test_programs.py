@@ -78,7 +78,7 @@ def test_refusals_name_their_cause(programs):
     nowhere, long = programs.stub("nowhere", servers="127.0.0.1:1"), programs.stub("long", servers=",".join(["127.0.0.1:1"] * 50))
     assert "no leader found" in programs.run(*query(nowhere)).stderr
     assert "no server" in programs.run(*query(programs.stub("nobody", servers=""))).stderr
-    assert "a stub of at most 511 bytes expected" in programs.run(*query(long)).stderr
+    assert "expected a stub of at most 511 bytes" in programs.run(*query(long)).stderr
     assert "file is not a database" in programs.run(*query(nowhere), preloaded=False).stderr
     with open("/dev/full", "w") as full:
         assert subprocess.run(query(long), env=programs.environment(), stderr=full, timeout=TIMEOUT).returncode == 1

@@ -165,7 +165,7 @@ def _commands(installation: Installation, scratch: Path) -> Iterator[str]:
             yield f"flag dqlite-run {flag}"
     config = scratch / "unknown-key.toml"
     config.write_text("no-such-key = 1\n")
-    for keys in re.findall(r"one of (.*) expected", installation.run(program, "--config", config, check=False)):
+    for keys in re.findall(r"expected one of (.*), found", installation.run(program, "--config", config, check=False)):
         yield from _lines("config-key", keys.split(", "))
 
 
@@ -221,7 +221,7 @@ def _stubs(installation: Installation, scratch: Path, address: str) -> Iterator[
         stub.write_text(f"dqlite://{address}/x?{option}=1\n")
         return installation.run_python(f"sqlite3.connect({str(stub)!r}).execute('SELECT * FROM t')", check=False)
 
-    for options in re.findall(r"((?:\w+, )*\w+ or \w+) expected, found 'unknown=1'", read_with("unknown"))[:1]:
+    for options in re.findall(r"expected ((?:\w+, )*\w+ or \w+), found 'unknown=1'", read_with("unknown"))[:1]:
         yield from _lines("stub-option", (name for name in re.split(", | or ", options) if f"found '{name}=1'" not in read_with(name)))
     code = f"c = sqlite3.connect('dqlite://{address}/x'); c.execute('SELECT * FROM t'); print(*c.execute('PRAGMA dqlite_status'))"
     if address in installation.run_python(code):

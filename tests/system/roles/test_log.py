@@ -76,7 +76,7 @@ def test_lines_for_journald_begin_with_their_priority(log_of):
     log = log_of(JOURNAL_STREAM="{stream}")
     assert all(line.startswith("<") for line in log.splitlines()), log
     assert "<6>this node leads term 1\n" in log and "<5>dqlite-node: node " in log
-    assert log_of("--voters", "2", JOURNAL_STREAM="{stream}") == "<3>dqlite-node: --voters: an odd number from 1 to 99 expected, found 2\n"
+    assert log_of("--voters", "2", JOURNAL_STREAM="{stream}") == "<3>dqlite-node: --voters: expected an odd number from 1 to 99, found 2\n"
 
 
 def test_the_service_manager_is_notified_on_a_path_and_on_an_abstract_socket(cluster, folder):

@@ -99,7 +99,7 @@ def test_refusals_name_the_cause(tls):
     tls.openssl("small", by="ca", key=("rsa:1024",))
     for cert, key, cause in (
         ("node.crt", "pkcs8.key", "encrypted"), ("node.crt", "sec1.key", "encrypted"), ("der.crt", "node.key", "found DER"),
-        ("node.crt", "node.crt", "a private key in PEM format expected"), ("small.crt", "small.key", "RSA with 2048"), ("/dev/zero", "node.key", "4 MiB"),
+        ("node.crt", "node.crt", "expected a private key in PEM format"), ("small.crt", "small.key", "RSA with 2048"), ("/dev/zero", "node.key", "4 MiB"),
     ):
         expect(tls.refused_start("--cert", cert, "--key", key), cause)
     tls.openssl("server-only", by="ca", extensions=[NAME, "extendedKeyUsage=serverAuth"])

@@ -72,7 +72,7 @@ impl BaseCopy {
                 ensure!(is_current, "the node that sent a copy lags behind the archive");
                 return Ok(Some(UploadedBase { upload: self.upload, payload, moment }));
             }
-            Some(Chunk::Entries(..) | Chunk::Base(_)) => bail!("a copy expected, found entries"),
+            Some(Chunk::Entries(..) | Chunk::Base(_)) => bail!("expected a copy, found entries"),
         }
         Ok(None)
     }

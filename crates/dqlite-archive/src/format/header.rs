@@ -164,7 +164,7 @@ pub(super) fn after_version(object: &[u8], magic: [u8; 8]) -> Result<Reader<'_>,
     }
     if version != VERSION {
         return Err(Flaw::Unreadable(format!(
-            "format {VERSION} expected, found {version}: use a later release"
+            "expected format {VERSION}, found {version}: use a later release"
         )));
     }
     Ok(fields)

@@ -157,7 +157,7 @@ impl Archive {
         let mut ids = log::timelines(store.as_ref())?;
         ensure!(
             !ids.is_empty() || log::is_archive(store.as_ref())?,
-            "{place}: an archive expected, found none"
+            "{place}: expected an archive, found none"
         );
         if let Some(only) = only {
             ensure!(

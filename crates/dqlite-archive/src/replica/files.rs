@@ -129,7 +129,7 @@ impl DatabaseFiles {
     }
 
     fn selected(&self) -> io::Result<usize> {
-        self.selected.ok_or_else(|| invalid("a database expected before its pages"))
+        self.selected.ok_or_else(|| invalid("expected a database before its pages"))
     }
 
     /// The number of a database, which gets an empty file if it is new.
@@ -137,7 +137,7 @@ impl DatabaseFiles {
         let number = self.number(name).map_or_else(|| self.add(name, page_size), Ok)?;
         let known = self.page_size(number);
         if known != page_size {
-            return Err(invalid(&format!("pages of {known} bytes expected, found {page_size}")));
+            return Err(invalid(&format!("expected pages of {known} bytes, found {page_size}")));
         }
         Ok(*self.selected.insert(number))
     }
@@ -199,7 +199,7 @@ impl DatabaseFiles {
             return Ok(());
         }
         Err(invalid(&format!(
-            "the local copy is damaged: page {page} of {}: checksum {expected:016x} expected, found {found:016x}",
+            "the local copy is damaged: page {page} of {}: expected checksum {expected:016x}, found {found:016x}",
             self.path(number).display()
         )))
     }
@@ -229,7 +229,7 @@ impl DatabaseFiles {
         for run in pages.numbers.chunk_by(|one, next| one.checked_add(1) == Some(*next)) {
             let split = images.split_at_checked(run.len() * page_size);
             let (Some(first), Some(last), Some((written, rest))) = (run.first(), run.last(), split) else {
-                return Err(invalid("an image for each page number expected"));
+                return Err(invalid("expected an image for each page number"));
             };
             self.write(number, (*first, *last), written)?;
             images = rest;
@@ -261,7 +261,7 @@ impl DatabaseFiles {
     }
 
     fn offset(&self, number: usize, page: u32) -> io::Result<u64> {
-        let before = page.checked_sub(1).ok_or_else(|| invalid("a page number from 1 on expected"))?;
+        let before = page.checked_sub(1).ok_or_else(|| invalid("expected a page number from 1 on"))?;
         Ok(u64::from(before) * u64::from(self.page_size(number)))
     }
 

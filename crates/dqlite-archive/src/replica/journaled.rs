@@ -37,7 +37,7 @@ impl fmt::Display for ReplicaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InUse => f.write_str("another process uses this directory"),
-            Self::NotEmpty => f.write_str("an empty directory expected, found other files"),
+            Self::NotEmpty => f.write_str("expected an empty directory, found other files"),
             Self::Damaged => f.write_str("the local copy is damaged, perhaps by a power failure"),
             Self::Io(error) => error.fmt(f),
         }
@@ -190,7 +190,7 @@ impl Replica {
                 set_pages(&mut self.files, &self.journal, &entry, Side::Before)?;
                 self.journal.truncate(entry.start).map(|()| Phase::Complete(cursor, None))?
             }
-            _ => return Err(invalid("the events of a copy or an entry expected in their order")),
+            _ => return Err(invalid("expected the events of a copy or an entry in their order")),
         };
         Ok(())
     }
@@ -348,7 +348,7 @@ impl Replica {
 
     /// Returns the new digest.
     fn write(&mut self, entry: &mut Entry, mut digest: u64, pages: &PageImages) -> io::Result<u64> {
-        let number = entry.database.ok_or_else(|| invalid("a database expected before its pages"))?;
+        let number = entry.database.ok_or_else(|| invalid("expected a database before its pages"))?;
         for (page, image) in pages.iter() {
             digest = digest.wrapping_add(self.patch(entry, number, page, image)?);
         }

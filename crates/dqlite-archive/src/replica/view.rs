@@ -41,7 +41,7 @@ impl<'a> Snapshot<'a> {
         let number = match self.database {
             Some(number) if (1..=self.page_count).contains(&page) => number,
             _ => {
-                return Err(invalid(&format!("a page from 1 to {} expected, found {page}", self.page_count)));
+                return Err(invalid(&format!("expected a page from 1 to {}, found {page}", self.page_count)));
             }
         };
         let mut image = vec![0; self.page_size() as usize];

@@ -62,10 +62,10 @@ impl S3 {
     pub fn open(place: &str, variables: &[(String, String)], patience: Patience) -> anyhow::Result<Self> {
         let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
         let is_name = |letter: char| letter.is_ascii_alphanumeric() || ".-_".contains(letter);
-        ensure!(!bucket.contains('@'), "s3://BUCKET/PREFIX expected: keys belong in the AWS_* variables");
+        ensure!(!bucket.contains('@'), "expected s3://BUCKET/PREFIX: keys belong in the AWS_* variables");
         ensure!(
             !bucket.is_empty() && bucket.chars().all(is_name),
-            "s3://BUCKET/PREFIX expected, found s3://{place}{}",
+            "expected s3://BUCKET/PREFIX, found s3://{place}{}",
             if bucket.contains(':') { ": the server belongs in AWS_ENDPOINT_URL" } else { "" }
         );
         let environment = Environment::read(variables).with_context(|| format!("s3://{place}"))?;
@@ -190,7 +190,7 @@ impl S3 {
             }
             next.page_token = token;
         }
-        bail!("at most {PAGES_MAX} pages expected, found more")
+        bail!("expected at most {PAGES_MAX} pages, found more")
     }
 }
 

@@ -37,10 +37,10 @@ impl Fields {
         let (zone, abbreviation) = match (self.offset, self.zone.as_deref()) {
             (None | Some(Offset::UTC), Some("utc" | "gmt" | "z")) => (TimeZone::UTC, None),
             // UTC+2 is ambiguous: people mean east of Greenwich, but in the TZ variable it is west.
-            (Some(_), Some("utc" | "gmt" | "z")) => bail!("UTC or an offset expected, found both"),
+            (Some(_), Some("utc" | "gmt" | "z")) => bail!("expected UTC or an offset, found both"),
             (Some(offset), _) => (TimeZone::fixed(offset), None),
             (None, Some(name)) if name.contains('/') => (
-                TimeZone::get(name).ok().with_context(|| format!("a time zone expected, found {name}"))?,
+                TimeZone::get(name).ok().with_context(|| format!("expected a time zone, found {name}"))?,
                 None,
             ),
             (None, abbreviation) => (now.time_zone().clone(), abbreviation),
@@ -48,7 +48,7 @@ impl Fields {
         let date = self.date(now.with_time_zone(zone.clone()).date()).context(FORMS)?;
         ensure!(
             self.weekday.is_none_or(|day| day == date.weekday().to_monday_one_offset()),
-            "the weekday of {date} expected, which is {}",
+            "expected the weekday of {date}, which is {}",
             date.strftime("%A")
         );
         in_zone(date.to_datetime(self.time_of_day().context(FORMS)?), &zone, abbreviation)
@@ -152,7 +152,7 @@ fn in_zone(civil: DateTime, zone: &TimeZone, abbreviation: Option<&str>) -> anyh
     };
     match (fits(first), fits(second)) {
         (false, false) => bail!(
-            "UTC, an offset such as +01:00, or this machine's time zone ({}) expected, found {}",
+            "expected UTC, an offset such as +01:00, or this machine's time zone ({}), found {}",
             zone.to_offset_info(first).abbreviation(),
             abbreviation.unwrap_or_default().to_uppercase()
         ),

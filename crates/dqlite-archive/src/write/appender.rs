@@ -143,7 +143,7 @@ impl Appender {
                 (last.to.position, to, base(last.base.span), 0)
             }
             (_, Some(last)) => (last.to.position, moment, last.base, last.entry_bytes.saturating_add(bytes)),
-            (_, None) => return Err(anyhow!("a copy expected at the start of an archive").into()),
+            (_, None) => return Err(anyhow!("expected a copy at the start of an archive").into()),
         };
         let timeline = self.log.timeline;
         let keep_from = self.keep_from;

@@ -43,13 +43,13 @@ pub fn check_name(name: &str) -> Result<(), Error> {
     let escaped = dqlite_os::access::folder::stem_of(name);
     if escaped.len() > STEM_BYTES_MAX {
         let text = format!(
-            "a database name of at most {STEM_BYTES_MAX} bytes expected, found {} with escapes",
+            "expected a database name of at most {STEM_BYTES_MAX} bytes, found {} with escapes",
             escaped.len()
         );
         return Err(Error::new(ErrorKind::InvalidName, text));
     }
     if name.contains('\0') || !dqlite::admin::is_name_allowed(name.as_bytes()) {
-        let text = format!("a database name without a special meaning to SQLite expected, found {name:?}");
+        let text = format!("expected a database name without a special meaning to SQLite, found {name:?}");
         return Err(Error::new(ErrorKind::InvalidName, text));
     }
     Ok(())

@@ -196,7 +196,7 @@ impl Builder {
                 Cell { child: None, body, overflow: None }
             }
             // All other pages hold several cells. The last one moves up, and leaves its child as the right one.
-            _ => cells.pop().ok_or("a cell that fits a page expected")?,
+            _ => cells.pop().ok_or("expected a cell that fits a page")?,
         };
         let full = out.write_node(self.last_rowid.is_some(), &cells, divider.child)?;
         self.push(out, height + 1, Cell { child: Some(full), ..divider })

@@ -39,7 +39,7 @@ impl Page {
 pub fn next_varint(bytes: &mut impl Iterator<Item = u8>, read: &mut usize) -> Checked<u64> {
     let mut value = 0;
     for at in 1..=9 {
-        let byte = bytes.next().ok_or("a number expected, found the end")?;
+        let byte = bytes.next().ok_or("expected a number, found the end")?;
         *read += 1;
         if at == 9 {
             return Ok(value << 8 | u64::from(byte));

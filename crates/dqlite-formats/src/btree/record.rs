@@ -70,7 +70,7 @@ impl Record {
         if (read, end) == (header, self.len) {
             return Ok(found);
         }
-        Err(format!("a record of {} bytes expected, found {end}", self.len))
+        Err(format!("expected a record of {} bytes, found {end}", self.len))
     }
 
     /// The root page that a row of the schema table names.
@@ -90,13 +90,13 @@ impl Record {
 
     /// A row of the schema table, with another root page.
     pub fn with_root(&self, root: u32) -> Checked<Vec<u8>> {
-        let column = self.column(ROOT_PAGE)?.ok_or("a root page expected")?;
+        let column = self.column(ROOT_PAGE)?.ok_or("expected a root page")?;
         let bytes = self.to_vec();
         let mut kind = Vec::new();
         put_varint(&mut kind, INTEGER_8);
         // A longer form of the same number, so that the header keeps its length.
         let padding = vec![0x80; column.in_header.len() - kind.len()];
-        let part = |range: Range<usize>| bytes.get(range).ok_or("a column within its record expected");
+        let part = |range: Range<usize>| bytes.get(range).ok_or("expected a column within its record");
         let between = part(column.in_header.end..column.value.start)?;
         let before = part(0..column.in_header.start)?;
         let after = part(column.value.end..bytes.len())?;

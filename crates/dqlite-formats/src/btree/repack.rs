@@ -28,7 +28,7 @@ pub fn repack(pages: Pages<'_>, page_size: u32, write: &mut WritePage<'_>) -> Ch
         out.write_root(*new, &image)?;
     }
     let mut first = copy_schema(pages, &mut out, &roots)?;
-    put(&mut first, 0, walk.first().get(..header::BYTES).ok_or("a header expected in page 1")?);
+    put(&mut first, 0, walk.first().get(..header::BYTES).ok_or("expected a header in page 1")?);
     // 65536 is written as 1.
     header::set_page_size(&mut first, page_size);
     put(&mut first, header::RESERVED, &[0]);
@@ -48,7 +48,7 @@ fn copy_schema(pages: Pages<'_>, out: &mut Output<'_, '_>, roots: &[u32]) -> Che
         let row = match record.root()? {
             Root::None => record.to_vec(),
             Root::Page(_) => record.with_root(*roots.next().ok_or("the schema has changed meanwhile")?)?,
-            Root::NoInteger => return Err("an integer as root page expected, found another type".to_owned()),
+            Root::NoInteger => return Err("expected an integer as root page, found another type".to_owned()),
         };
         tree.add(out, rowid, &row)
     })?;

@@ -27,7 +27,7 @@ pub fn decode(text: &str) -> Result<Vec<Move>, String> {
         _ => None,
     };
     let wrong =
-        |at: usize| format!("line {}: an id, an old and a new address expected, between tabs", at + 1);
+        |at: usize| format!("line {}: expected an id, an old and a new address, between tabs", at + 1);
     text.lines()
         .enumerate()
         .filter(|(_, line)| !line.starts_with(HISTORY))

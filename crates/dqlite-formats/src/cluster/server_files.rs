@@ -25,7 +25,7 @@ pub struct Malformed {
 
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} expected, found '{:.200}'", self.file, self.expected, self.found)
+        write!(f, "{}: expected {}, found '{:.200}'", self.file, self.expected, self.found)
     }
 }
 
@@ -189,14 +189,14 @@ mod tests {
     #[test]
     fn anything_else_is_refused_with_the_reason() {
         for (text, reason) in [
-            ("v2\na\n1\n", "server-info: the version v1 expected, found 'v2'"),
-            ("v1\na\n1", "server-info: an id and a line end after it expected, found '1'"),
-            ("v1\na\n+1\n", "server-info: an id in decimal digits expected, found '+1'"),
+            ("v2\na\n1\n", "server-info: expected the version v1, found 'v2'"),
+            ("v1\na\n1", "server-info: expected an id and a line end after it, found '1'"),
+            ("v1\na\n+1\n", "server-info: expected an id in decimal digits, found '+1'"),
             (
                 "v1\na\n18446744073709551616\n",
-                "server-info: an id in decimal digits expected, found '18446744073709551616'",
+                "server-info: expected an id in decimal digits, found '18446744073709551616'",
             ),
-            ("v1\na\n1\nb", "server-info: the end of the file expected, found 'b'"),
+            ("v1\na\n1\nb", "server-info: expected the end of the file, found 'b'"),
         ] {
             assert_eq!(ServerInfo::decode(text).unwrap_err().to_string(), reason);
         }

@@ -42,11 +42,11 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Short { field, wanted, found } => {
-                write!(f, "{field}: {wanted} bytes expected, {found} found")
+                write!(f, "{field}: expected {wanted} bytes, found {found}")
             }
             Self::Range { field, max, found } => write!(f, "{field}: at most {max}, found {found}"),
             Self::Value { field, expected, found } => {
-                write!(f, "{field}: {expected} expected, found {found}")
+                write!(f, "{field}: expected {expected}, found {found}")
             }
             Self::Unterminated { field } => write!(f, "{field}: no NUL byte at its end"),
         }

@@ -89,7 +89,7 @@ pub struct Unexpected(pub &'static str);
 
 impl fmt::Display for Unexpected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "follow: {} expected", self.0)
+        write!(f, "follow: expected {}", self.0)
     }
 }
 

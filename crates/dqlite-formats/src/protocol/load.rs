@@ -113,7 +113,7 @@ pub fn too_large(found: u64, max: u64, reason: &str) -> Failure {
 
 /// The failure for a database that has tables, and is not to be replaced.
 pub fn has_tables() -> Failure {
-    Failure::new(HAS_TABLES, "an empty database expected, found one with tables")
+    Failure::new(HAS_TABLES, "expected an empty database, found one with tables")
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl<T, R: SliceIndex<[T], Output = [T]> + Clone + Debug> Part<R> for [T] {
 
 #[cold]
 fn bad_range(range: &dyn Debug, len: usize) -> io::Error {
-    io::Error::other(format!("internal error: a range within 0..{len} expected, found {range:?}"))
+    io::Error::other(format!("internal error: expected a range within 0..{len}, found {range:?}"))
 }
 
 #[cfg(test)]
@@ -58,7 +58,7 @@ mod tests {
     fn a_bad_range_fails_and_an_empty_one_does_not() {
         assert!(b"abc".try_part(3..).unwrap().is_empty());
         let error = [0; 3].try_part_mut(2..4).unwrap_err();
-        assert_eq!(error.to_string(), "internal error: a range within 0..3 expected, found 2..4");
+        assert_eq!(error.to_string(), "internal error: expected a range within 0..3, found 2..4");
         assert!(b"abc".try_part(4..).is_err());
         assert!(std::panic::catch_unwind(|| b"abc".part(4..)).is_err());
         assert!(std::panic::catch_unwind(|| crate::protocol::Writer::new().set_u64(0, 1)).is_err());

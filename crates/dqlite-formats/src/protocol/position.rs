@@ -76,7 +76,7 @@ pub struct InvalidPosition;
 
 impl fmt::Display for InvalidPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a position such as 5f0c81d2a47be390-3-1207-9c41e07b expected")
+        f.write_str("expected a position such as 5f0c81d2a47be390-3-1207-9c41e07b")
     }
 }
 

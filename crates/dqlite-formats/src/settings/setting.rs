@@ -154,7 +154,7 @@ impl Setting {
             Values::ZeroOr(min, max) => format!("0 or a number from {min} to {max}"),
             Values::Odd(max) => format!("an odd number from 1 to {max}"),
         };
-        Err(format!("{name}: {expected} expected, found '{value}'"))
+        Err(format!("{name}: expected {expected}, found '{value}'"))
     }
 
     /// Reads the option's number, which may have a unit if it is a size or a duration.
@@ -178,7 +178,7 @@ impl Setting {
             Values::Name(max) => format!("1 to {max} bytes"),
             Values::Paths(max) => format!("at most {max} files"),
         };
-        Err(format!("--{}: {} expected, found {found}", self.key(), expected.trim_end()))
+        Err(format!("--{}: expected {}, found {found}", self.key(), expected.trim_end()))
     }
 
     fn allows(&self, number: u64) -> bool {

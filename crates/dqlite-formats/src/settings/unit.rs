@@ -63,10 +63,10 @@ impl Unit {
         let amount = self.amount(text).ok_or_else(|| self.expected())?;
         let name = self.name();
         if !self.is_size() && !amount.is_multiple_of(self.factor()) {
-            return Err(format!("a whole number of {name} expected"));
+            return Err(format!("expected a whole number of {name}"));
         }
         let number = T::try_from(amount.div_ceil(self.factor())).ok().filter(|it| range.contains(it));
-        number.ok_or_else(|| format!("{} to {} {name} expected", range.start(), range.end()))
+        number.ok_or_else(|| format!("expected {} to {} {name}", range.start(), range.end()))
     }
 
     /// Like [`Self::parse`] for a unit of time, but fractions of the unit are kept.
@@ -122,7 +122,7 @@ impl Unit {
 
     fn expected(self) -> String {
         let units = if self.is_size() { "size in K, M, G or T" } else { "duration in ms, s, m, h, d or w" };
-        format!("a number of {} or a {units} expected", self.name())
+        format!("expected a number of {} or a {units}", self.name())
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
             assert_eq!(Seconds.parse(text), Ok(90), "{text}");
         }
         assert_eq!(Days.parse("2w"), Ok(14));
-        assert_eq!(Days.parse("6m").unwrap_err(), "a whole number of days expected");
+        assert_eq!(Days.parse("6m").unwrap_err(), "expected a whole number of days");
         assert_eq!(Seconds.duration("0.25"), Ok(Duration::from_millis(250)));
     }
 
@@ -174,6 +174,6 @@ mod tests {
             assert!(Seconds.duration(text).is_err() && Mib.parse(text).is_err(), "{text}");
         }
         assert!(Seconds.parse("5M").is_err() && Mib.parse("5s").is_err() && Mib.parse("1G1M").is_err());
-        assert_eq!(Mib.parse_within("5G", 1..=4096_u32).unwrap_err(), "1 to 4096 MiB expected");
+        assert_eq!(Mib.parse_within("5G", 1..=4096_u32).unwrap_err(), "expected 1 to 4096 MiB");
     }
 }

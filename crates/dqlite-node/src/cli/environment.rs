@@ -129,7 +129,7 @@ fn argument(option: &Arg, name: &str, value: &OsStr) -> Result<Option<OsString>,
     if !takes_value || parser.type_id() == clap::value_parser!(bool).type_id() {
         let text = value.to_string_lossy();
         let is_on =
-            parse_switch(&text).ok_or_else(|| invalid(&format!("true or false expected, found {text:?}")))?;
+            parse_switch(&text).ok_or_else(|| invalid(&format!("expected true or false, found {text:?}")))?;
         let flag =
             if takes_value { Some(format!("--{long}={is_on}")) } else { is_on.then(|| format!("--{long}")) };
         return Ok(flag.map(OsString::from));
@@ -168,7 +168,7 @@ fn check_names(program: &Command, environment: &BTreeMap<String, String>) -> Res
         return Ok(());
     }
     let text = format!(
-        "the variable of an option expected, found {}: correct the name or unset it; --help lists the variables\n",
+        "expected the variable of an option, found {}: correct the name or unset it; --help lists the variables\n",
         names.join(", ")
     );
     Err(clap::Error::raw(ErrorKind::UnknownArgument, text))

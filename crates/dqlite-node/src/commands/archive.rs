@@ -70,7 +70,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     // lack some of their commits.
     ensure!(
         !options.cluster.is_limited()?,
-        "a certificate for all databases expected, found that of a client"
+        "expected a certificate for all databases, found that of a client"
     );
     let recipients = (!options.recipient.is_empty()).then(|| options.recipient.join(","));
     let allows_plaintext = recipients.as_deref() == Some("off");

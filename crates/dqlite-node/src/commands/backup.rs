@@ -65,14 +65,14 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
             }
         }
         (None, Some(database), Some(file)) => write_one(leader, pace, database, file)?,
-        (None, ..) => bail!("a database and a file expected, or --all DIR"),
+        (None, ..) => bail!("expected a database and a file, or --all DIR"),
     }
     Ok(ExitCode::SUCCESS)
 }
 
 fn write_one(leader: Connection, pace: Pace, database: &str, target: &Path) -> anyhow::Result<()> {
     // Without a name a server sends all databases.
-    ensure!(!database.is_empty(), "the name of a database expected, or --all DIR");
+    ensure!(!database.is_empty(), "expected the name of a database, or --all DIR");
     dqlite_wire::check_name(database.as_bytes())?;
     check_replaceable(target)?;
     let partial = Unfinished::beside(target)?;
@@ -137,7 +137,7 @@ fn fill_one(
     if let Some((_, 1..)) = files.next_file()? {
         partial.apply_wal(&mut files)?;
     }
-    ensure!(files.next_file()?.is_none(), "one database expected, found more files");
+    ensure!(files.next_file()?.is_none(), "expected one database, found more files");
     partial.finish()
 }
 

@@ -102,7 +102,7 @@ fn certify_client(options: &Options, client: &str) -> anyhow::Result<()> {
     let is_clients = |der: CertificateDer<'_>| matches!(Limits::of(&der), Ok(Some(_)));
     ensure!(
         !crt.exists() || CertificateDer::from_pem_file(&crt).is_ok_and(is_clients),
-        "{}: a client certificate to replace expected, found something else: choose another name",
+        "{}: expected a client certificate to replace, found something else: choose another name",
         crt.display()
     );
     if !dir.join("ca.crt").exists() {
@@ -138,7 +138,7 @@ fn check_client_name(name: &str, option: &str) -> anyhow::Result<()> {
     let letters = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
     ensure!(
         letters && name.len() <= CLIENT_NAME_MAX && name.starts_with(|c: char| c.is_ascii_alphanumeric()),
-        "{option}: up to {CLIENT_NAME_MAX} letters, digits, '.', '-' and '_' expected, first a letter or digit, found {name:?}"
+        "{option}: expected up to {CLIENT_NAME_MAX} letters, digits, '.', '-' and '_', first a letter or digit, found {name:?}"
     );
     ensure!(
         !name.eq_ignore_ascii_case("ca") && !name.bytes().all(|byte| byte.is_ascii_digit()),
@@ -164,9 +164,9 @@ fn subject(machine: &str) -> anyhow::Result<SanType> {
     }
     let letters = machine.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
     if machine.is_empty() || machine.len() > 253 || !letters {
-        bail!("an address or a name of a machine expected, without a port, found '{machine}'");
+        bail!("expected an address or a name of a machine, without a port, found '{machine}'");
     }
-    Ok(SanType::DnsName(machine.try_into().context("the name of a machine expected")?))
+    Ok(SanType::DnsName(machine.try_into().context("expected the name of a machine")?))
 }
 
 /// The number that names a machine's files: that of its existing certificate, or else the next free one.
@@ -178,7 +178,7 @@ fn number_of(dir: &Path, name: &SanType) -> anyhow::Result<u32> {
         }
         let pem = dqlite_wire::read_small_file(&path).with_context(|| path.display().to_string())?;
         let certificate = CertificateDer::from_pem_slice(&pem)
-            .with_context(|| format!("{}: a certificate expected", path.display()))?;
+            .with_context(|| format!("{}: expected a certificate", path.display()))?;
         if is_for(&certificate, name) {
             return Ok(number);
         }
@@ -218,9 +218,9 @@ impl Authority {
             (true, true) => Self::read(&crt, &key),
             (false, false) => Self::make(&crt, &key),
             (true, false) => {
-                bail!("{}: the CA key expected next to {}", key.display(), crt.display())
+                bail!("{}: expected the CA key next to {}", key.display(), crt.display())
             }
-            (false, true) => bail!("{}: the CA certificate expected", crt.display()),
+            (false, true) => bail!("{}: expected the CA certificate", crt.display()),
         }
     }
 
@@ -284,6 +284,6 @@ fn valid_for(days: u32, names: Vec<SanType>) -> anyhow::Result<CertificateParams
     params.subject_alt_names = names;
     let now = OffsetDateTime::now_utc();
     params.not_before = now - Duration::days(1);
-    params.not_after = now.checked_add(Duration::days(days.into())).context("an earlier expiry expected")?;
+    params.not_after = now.checked_add(Duration::days(days.into())).context("expected an earlier expiry")?;
     Ok(params)
 }

@@ -35,13 +35,13 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     match (&options.moved, &options.location) {
         (Some(directory), _) => confirm_move(directory),
         (None, Some(location)) => confirm_cluster(options, location),
-        (None, None) => bail!("a location expected, or --moved DIR"),
+        (None, None) => bail!("expected a location, or --moved DIR"),
     }
 }
 
 fn confirm_move(directory: &Path) -> anyhow::Result<ExitCode> {
     let place = directory.display();
-    ensure!(Settings::are_kept(directory), "{place}: a node's directory expected, found no stored options");
+    ensure!(Settings::are_kept(directory), "{place}: expected a node's directory, found no stored options");
     check_owner(directory)?;
     let mut kept = Settings::read(&directory.join(KEPT), false)?;
     kept.forget_other_machines();

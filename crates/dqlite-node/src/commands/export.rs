@@ -63,7 +63,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     let (size, Written { state, is_damaged }) = match (&options.all, &options.database, &options.file) {
         (Some(directory), ..) => write_all(options, directory)?,
         (None, Some(database), Some(file)) => write_one(options, database.as_bytes(), file)?,
-        (None, ..) => bail!("a database and a file expected, or --all DIR"),
+        (None, ..) => bail!("expected a database and a file, or --all DIR"),
     };
     let is_archive = archive::is_archive(&options.from);
     let note = if is_damaged && !is_archive { ", from a damaged directory" } else { "" };
@@ -77,11 +77,11 @@ fn check_outside(source: &Path, target: &Path) -> anyhow::Result<()> {
     let folder = parent(target).canonicalize();
     if archive::is_archive(source) {
         let is_inside = from.is_ok_and(|from| folder.is_ok_and(|it| it.starts_with(from)));
-        ensure!(!is_inside, "{}: a file outside the archive expected", target.display());
+        ensure!(!is_inside, "{}: expected a file outside the archive", target.display());
     } else {
         ensure!(
             folder.ok() != Some(from?),
-            "{}: a file outside the data directory expected",
+            "{}: expected a file outside the data directory",
             target.display()
         );
     }
@@ -288,7 +288,7 @@ fn finish(file: &Path, keeps_free_pages: bool, progress: &Progress) -> anyhow::R
 
 /// Erases the deleted data in the free pages of an intact database, as a backup does.
 fn blank_free_pages(path: &Path) -> anyhow::Result<()> {
-    let size = header::page_size(&sqlite::read_header(path)?).context("an SQLite header expected")?;
+    let size = header::page_size(&sqlite::read_header(path)?).context("expected an SQLite header")?;
     let file = File::options().read(true).write(true).open(path)?;
     let count = u32::try_from(file.metadata()?.len() / u64::from(size))?;
     let offset = |no: PageNo| u64::from(no.0 - 1) * u64::from(size);

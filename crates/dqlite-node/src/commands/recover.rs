@@ -137,7 +137,7 @@ fn with_archive_choice(directory: &Path, choice: Option<ArchiveChoice>) -> anyho
             kept.options.set(&ARCHIVE, OFF);
         }
         None => bail!(
-            "{} archives to {location}, so --archive expected, found none. If this node replaces its cluster, give \
+            "{} archives to {location}: expected --archive, found none. If this node replaces its cluster, give \
              --archive keep: restores then return its data. For a copy, such as for staging, give --archive off. Nothing \
              was changed",
             directory.display()
@@ -189,7 +189,7 @@ fn stored_identity(directory: &Path, given: Option<u64>) -> anyhow::Result<(u64,
     let Some((id, address)) = content.identity() else { bail!("{place} has no node") };
     if let Some(given) = given.filter(|given| *given != id) {
         let file = if matches!(content, Content::App { .. }) { APP[0] } else { SERVER_INFO };
-        bail!("--id: {id} expected, as in {place}/{file}, found {given}");
+        bail!("--id: expected {id}, as in {place}/{file}, found {given}");
     }
     Ok((id, address.to_owned()))
 }

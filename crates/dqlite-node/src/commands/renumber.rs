@@ -98,9 +98,9 @@ fn parse(changes: &[String]) -> anyhow::Result<BTreeMap<&str, &str>> {
     let mut parsed = BTreeMap::new();
     for change in changes {
         let (old, new) =
-            change.split_once('=').with_context(|| format!("OLD=NEW expected, found {change:?}"))?;
+            change.split_once('=').with_context(|| format!("expected OLD=NEW, found {change:?}"))?;
         check_new(new)?;
-        ensure!(parsed.insert(old, new).is_none(), "each old address once expected, found {old:?} twice");
+        ensure!(parsed.insert(old, new).is_none(), "expected each old address once, found {old:?} twice");
     }
     Ok(parsed)
 }

@@ -68,7 +68,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     check_address(&options.address)?;
     ensure!(
         options.id.is_some() || options.address != UNCLUSTERED_ADDRESS,
-        "--id expected with the address 1, found none: LXD and Incus find their node only with --id 1"
+        "expected --id with the address 1, found none: LXD and Incus find their node only with --id 1"
     );
     variables::check_data_directory(&options.new)?;
     let mut values = SettingValues::default();
@@ -133,7 +133,7 @@ fn check_apart(options: &Options) -> anyhow::Result<()> {
     let mut sources = options.files.iter().map(Path::new).chain(options.from.as_deref());
     ensure!(
         !sources.any(|source| source.canonicalize().is_ok_and(|source| source == target)),
-        "--new: a directory for the node expected, found the backup {}",
+        "--new: expected a directory for the node, found the backup {}",
         options.new.display()
     );
     Ok(())

@@ -82,7 +82,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
     }
     ensure!(
         !interpreter.is_unfinished(),
-        "COMMIT or ROLLBACK expected, but the input ends inside a transaction: that was rolled back"
+        "expected COMMIT or ROLLBACK, but the input ends inside a transaction: that was rolled back"
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -57,7 +57,7 @@ pub fn run(options: &Options) -> anyhow::Result<ExitCode> {
 
 fn verify(options: &Options, outcome: &mut Outcome, progress: &Progress) -> anyhow::Result<()> {
     ensure!(options.from.is_some() || !options.access.is_given(), "--identity and --timeline need --from");
-    ensure!(!options.cluster.is_limited()?, "a certificate without limits expected, such as that of a node");
+    ensure!(!options.cluster.is_limited()?, "expected a certificate without limits, such as that of a node");
     let cluster = options.cluster.cluster()?;
     let patience = options.cluster.patience();
     let mut nodes = Nodes::connect(&cluster, patience, outcome)?;

@@ -58,14 +58,14 @@ pub fn check_replaceable(target: &Path) -> anyhow::Result<()> {
     let place = target.display();
     if let Ok(found) = fs::metadata(target) {
         let is_database = found.is_file() && (found.len() == 0 || sqlite::is_database(target));
-        ensure!(is_database, "{place}: an older backup expected, or no file, found something else");
+        ensure!(is_database, "{place}: expected an older backup or no file, found something else");
     }
     for kind in ["-wal", "-journal"] {
         // SQLite would apply a leftover WAL or journal to the new backup.
         let is_left = fs::metadata(sqlite::beside(target, kind)).is_ok_and(|found| found.len() > 0);
         ensure!(
             !is_left,
-            "{place}: a closed database expected, found a file with {kind}: open it with SQLite once"
+            "{place}: expected a closed database, found a file with {kind}: open it with SQLite once"
         );
     }
     Ok(())

@@ -50,11 +50,11 @@ pub struct Import {
 pub fn source_bytes(source: &Path) -> anyhow::Result<u64> {
     let place = source.display();
     let found = fs::metadata(source).with_context(|| place.to_string())?;
-    ensure!(found.is_file() && found.len() > 0, "{place}: an SQLite database expected");
+    ensure!(found.is_file() && found.len() > 0, "{place}: expected an SQLite database");
     let first = sqlite::read_header(source).with_context(|| place.to_string())?;
     ensure!(
         header::page_size(&first).is_some(),
-        "{place}: an SQLite database expected: file is not a database"
+        "{place}: expected an SQLite database: file is not a database"
     );
     Ok(found.len())
 }
@@ -84,11 +84,11 @@ impl Import {
     /// database needs repacking, and is returned otherwise.
     fn check_and_repack(&self, progress: &Progress) -> anyhow::Result<Option<String>> {
         let first = sqlite::read_header(&self.path)?;
-        let size = header::page_size(&first).context("an SQLite database expected")?;
+        let size = header::page_size(&first).context("expected an SQLite database")?;
         let file = File::options().read(true).write(true).open(&self.path)?;
         let found = u32::try_from(file.metadata()?.len() / u64::from(size)).unwrap_or(u32::MAX);
         let count = header::page_count(&first).unwrap_or(found.max(1));
-        ensure!(count <= found, "{count} pages expected, found {found}: the file is truncated");
+        ensure!(count <= found, "expected {count} pages, found {found}: the file is truncated");
         // A program may have preallocated disk space after the last page.
         file.set_len(u64::from(count) * u64::from(size))?;
 

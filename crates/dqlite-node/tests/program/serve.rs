@@ -126,9 +126,9 @@ fn a_first_start_that_cannot_succeed_says_why_and_leaves_nothing() {
         ("0.0.0.0:9001: give that to --bind", vec!["--new-cluster", "--address", "0.0.0.0:9001"]),
         ("--cert and --key", vec!["--new-cluster", "--address", "192.0.2.1:9001"]),
         ("--cert requires --key", vec!["--new-cluster", "--address", &own, "--cert", "x"]),
-        ("--join: the address of another node expected", vec!["--join", &own, "--address", &own]),
+        ("--join: expected the address of another node", vec!["--join", &own, "--address", &own]),
         ("127.0.0.1:1: Connection refused", vec!["--join", "127.0.0.1:1", "--address", &own]),
-        ("the address of another node expected", vec!["--join", &other.address, "--address", &other.address]),
+        ("expected the address of another node", vec!["--join", &other.address, "--address", &other.address]),
         ("cannot listen on", vec!["--new-cluster", "--address", &taken]),
     ] {
         let arguments = [vec!["--data", path], options].concat();

@@ -185,8 +185,8 @@ fn a_list_that_could_found_a_second_cluster_or_none_is_refused() {
     let own = address();
     for (peers, more, part) in [
         ("127.0.0.1:1".to_owned(), None, "with this one's"),
-        (format!("{own},$(POD):1"), None, "--peers: HOST:PORT expected"),
-        (own.clone(), Some("--new-cluster"), "--new-cluster or --peers expected"),
+        (format!("{own},$(POD):1"), None, "--peers: expected HOST:PORT"),
+        (own.clone(), Some("--new-cluster"), "expected --new-cluster or --peers"),
     ] {
         let config = place.path().join("node.toml");
         fs::write(&config, format!("data = {:?}\npeers = '{peers}'", place.path().join("data"))).unwrap();
@@ -252,7 +252,7 @@ fn huge_and_explosive_files_are_refused_by_name_in_little_memory() {
         let mut capped = Command::new("sh");
         capped.args(["-c", "ulimit -v 400000; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_dqlite-node")]);
         let said = refusal(capped.args(arguments).current_dir(place.path()));
-        assert!(said.contains(file.to_str().unwrap()) && said.contains(" expected"), "{said}");
+        assert!(said.contains(file.to_str().unwrap()) && said.contains("expected "), "{said}");
     };
     let huge = |name: &Path| fs::File::create(place.path().join(name)).unwrap().set_len(2 << 30).unwrap();
     let large = Path::new("large");

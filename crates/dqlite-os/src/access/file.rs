@@ -83,7 +83,7 @@ pub fn open_regular(path: &Path) -> io::Result<File> {
     if found.is_file() && found.len() <= FILE_BYTES_MAX {
         Ok(file)
     } else {
-        Err(io::Error::other("a regular file of at most 1 MiB expected"))
+        Err(io::Error::other("expected a regular file of at most 1 MiB"))
     }
 }
 

@@ -64,7 +64,7 @@ impl SocketFile {
     fn create(socket: BorrowedFd<'_>, path: &Path) -> io::Result<Self> {
         let bytes = path.as_os_str().len();
         if bytes > PATH_BYTES_MAX {
-            let text = format!("a path of at most {PATH_BYTES_MAX} bytes expected, found {bytes}");
+            let text = format!("expected a path of at most {PATH_BYTES_MAX} bytes, found {bytes}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
         let address = SocketAddrUnix::new(path)?;
@@ -149,7 +149,7 @@ fn points_to(link: &Path, path: &Path) -> bool {
 }
 
 fn in_the_way(expected: &str, path: &Path) -> io::Error {
-    let text = format!("{expected} or nothing expected at '{}', found another file", path.display());
+    let text = format!("expected {expected} or nothing at '{}', found another file", path.display());
     io::Error::new(io::ErrorKind::AlreadyExists, text)
 }
 
@@ -261,6 +261,6 @@ mod tests {
         let text = bound(&place.path().join("none/a")).unwrap_err().to_string();
         assert!(text.contains("/none/a': No such file"), "{text}");
         let text = bound(Path::new(&"n".repeat(PATH_BYTES_MAX + 1))).unwrap_err().to_string();
-        assert!(text.ends_with(&format!("bytes expected, found {}", PATH_BYTES_MAX + 1)), "{text}");
+        assert!(text.ends_with(&format!("bytes, found {}", PATH_BYTES_MAX + 1)), "{text}");
     }
 }

@@ -18,7 +18,7 @@ pub enum Location<'a> {
 
 impl<'a> Location<'a> {
     pub fn parse(text: &'a Path) -> anyhow::Result<Self> {
-        let refusal = format!("a directory or s3://BUCKET/PREFIX expected, found '{}'", text.display());
+        let refusal = format!("expected a directory or s3://BUCKET/PREFIX, found '{}'", text.display());
         match (text.to_str().and_then(|text| text.split_once("://")), suspicion(text)) {
             (Some(("s3", place)), _) => Ok(Self::S3(place)),
             (Some(("http" | "https", _)), _) => bail!("{refusal}: the server belongs in AWS_ENDPOINT_URL"),
@@ -70,7 +70,7 @@ impl<'a> Location<'a> {
         let Self::Directory(path) = self else { return Ok(()) };
         ensure!(
             !path.join("metadata1").exists(),
-            "{}: a directory without a node's data expected",
+            "{}: expected a directory without a node's data",
             path.display()
         );
         if let Some(suspicion) = suspicion(as_typed(path)) {

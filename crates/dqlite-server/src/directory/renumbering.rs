@@ -12,12 +12,12 @@ use crate::settings::addresses::check_address;
 pub const ADDRESS_BYTES_MAX: usize = 4096;
 
 pub fn check_new(address: &str) -> anyhow::Result<()> {
-    ensure!(address.len() <= ADDRESS_BYTES_MAX, "an address of at most {ADDRESS_BYTES_MAX} bytes expected");
+    ensure!(address.len() <= ADDRESS_BYTES_MAX, "expected an address of at most {ADDRESS_BYTES_MAX} bytes");
     let complete = with_port(address);
     let has_port =
         complete.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0));
     let is_one_word = address.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '=' | ','));
-    ensure!(has_port && is_one_word, "HOST:PORT expected as the new address, found {address:?}");
+    ensure!(has_port && is_one_word, "expected HOST:PORT as the new address, found {address:?}");
     check_address(address)
 }
 

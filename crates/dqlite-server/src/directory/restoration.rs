@@ -59,11 +59,11 @@ fn check_vacant(directory: &Path) -> anyhow::Result<()> {
     }
     ensure!(
         found.is_empty(),
-        "{place}: an empty directory expected, found files of a node ({}): move them away; other files may stay",
+        "{place}: expected an empty directory, found files of a node ({}): move them away; other files may stay",
         found.join(", ")
     );
     if let Some(below) = offline::node_below(directory) {
-        bail!("{place}: a data directory expected, found the parent of one, {}", below.display());
+        bail!("{place}: expected a data directory, found the parent of one, {}", below.display());
     }
     Ok(())
 }
@@ -95,7 +95,7 @@ impl Restoration {
         let lock = File::open(directory).with_context(|| format!("cannot use the directory {place}"))?;
         // Some file systems cannot lock directories, so other errors are ignored.
         if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
-            bail!("{place}: an empty directory expected, found one that is in use");
+            bail!("{place}: expected an empty directory, found one that is in use");
         }
         check_owner(directory)?;
         let unfinished = directory.join(UNFINISHED);

@@ -91,7 +91,7 @@ fn of_addresses() -> Examples {
     vec![
         (Refusal::NoAddress, "A new server needs an address."),
         (
-            Refusal::InvalidAddress("--peers: HOST:PORT expected, found \"TEXT\"".into()),
+            Refusal::InvalidAddress("--peers: expected HOST:PORT, found \"TEXT\"".into()),
             "An address is malformed, or is a wildcard such as 0.0.0.0.",
         ),
         (

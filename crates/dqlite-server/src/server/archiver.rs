@@ -83,7 +83,7 @@ impl ArchivePlan {
         // A stored location is an absolute path, which `parse` accepts even if it was mistyped.
         if let (Start::Restart, Some(mistake)) = (start, Location::mistake(&location)) {
             bail!(
-                "--archive: s3://BUCKET/PREFIX or an existing directory expected, found '{location}', which {mistake}: \
+                "--archive: expected s3://BUCKET/PREFIX or an existing directory, found '{location}', which {mistake}: \
                  give another --archive, or --archive off"
             );
         }
@@ -93,10 +93,10 @@ impl ArchivePlan {
                 || files::resolve(&path)?.starts_with(files::resolve(data)?);
             ensure!(
                 !is_inside,
-                "--archive: a directory outside the data directory expected, found {location}, which would be lost with \
+                "--archive: expected a directory outside the data directory, found {location}, which would be lost with \
                  it: give another location, and move any existing archive there"
             );
-            location = path.to_str().context("--archive: a path in UTF-8 expected")?.to_owned();
+            location = path.to_str().context("--archive: expected a path in UTF-8")?.to_owned();
             settings.options.set(&ARCHIVE, location.as_str());
         }
         let store = Location::parse(location.as_ref())?
@@ -203,7 +203,7 @@ pub fn check_stays(settings: &Settings, kept: &Settings, data: &Path) -> anyhow:
     let has_archive_moved = || !Path::new(old).exists() && is_archive(new.as_ref());
     ensure!(
         !is_same_option || has_data_moved || has_archive_moved(),
-        "--archive: the last start's archive {old} expected, found {}, since '{}' counts from the current directory: give \
+        "--archive: expected the last start's archive {old}, found {}, since '{}' counts from the current directory: give \
          the absolute path of the one that you mean",
         Location::name(new),
         given.display()

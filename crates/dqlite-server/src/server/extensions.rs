@@ -33,7 +33,7 @@ pub fn install(paths: &[&str]) -> anyhow::Result<()> {
     }
     ensure!(
         installed.is_empty(),
-        "--extension: those of this process's other nodes expected, {}",
+        "--extension: expected those of this process's other nodes, {}",
         installed.join(",")
     );
     let probe = open_probe()?;
@@ -132,7 +132,7 @@ impl Extension {
         // As in SQLite, the suffix is optional.
         let suffixed = format!("{given}{DLL_SUFFIX}");
         let file = [given, &suffixed].into_iter().find(|it| Path::new(it).is_file()).unwrap_or(given);
-        ensure!(fs::metadata(file)?.is_file(), "a regular file expected");
+        ensure!(fs::metadata(file)?.is_file(), "expected a regular file");
         let name = file.rsplit('/').next().and_then(|name| name.split('.').next()).unwrap_or_default();
         let path = CString::new(file)?;
         let symbols = entry_point_names(name);
@@ -147,7 +147,7 @@ impl Extension {
             })
         };
         let entry_point =
-            entry_point.with_context(|| format!("a function {} expected", symbols.join(" or ")))?;
+            entry_point.with_context(|| format!("expected a function {}", symbols.join(" or ")))?;
         Ok(Self { name: name.to_owned(), checksum: XxHash3_64::oneshot(&fs::read(file)?), entry_point })
     }
 }

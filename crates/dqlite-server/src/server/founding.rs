@@ -80,7 +80,7 @@ impl Founding {
         restoration.finish()?;
         match Content::of(&plan.directory)? {
             Content::App { own, members } => Ok(Start::Adopt { id: own.id, members }),
-            found => bail!("a restored node expected in {}, found {found:?}", plan.directory.display()),
+            found => bail!("expected a restored node in {}, found {found:?}", plan.directory.display()),
         }
     }
 }
@@ -95,7 +95,7 @@ fn restore(plan: &Plan, values: &SettingValues) -> anyhow::Result<State> {
         last = place;
     }
     // The location is probably mistyped.
-    ensure!(!restore_source::is_foreign(options), "an archive with data expected, found none in {last}");
+    ensure!(!restore_source::is_foreign(options), "expected an archive with data, found none in {last}");
     log::info(format_args!("{last} has nothing to restore: the cluster begins empty"));
     Ok(State::Empty)
 }

@@ -57,11 +57,11 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
     let identity = options.text(&RESTORE_IDENTITY);
     // A key given in place of a file name would be saved in the data directory, and logged.
     let is_secret = identity.is_some_and(|it| it.contains("AGE-SECRET-KEY-"));
-    ensure!(!is_secret, "--restore-identity: the name of a file expected, found a secret key");
+    ensure!(!is_secret, "--restore-identity: expected the name of a file, found a secret key");
     if let Some(from) = unless_off(options, &RESTORE_FROM) {
         ensure!(
             !unless_off(options, &ARCHIVE).is_some_and(|own| Location::is_same(from, own)),
-            "--restore-from: another location than --archive expected, found {from}: give this cluster an archive \
+            "--restore-from: expected another location than --archive, found {from}: give this cluster an archive \
              of its own, or use --restore-if-empty to continue that one"
         );
         // A node with data needs neither that archive nor its credentials.
@@ -72,7 +72,7 @@ pub fn check(plan: &Plan) -> anyhow::Result<()> {
     if options.is_on(&RESTORE_IF_EMPTY) {
         ensure!(
             plan.archive.is_some() || is_foreign(options) || !is_empty,
-            "--restore-if-empty: --archive LOCATION expected"
+            "--restore-if-empty: expected --archive LOCATION"
         );
         if unless_off(options, &ARCHIVE_RECIPIENT).is_some() && identity.is_none() {
             log::warn("--restore-if-empty cannot read the encrypted archive without --restore-identity FILE");

@@ -155,7 +155,7 @@ impl Attempt {
                     return self.enter(way, &values, listener, host);
                 }
                 step @ (Step::Learn(_) | Step::Wait(_) | Step::Serve) => {
-                    anyhow::bail!("a step of a start expected, found {step:?}")
+                    anyhow::bail!("expected a step of a start, found {step:?}")
                 }
             }
         }

@@ -27,9 +27,9 @@ pub fn split(items: &[String]) -> Vec<String> {
 /// Refuses addresses that can never be connected to, so that no node waits for it.
 pub fn check(option: &str, addresses: &[String]) -> anyhow::Result<()> {
     let count = addresses.len();
-    ensure!(count <= ADDRESSES_MAX, "{option}: at most {ADDRESSES_MAX} addresses expected, found {count}");
+    ensure!(count <= ADDRESSES_MAX, "{option}: expected at most {ADDRESSES_MAX} addresses, found {count}");
     for address in addresses {
-        ensure!(is_address(address), "{option}: HOST:PORT expected, found {}", excerpt(address));
+        ensure!(is_address(address), "{option}: expected HOST:PORT, found {}", excerpt(address));
     }
     Ok(())
 }
@@ -82,10 +82,10 @@ pub fn check_address(given: &str) -> anyhow::Result<()> {
     let host = with_port(given);
     let host = host.rsplit_once(':').map_or("", |(host, _)| host);
     if matches!(host, "" | "0.0.0.0" | "[::]") {
-        bail!("--address: one that other machines reach expected, found {given}: give that to --bind");
+        bail!("--address: expected one that other machines reach, found {given}: give that to --bind");
     }
     if given.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        bail!("--address: HOST:PORT expected, found {given:?}");
+        bail!("--address: expected HOST:PORT, found {given:?}");
     }
     Ok(())
 }

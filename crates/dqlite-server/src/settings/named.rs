@@ -45,7 +45,7 @@ impl NamedOptions {
         let written: Table = config.map(text_file::read).transpose()?.unwrap_or_default().parse()?;
         ensure!(
             !self.0.contains_key("peers") && !written.keys().any(|key| letters(key) == "peers"),
-            "peers: addresses expected, found a blank list: check where it comes from, or leave the option out to run alone"
+            "peers: expected addresses, found a blank list: check where it comes from, or leave the option out to run alone"
         );
         Ok(())
     }
@@ -59,9 +59,9 @@ impl NamedOptions {
         let known = Settings::keys();
         let mut table = Table::new();
         for (key, (name, value)) in &self.0 {
-            ensure!(known.contains(key), "one of the options {} expected, found {name:?}", known.join(", "));
+            ensure!(known.contains(key), "expected one of the options {}, found {name:?}", known.join(", "));
             ensure!(key != "data", "data: the directory is an argument of its own");
-            let text = value.to_str().with_context(|| format!("{name}: UTF-8 expected"))?;
+            let text = value.to_str().with_context(|| format!("{name}: expected UTF-8"))?;
             ensure!(
                 !KEY_MARKS.iter().any(|mark| text.contains(mark)),
                 "{name}: found the text of a key or a certificate: options take those only as the names of files"

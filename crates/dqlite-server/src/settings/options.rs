@@ -122,7 +122,7 @@ fn code(name: &str) -> u64 {
 /// Checks the type of a value, and returns its usual spelling.
 fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
     let expected =
-        |what, text: &str| toml::de::Error::custom(format!("{what} expected, found {}", excerpt(text)));
+        |what, text: &str| toml::de::Error::custom(format!("expected {what}, found {}", excerpt(text)));
     Ok(match (setting.values, value) {
         (Values::Switch, Value::String(text)) => {
             parse_switch(&text).ok_or_else(|| expected("true or false", &text))?.into()
@@ -165,7 +165,7 @@ fn typed(setting: &Setting, value: Value) -> Result<Value, toml::de::Error> {
         (Values::Name(_), name @ Value::String(_)) => name,
         (Values::Name(_), _) => {
             let key = setting.key();
-            return Err(serde::de::Error::custom(format!("{key}: a name, or a number from 0 expected")));
+            return Err(serde::de::Error::custom(format!("{key}: expected a name, or a number from 0")));
         }
     })
 }
@@ -318,13 +318,13 @@ mod tests {
     #[test]
     fn values_out_of_range_are_refused() {
         for (text, reason) in [
-            ("voters = 0", "--voters: an odd number from 1 to 99 expected, found 0"),
-            ("voters = 4", "--voters: an odd number from 1 to 99 expected, found 4"),
-            ("voters = 101", "--voters: an odd number from 1 to 99 expected, found 101"),
-            ("standbys = 100", "--standbys: at most 99 expected, found 100"),
-            ("role-grace = 86401", "--role-grace: at most 86400 seconds expected, found 86401"),
-            ("network-latency = 3600001", "--network-latency: at most 3600000 ms expected, found 3600001"),
-            ("failure-domain = ''", "--failure-domain: 1 to 255 bytes expected, found 0"),
+            ("voters = 0", "--voters: expected an odd number from 1 to 99, found 0"),
+            ("voters = 4", "--voters: expected an odd number from 1 to 99, found 4"),
+            ("voters = 101", "--voters: expected an odd number from 1 to 99, found 101"),
+            ("standbys = 100", "--standbys: expected at most 99, found 100"),
+            ("role-grace = 86401", "--role-grace: expected at most 86400 seconds, found 86401"),
+            ("network-latency = 3600001", "--network-latency: expected at most 3600000 ms, found 3600001"),
+            ("failure-domain = ''", "--failure-domain: expected 1 to 255 bytes, found 0"),
         ] {
             assert_eq!(parse(text).check().unwrap_err().to_string(), reason);
         }
@@ -350,6 +350,6 @@ mod tests {
         assert_eq!(parse(&stored), options);
         assert_eq!(parse("extension = 'off'").or(options).stored_lines().unwrap(), "");
         let refused = parse(&format!("extension = '{}'", "a,".repeat(65))).check().unwrap_err();
-        assert_eq!(refused.to_string(), "--extension: at most 64 files expected, found 65");
+        assert_eq!(refused.to_string(), "--extension: expected at most 64 files, found 65");
     }
 }

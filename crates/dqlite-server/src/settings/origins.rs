@@ -144,7 +144,7 @@ fn check_encryption(settings: &Settings, kept: &Settings) -> anyhow::Result<()> 
         is_set(kept.options.text(&ARCHIVE_RECIPIENT)) && settings.options.text(&ARCHIVE_RECIPIENT).is_none();
     ensure!(
         !loses_key || !is_set(settings.options.text(&ARCHIVE)),
-        "--archive-recipient: a key expected, as at the last start, found none: set it again, or to off for an archive \
+        "--archive-recipient: expected a key, as at the last start, found none: set it again, or to off for an archive \
          without encryption"
     );
     Ok(())
@@ -216,7 +216,7 @@ mod tests {
             defaults: &Settings::default(),
         };
         let refused = sources.merge(&Settings::read(&place.path().join(KEPT), false).unwrap()).unwrap_err();
-        assert!(refused.to_string().starts_with("--archive-recipient: a key expected"), "{refused}");
+        assert!(refused.to_string().starts_with("--archive-recipient: expected a key"), "{refused}");
         for remedy in [&*format!("{archive}\narchive-recipient = 'off'"), "archive = 'off'"] {
             start(&place, "", None, &encrypted);
             assert_eq!(start(&place, "", None, remedy).0, Settings::parse(remedy).unwrap());

@@ -80,7 +80,7 @@ pub fn parse_time(text: &str) -> anyhow::Result<u64> {
     if let Some(zone) = std::env::var_os("TZ").filter(|zone| !zone.is_empty()) {
         jiff::tz::TimeZone::try_system()
             .ok()
-            .with_context(|| format!("TZ: a time zone expected, found {}", zone.display()))?;
+            .with_context(|| format!("TZ: expected a time zone, found {}", zone.display()))?;
     }
     dqlite_archive::time::parse(text, &jiff::ZonedDateTime::now())
 }
@@ -95,7 +95,7 @@ fn parse_moment(text: &str) -> anyhow::Result<Target> {
 }
 
 pub fn parse_timeline(text: &str) -> anyhow::Result<u64> {
-    u64::from_str_radix(text, 16).ok().context("16 hexadecimal digits expected")
+    u64::from_str_radix(text, 16).ok().context("expected 16 hexadecimal digits")
 }
 
 /// Writes one database or all into `directory`, as they were at the target.

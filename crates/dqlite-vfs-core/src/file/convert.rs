@@ -24,7 +24,7 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
     // After a VACUUM, SQLite assumes the new size until its next read: `sqlite3_serialize` would read beyond its pages.
     if writes.is_vacuum() && size != page_size {
         let text = format!(
-            "a page size of {page_size} expected, found {size}: VACUUM uses the size that was last set on any database \
+            "expected a page size of {page_size}, found {size}: VACUUM uses the size that was last set on any database \
              of the connection. Set PRAGMA page_size={page_size} first"
         );
         return Err(VfsError::new(code::IOERR, text));
@@ -63,7 +63,7 @@ fn read(writes: &Writes, part_size: u32, size: u32, page: u32) -> Checked<Arc<[u
     let mut image = Vec::with_capacity(size as usize);
     while image.len() < size as usize {
         let bytes = bytes_at(start + image.len() as u64).filter(|bytes| !bytes.is_empty());
-        image.extend_from_slice(bytes.ok_or_else(|| format!("page {page} expected, found none"))?);
+        image.extend_from_slice(bytes.ok_or_else(|| format!("expected page {page}, found none"))?);
     }
     Ok(image.into())
 }

@@ -104,6 +104,6 @@ pub fn check_size(pages: &Pages, page_size: usize) -> Result<(), VfsError> {
     }
     Err(VfsError::new(
         code::FULL,
-        format!("less than {COMMIT_BYTES_MAX} bytes in one transaction expected, found more"),
+        format!("expected less than {COMMIT_BYTES_MAX} bytes in one transaction, found more"),
     ))
 }

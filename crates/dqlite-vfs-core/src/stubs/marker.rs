@@ -88,7 +88,7 @@ pub fn check_local(path: &Path) -> Result<(), String> {
             "this was a stub, so no local database is created in its place. To use the cluster,".to_owned()
         }
         bytes => format!(
-            "this was a stub: one of at most {} bytes expected, found a file of {bytes}, whose commits would not reach the \
+            "this was a stub: expected at most {} bytes, found a file of {bytes}, whose commits would not reach the \
              cluster. To use the cluster, move the file away, import it with `dqlite-node load --replace` if it should \
              replace the database, and",
             stub::BYTES_MAX

@@ -108,7 +108,7 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
     }
     match EmbeddedStub::of_name(&name) {
         Some(stub) if is_filled => refuse(format!(
-            "the stub of {database:?} expected, found another file, whose commits would not reach the cluster: move the file \
+            "expected the stub of {database:?}, found another file, whose commits would not reach the cluster: move the file \
              away. To import it, run `dqlite-node load --data {data:?} {database:?} FILE`, with --replace if the database \
              exists",
             database = folder::database_of(&stub.stem).unwrap_or_default()
@@ -158,7 +158,7 @@ fn has_content(path: &Path) -> bool {
 
 fn write_file(path: &Path, text: &str) -> io::Result<()> {
     if has_content(path) {
-        let refusal = "the database's stub expected, found another file: move it away; dqlite-node load imports SQLite files";
+        let refusal = "expected the database's stub, found another file: move it away; dqlite-node load imports SQLite files";
         return match stub::read(path) {
             Some(found) if found == text.as_bytes() => Ok(()),
             _ => Err(io::Error::other(refusal)),

@@ -34,10 +34,10 @@ pub fn begins_like_one(start: &[u8]) -> bool {
 /// on the next line.
 pub fn url(text: &str) -> Result<String, String> {
     let mut lines = lines(text);
-    let mut url = lines.next().ok_or("a line with a URL expected, found only comments")?.to_owned();
+    let mut url = lines.next().ok_or("expected a line with a URL, found only comments")?.to_owned();
     for line in lines {
         if !url.ends_with(',') {
-            return Err(format!("one line expected, found a second one: {line:?}"));
+            return Err(format!("expected one line, found a second one: {line:?}"));
         }
         url.push_str(line);
     }

@@ -52,10 +52,11 @@ impl Target {
     /// Parses a URL or the content of a stub. File names in it are relative to `folder`.
     pub fn parse(text: &str, folder: &Path) -> Result<Self, String> {
         let url = stub::url(text)?;
-        let expected = |what: &str| format!("dqlite://SERVER:PORT,.../DATABASE expected, {what} in {url:?}");
+        let expected =
+            |what: &str| format!("expected dqlite://SERVER:PORT,.../DATABASE, found {what} in {url:?}");
         let rest = match url.get(SCHEME.len()..) {
             Some(rest) if stub::is_url(url.as_bytes()) => rest,
-            _ => return Err(expected("found something else")),
+            _ => return Err(expected("something else")),
         };
         let (servers, database, options) = split(rest).ok_or_else(|| expected("no database"))?;
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
@@ -95,7 +96,7 @@ impl Target {
 
     fn set(&mut self, option: &str, folder: &Path) -> Result<(), String> {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        let expected = |what: &str| format!("{name}: {what} expected, found {value:?}");
+        let expected = |what: &str| format!("{name}: expected {what}, found {value:?}");
         let ms = |what: &str| {
             Unit::Milliseconds.parse(value).map(Duration::from_millis).map_err(|_| expected(what))
         };
@@ -126,7 +127,7 @@ impl Target {
             _ => {
                 let option = option.escape_debug();
                 return Err(format!(
-                    "provisional, stale, wait, connect, mode, cert, key or ca expected, found '{option}'"
+                    "expected provisional, stale, wait, connect, mode, cert, key or ca, found '{option}'"
                 ));
             }
         }
@@ -137,12 +138,12 @@ impl Target {
 /// Checks the text of an embedded node's stub. Returns whether it has `stale=forever`.
 pub fn check_embedded_stub(text: &str) -> Result<bool, String> {
     if text.len() as u64 > stub::BYTES_MAX {
-        return Err(format!("a stub of at most {} bytes expected, found {}", stub::BYTES_MAX, text.len()));
+        return Err(format!("expected a stub of at most {} bytes, found {}", stub::BYTES_MAX, text.len()));
     }
     let target = Target::parse(text, Path::new("data/stubs"))?;
     if target.certificate != Certificate::default() {
         return Err(
-            "provisional, stale, wait, connect or mode expected: cert, key and ca are options of the node"
+            "expected provisional, stale, wait, connect or mode: cert, key and ca are options of the node"
                 .to_owned(),
         );
     }
@@ -243,13 +244,13 @@ mod tests {
             ("dqlite:///app", "no server"),
             ("dqlite://a:1/", "no database"),
             ("dqlite://a:1/ # app", "no database"),
-            ("dqlite://a:1/app?stale=x", "stale: milliseconds or a duration such as 5s expected"),
+            ("dqlite://a:1/app?stale=x", "stale: expected milliseconds or a duration such as 5s"),
             (
                 "dqlite://a:1/app?connect=-1",
-                "connect: milliseconds, a duration such as 5s, or 'forever' expected",
+                "connect: expected milliseconds, a duration such as 5s, or 'forever'",
             ),
-            ("dqlite://a:1/app?mode=r", "mode: 'ro' or 'rw' expected"),
-            ("dqlite://a:1/app?old=1", "provisional, stale, wait, connect, mode, cert, key or ca expected"),
+            ("dqlite://a:1/app?mode=r", "mode: expected 'ro' or 'rw'"),
+            ("dqlite://a:1/app?old=1", "expected provisional, stale, wait, connect, mode, cert, key or ca"),
             ("http://a", "something else"),
         ] {
             let error = parse(text).unwrap_err();

@@ -216,11 +216,11 @@ fn cached_pages(member: &mut GroupMember, mut found: Pages, wanted: &[u32]) -> P
 pub fn add(written: &mut Pages, images: &[(u32, &[u8])], page_size: usize) -> Result<(), VfsError> {
     for (page, image) in images {
         if image.len() != page_size {
-            let text = format!("pages of {page_size} bytes expected, found {}", image.len());
+            let text = format!("expected pages of {page_size} bytes, found {}", image.len());
             return Err(VfsError::new(code::IOERR, text));
         }
         if written.len() >= WRITTEN_BYTES_MAX / page_size {
-            let text = format!("less than {WRITTEN_BYTES_MAX} bytes in one transaction expected, found more");
+            let text = format!("expected less than {WRITTEN_BYTES_MAX} bytes in one transaction, found more");
             return Err(VfsError::new(code::FULL, text));
         }
         memory::check(page_size)?;
@@ -238,7 +238,7 @@ fn commit(member: &mut GroupMember, n_pages: u32, written: Result<Pages, VfsErro
 pub fn check_end(n_pages: u32, pages: Pages) -> Result<Pages, VfsError> {
     match pages.last_key_value() {
         Some((last, _)) if *last <= n_pages => Ok(pages),
-        _ => Err(VfsError::new(code::IOERR, format!("changed pages from 1 to {n_pages} expected"))),
+        _ => Err(VfsError::new(code::IOERR, format!("expected changed pages from 1 to {n_pages}"))),
     }
 }
 

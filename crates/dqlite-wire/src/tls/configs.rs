@@ -23,7 +23,7 @@ pub const AUTHORITY_NAME: &str = "dqlite authority";
 /// Renewal is urgent in the last tenth of a certificate's lifetime, but at most this many seconds before it expires.
 const URGENT_MAX: i64 = 30 * 24 * 3600;
 
-const KEY_TYPES: &str = "a key of RSA with 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519 expected";
+const KEY_TYPES: &str = "expected a key of RSA with 2048, 3072 or 4096 bits, P-256, P-384, P-521 or Ed25519";
 
 /// The settings for connections in both directions.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ impl Configs {
         let provider = Arc::new(provider());
         let chain = pem::certificates(&files.cert)?;
         let list = pem::certificates(&files.ca)?;
-        let (own, intermediates) = chain.split_first().context("a certificate expected")?;
+        let (own, intermediates) = chain.split_first().context("expected a certificate")?;
         let place = || files.cert.display().to_string();
         let own = Leaf::parse(own)
             .map_err(|error| anyhow!("the certificate {}", flaw(&error)))
@@ -142,10 +142,10 @@ fn check_own(own: &Leaf<'_>, holder: Holder, now: i64) -> anyhow::Result<String>
     }
     ensure!(
         holder == Holder::Client || own.limits.is_none(),
-        "the certificate of a machine expected, found one of a client: it cannot run a node"
+        "expected the certificate of a machine, found one of a client: it cannot run a node"
     );
     let name = own.dns_names().next();
-    let name = name.context("a DNS name in the certificate expected (subjectAltName), found none")?;
+    let name = name.context("expected a DNS name in the certificate (subjectAltName), found none")?;
     own.end_entity().map_err(|error| anyhow!("the certificate {}", flaw(&error)))?;
     Ok(name.to_owned())
 }

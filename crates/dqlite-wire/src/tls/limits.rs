@@ -30,16 +30,16 @@ impl Limits {
     /// Limits to these databases.
     pub fn new(databases: Vec<String>, read_only: bool) -> Result<Self, String> {
         if !(1..=DATABASES_MAX).contains(&databases.len()) {
-            return Err(format!("1 to {DATABASES_MAX} databases expected, found {}", databases.len()));
+            return Err(format!("expected 1 to {DATABASES_MAX} databases, found {}", databases.len()));
         }
         let is_name = |name: &&String| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
         if let Some(name) = databases.iter().find(|name| !is_name(name)) {
-            return Err(format!("a database name of 1 to {NAME_BYTES_MAX} bytes expected, found {name:?}"));
+            return Err(format!("expected a database name of 1 to {NAME_BYTES_MAX} bytes, found {name:?}"));
         }
         match databases.iter().map(String::len).sum() {
             ..=NAMES_BYTES_MAX => Ok(Self { databases, read_only }),
             bytes => Err(format!(
-                "database names of at most {NAMES_BYTES_MAX} bytes in all expected, found {bytes}"
+                "expected database names of at most {NAMES_BYTES_MAX} bytes in all, found {bytes}"
             )),
         }
     }

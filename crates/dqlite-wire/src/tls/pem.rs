@@ -18,7 +18,7 @@ pub fn certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>>
         // The reader's own error does not say that the broken block is a revocation list.
         let found =
             found.map_err(|error| super::crl_blocks::find(text).err().unwrap_or_else(|| error.into()))?;
-        ensure!(!found.is_empty(), "a certificate in PEM format expected, found {}", other_content(text));
+        ensure!(!found.is_empty(), "expected a certificate in PEM format, found {}", other_content(text));
         Ok(found)
     };
     read(path).and_then(|text| parse(&text)).with_context(|| path.display().to_string())
@@ -37,7 +37,7 @@ pub fn key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
             bail!("the key is encrypted: remove its passphrase with openssl pkey")
         }
         Err(pem::Error::NoItemsFound) => {
-            bail!("a private key in PEM format expected, found {}", other_content(text))
+            bail!("expected a private key in PEM format, found {}", other_content(text))
         }
         Err(error) => Err(error.into()),
     };
@@ -49,7 +49,7 @@ pub fn key(path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "a PEM file of at most 4 MiB expected, found more");
+    ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "expected a PEM file of at most 4 MiB, found more");
     let lines = bytes.split_inclusive(|byte| *byte == b'\n');
     Ok(lines.flat_map(|line| line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line)).copied().collect())
 }

@@ -32,7 +32,7 @@ impl Revoked {
                     .with_context(|| format!("{}: a revocation list is malformed", path.display()))?;
                 ensure!(
                     rest.is_empty(),
-                    "{}: one revocation list in each block expected, found more data",
+                    "{}: expected one revocation list in each block, found more data",
                     path.display()
                 );
                 let serials = list.iter_revoked_certificates().map(|entry| entry.serial().clone());

@@ -176,8 +176,8 @@ fn a_message_that_is_missed_or_changed_never_gives_other_pages() {
         line.receive(bytes)
     };
     let missed = after_first(&third.0).unwrap_err().to_string();
-    assert!(missed.starts_with("checksum of a page: that of the decoded page expected"), "{missed}");
-    assert!(Line::new().receive(&second.0).unwrap_err().to_string().contains("a slot in use expected"));
+    assert!(missed.starts_with("checksum of a page: expected that of the decoded page"), "{missed}");
+    assert!(Line::new().receive(&second.0).unwrap_err().to_string().contains("expected a slot in use"));
     let pages_from = second.0.len() - (6 + 3 * 2 + WORD_BYTES);
     for (at, bit) in (0..second.0.len()).flat_map(|at| [1, 0x40, 0x80].map(|bit| (at, bit))) {
         let mut changed = second.0.clone();
@@ -196,7 +196,7 @@ fn deltas_are_refused_without_an_offer_and_beyond_their_limits() {
     let mut bytes = DeltaEncoder::default().encode(&small).unwrap();
     let mut plain = PeerReader::new();
     plain.push(&bytes);
-    assert_eq!(plain.next_incoming().unwrap_err().to_string(), "message type: 1 to 6 expected, found 257");
+    assert_eq!(plain.next_incoming().unwrap_err().to_string(), "message type: expected 1 to 6, found 257");
     let refused = |bytes: &[u8]| Line::new().receive(bytes).unwrap_err().to_string();
     let text = refused(&DeltaEncoder::default().encode(&large).unwrap());
     assert!(text.starts_with("bytes of entries with deltas: at most 33554432, found "), "{text}");

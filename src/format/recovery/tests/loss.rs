@@ -29,7 +29,7 @@ fn entries_whose_segment_is_missing_are_named() {
     let log = Log { closed: vec![marked_closed(1, 4)], open: vec![marked_open(2, 9, 12)] };
     let found = plan(&log, None, RECOVER).unwrap();
     assert_eq!((range(&found), loss(&found)), ((1, 4), (5, 12, true)));
-    assert_eq!(found.loss.unwrap().why, "open-2 begins with entry 9 where entry 5 is expected");
+    assert_eq!(found.loss.unwrap().why, "open-2: expected entry 5 first, found entry 9");
     assert_eq!(
         found.steps,
         [RecoveryStep::Rename { from: "open-2".to_owned(), to: "corrupt-9-open-2".to_owned() }]
@@ -47,7 +47,7 @@ fn a_segment_of_an_earlier_time_is_not_taken_for_the_end_of_the_log() {
     // Nor is one with another's name.
     let log = Log { closed: vec![marked_closed(1, 4), closed_of(5, 8, &marked(1, 4))], open: Vec::new() };
     let found = plan(&log, None, RECOVER).unwrap();
-    assert!(found.loss.unwrap().why.ends_with("entry 5 expected, entry 1 found"));
+    assert!(found.loss.unwrap().why.ends_with("expected entry 5, found entry 1"));
 }
 
 #[test]

@@ -56,7 +56,7 @@ impl DescribeClient {
         let mut answered = false;
         let mut hanging = VecDeque::new();
         let mut last = queue.front().map_or_else(
-            || "a server to ask expected, none is known".to_owned(),
+            || "expected a server to ask, but none is known".to_owned(),
             |address| format!("'{address}': timed out"),
         );
         let mut foreign = None;
@@ -99,7 +99,7 @@ impl DescribeClient {
                 Err(_) => {}
             }
         }
-        let text = if answered { "a leader expected, none is known".to_owned() } else { last };
+        let text = if answered { "expected a leader, but none is known".to_owned() } else { last };
         Err(foreign.map_or(text, |address| {
             format!("'{address}' leads another cluster, and no other leader is known")
         }))

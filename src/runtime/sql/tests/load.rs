@@ -72,7 +72,7 @@ fn what_cannot_be_loaded_is_refused_and_changes_nothing() {
         (LoadRequest { file: None, bytes: u64::MAX, ..request(true, &good) }, "at most 1 MiB"),
         (request(true, &[]), "an SQLite file"),
         (request(true, &good[..4104]), "whole pages"),
-        (request(true, &good[..4096]), "a page of the database expected, found 2"),
+        (request(true, &good[..4096]), "expected a page of the database, found 2"),
         (request(true, &file("PRAGMA page_size=8192; CREATE TABLE t(a)")), "pages of 4096 bytes"),
         (changed(21, 0), "payload fractions"),
         (changed(4096 + 8, 0), "damaged: page 2"),

@@ -19,7 +19,7 @@ fn every_page_size_is_read_and_either_fits_the_log_or_is_refused_in_words() {
         }
         for sql in ["CREATE TABLE t(a)", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT"] {
             let (code, text) = refused(&mut conn, sql);
-            assert!(code == 8 && text.contains("at most 32768 bytes expected, found 65536"), "{text}");
+            assert!(code == 8 && text.contains("pages of at most 32768 bytes, found 65536"), "{text}");
         }
         let mut file = ClientFile::new(Arc::clone(&database), WriterId(2));
         assert_eq!(file.write(), Err(WriteLockError::Denied(CommitDenied::PageSize)));

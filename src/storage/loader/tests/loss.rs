@@ -80,8 +80,7 @@ fn a_missing_segment_keeps_a_member_from_starting_too() {
     put_segment(&disk, 5, &[3; 2], &[]);
     disk.rename(&closed_name(Index(5), Index(6)), "open-4").unwrap();
     let text = start(&mut disk, 2).unwrap_err();
-    let expected =
-        "io: open-4 begins with entry 5 where entry 3 is expected; entries 3 to 6 are lost; restore";
+    let expected = "io: open-4: expected entry 3 first, found entry 5; entries 3 to 6 are lost; restore";
     assert!(text.starts_with(expected), "{text}");
 }
 

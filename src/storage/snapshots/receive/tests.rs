@@ -82,10 +82,10 @@ fn a_connection_that_ends_early_or_brings_nonsense_leaves_nothing() {
     let mut too_many = good.clone();
     too_many[8] = 3;
     let cases = [
-        (&good[..good.len() - 1], "1 more bytes expected, none arrived"),
-        (&good[..0], "more bytes expected, none arrived"),
-        (&of_another_format[..], "format: 1 expected, found 7"),
-        (&too_many[..], "bytes expected"),
+        (&good[..good.len() - 1], "expected 1 more bytes, but none arrived"),
+        (&good[..0], "more bytes, but none arrived"),
+        (&of_another_format[..], "format: expected 1, found 7"),
+        (&too_many[..], "bytes, found"),
     ];
     for (bytes, expected) in cases {
         for compress in [false, true] {

@@ -70,7 +70,7 @@ fn a_file_that_is_deleted_while_it_is_read_is_read_to_its_end() {
     disk.unlink(&name).unwrap();
     disk.unlink(&format!("{name}.meta")).unwrap();
     assert!([begin, read(source).unwrap()].concat() == content);
-    assert_eq!(open(&disk, 2, 9).err().unwrap(), "a snapshot at 9 or later expected, none found");
+    assert_eq!(open(&disk, 2, 9).err().unwrap(), "expected a snapshot at 9 or later, found none");
 }
 
 #[test]

@@ -315,12 +315,12 @@ fn what_does_not_fit_the_log_is_refused_and_leaves_nothing() {
         other => panic!("{other:?}"),
     };
     let text = refused(writer.install_snapshot_files(snapshot(&disk, 5, 2), 0));
-    assert_eq!(text, "install snapshot: an index from 0 to 4 expected, 5 found");
+    assert_eq!(text, "install snapshot: expected an index from 0 to 4, found 5");
     writer.install_snapshot_files(snapshot(&disk, 2, 2), 0).unwrap();
     let text = refused(writer.install_snapshot_files(snapshot(&disk, 4, 1), 0));
-    assert_eq!(text, "install snapshot: a term from 2 on expected, 1 found");
+    assert_eq!(text, "install snapshot: expected a term from 2 on, found 1");
     let text = refused(writer.truncate(Index(2)));
-    assert_eq!(text, "truncate: an index above the snapshot's, 2, expected, 2 found");
+    assert_eq!(text, "truncate: expected an index above the snapshot's, 2, found 2");
     assert!(names(&disk).iter().all(|name| !name.starts_with("tmp-")), "{:?}", names(&disk));
     writer.append(&[entries(5, 1, 2, 64)]).unwrap();
 }
@@ -347,7 +347,7 @@ fn a_log_that_is_not_the_one_that_was_loaded_stops_the_writer() {
     let text = writer.append(&[entries(1, 1, 1, 64)]).unwrap_err().to_string();
     assert_eq!(text, "begin: 0000000000000001-0000000000000004 is not part of the log that was loaded");
     let text = fresh(&SimulatedDisk::new(1)).append(&[entries(2, 1, 1, 64)]).unwrap_err().to_string();
-    assert_eq!(text, "append: entry 1 expected, entry 2 found");
+    assert_eq!(text, "append: expected entry 1, found entry 2");
 }
 
 #[test]

@@ -193,7 +193,7 @@ class Layout(Case):
             commands += [wish, "VACUUM;", "INSERT INTO t SELECT * FROM t;", "SELECT * FROM pragma_integrity_check, pragma_page_size;"]
         out, err = self.start(self.launcher, "sqlite3", self.stub()).communicate("\n".join([*commands, "SELECT count(*) FROM t;"]))
         self.assertEqual((out.count("ok|4096"), out.split()[-1], err.count("disk I/O error")), (3, "8", 2), out + err)
-        self.assertRegex(err, "(?s)4096 expected, found 16384.*4096 expected, found 512.*is converted .* 8 reserved bytes")
+        self.assertRegex(err, "(?s)size of 4096, found 16384.*size of 4096, found 512.*is converted .* 8 reserved bytes")
 
     def test_a_restore_that_cannot_be_converted_is_refused_with_the_reason_and_changes_nothing(self):
         self.client().execute("CREATE TABLE kept(a)")

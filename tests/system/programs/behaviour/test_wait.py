@@ -13,7 +13,7 @@ class Waits(Case):
             writer = elsewhere("INSERT INTO t VALUES(1)")
             print(one(db, f"PRAGMA dqlite_wait('{known} 600000')") != known, one(db, "SELECT count(*) FROM t"))
             print(writer.wait() == 0)
-            print("'POSITION MILLISECONDS' expected" in attempt(lambda: db.execute("PRAGMA dqlite_wait('soon')")))
+            print("expected 'POSITION MILLISECONDS'" in attempt(lambda: db.execute("PRAGMA dqlite_wait('soon')")))
             db.execute("BEGIN")
             print("within a transaction" in attempt(lambda: db.execute("PRAGMA dqlite_wait('0 0')")))
         """

@@ -120,7 +120,7 @@ impl Client {
             // object_store would mistake any other document, such as a login page, for an empty bucket.
             if !["ListBucket", "ListObjects"].iter().any(|root| text.contains(root)) {
                 let text =
-                    format!("{server}: a listing of S3 expected, found another page: check AWS_ENDPOINT_URL");
+                    format!("{server}: expected a listing of S3, found another page: check AWS_ENDPOINT_URL");
                 return Err(Failure::new(Kind::Refused, text));
             }
             if element(&text, "IsTruncated") == Some("true") {

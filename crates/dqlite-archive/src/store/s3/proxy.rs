@@ -55,7 +55,7 @@ impl Proxies {
             let is_http = |it: &Proxy| matches!(it.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
             let proxy = Proxy::new(value(name)?).ok().filter(is_http);
             if proxy.is_none() {
-                warn(&format!("{name} is ignored: http://HOST:PORT or https://HOST:PORT expected"));
+                warn(&format!("{name} is ignored: expected http://HOST:PORT or https://HOST:PORT"));
             }
             proxy
         };
@@ -88,7 +88,7 @@ impl Proxies {
             && !LOOPBACK.iter().any(|entry| is_excepted(entry, uri))
         {
             let text = format!(
-                "{name}: http://HOST:PORT or https://HOST:PORT expected, found another proxy: to reach {} directly \
+                "{name}: expected http://HOST:PORT or https://HOST:PORT, found another proxy: to reach {} directly \
                  and without TLS, list it in no_proxy",
                 host_and_port(uri)
             );

@@ -41,7 +41,7 @@ impl Environment {
         }
         ensure!(
             all.names_credentials(),
-            "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY expected, or a profile in ~/.aws/credentials, or \
+            "expected AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile in ~/.aws/credentials, or \
              {METADATA}=false to use the machine's role"
         );
         all.check()?;
@@ -73,7 +73,7 @@ impl Environment {
         self.options().filter(|(_, key, _)| is_sent(key)).find_map(|(name, _, value)| {
             let (position, odd) = (1..).zip(value.chars()).find(|(_, it)| !it.is_ascii())?;
             Some(format!(
-                "{name}: only ASCII expected, found U+{:04X} as character {position}",
+                "{name}: expected only ASCII, found U+{:04X} as character {position}",
                 u32::from(odd)
             ))
         })
@@ -116,13 +116,13 @@ impl Environment {
                 Key::AccessKeyId | Key::SecretAccessKey | Key::Token | Key::Region | Key::DefaultRegion => {
                     ensure!(
                         !value.contains(char::is_control),
-                        "{name}: one line without control characters expected"
+                        "{name}: expected one line without control characters"
                     );
                 }
                 Key::Endpoint | Key::S3Endpoint | Key::StsEndpoint | Key::ContainerCredentialsFullUri => {
                     ensure!(
                         is_overridden || is_url(value),
-                        "{name}: http://HOST or https://HOST expected, found {value}"
+                        "{name}: expected http://HOST or https://HOST, found {value}"
                     );
                 }
                 _ => {}
@@ -132,7 +132,7 @@ impl Environment {
         let is_in_host = self.has(&Key::RoleArn) || !(self.has(&Key::Endpoint) || self.has(&Key::S3Endpoint));
         ensure!(
             !is_in_host || region.chars().all(|it| it.is_ascii_alphanumeric() || "-.".contains(it)),
-            "AWS_REGION: a name such as eu-west-1 expected, found {region}"
+            "AWS_REGION: expected a name such as eu-west-1, found {region}"
         );
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Environment {
         if let Some(host) = host.filter(|host| sends_token && !is_amazon_s3(host)) {
             ensure!(
                 self.has(&Key::StsEndpoint),
-                "AWS_ENDPOINT_URL_STS expected for a web identity and the store {host}, found none: set it to the \
+                "expected AWS_ENDPOINT_URL_STS for a web identity and the store {host}, found none: set it to the \
                  service that is to get the token, which is often the store itself"
             );
         }
@@ -286,7 +286,7 @@ mod tests {
             "AWS_ENDPOINT_URL=https://s3.amazonaws.com.example.com",
             "AWS_ENDPOINT_URL=https://s3-1.eu-west-1.elb.amazonaws.com",
         ] {
-            assert!(service(store).unwrap_err().starts_with("AWS_ENDPOINT_URL_STS expected"), "{store}");
+            assert!(service(store).unwrap_err().starts_with("expected AWS_ENDPOINT_URL_STS"), "{store}");
             let named = service(&format!("{store},AWS_ENDPOINT_URL_STS=http://127.0.0.1:2"));
             assert_eq!(named.unwrap().as_deref(), Some("http://127.0.0.1:2"));
         }
@@ -322,7 +322,7 @@ mod tests {
             ("AWS_PROFILE=work", "c d http://[::1]:2 r"),
             ("AWS_ENDPOINT_URL=http://[::1]:4", "a b= http://[::1]:4 -"),
             ("AWS_ACCESS_KEY_ID=e\n,AWS_SECRET_ACCESS_KEY= f\r\n", "e f - -"),
-            ("AWS_ACCESS_KEY_ID=e", "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY expected"),
+            ("AWS_ACCESS_KEY_ID=e", "expected AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
             ("AWS_PROFILE=none", "AWS_PROFILE: there is no profile 'none'"),
             ("AWS_PROFILE=sso", "the profile 'sso' has sso_session"),
         ] {

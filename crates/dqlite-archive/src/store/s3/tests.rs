@@ -248,7 +248,7 @@ fn a_listing_is_whole_or_an_error() {
     let list = |answer| serve(&[answer]).store(&[]).list("");
     assert_fails(list(page("a", Some(""))), "ListObjectsV2");
     assert_fails(list(page("a", Some("1"))), "repeats a page");
-    assert_fails(list(answer(200, "<html><body>Log in</body></html>")), "a listing of S3 expected");
+    assert_fails(list(answer(200, "<html><body>Log in</body></html>")), "expected a listing of S3");
     assert_fails(list(answer(404, "")), "404");
 }
 
@@ -293,7 +293,7 @@ fn a_pasted_character_fails_requests_by_the_name_of_its_variable() {
     let server = serve(&[page("", None)]);
     for name in ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"] {
         let store = server.store(&[(name, "ab\u{200b}")]);
-        let expected = format!("{name}: only ASCII expected");
+        let expected = format!("{name}: expected only ASCII");
         assert_fails(store.create("x", b""), &expected);
         assert_fails(store.read("x", 1), "found U+200B as character 3");
     }

@@ -70,7 +70,7 @@ impl<In: Transport> Connector<In> for TlsConnector {
             other => return Ok(other.map(Either::A)),
         };
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let name = ServerName::try_from(host).map_err(|_| ureq::Error::Tls("a host name expected"))?;
+        let name = ServerName::try_from(host).map_err(|_| ureq::Error::Tls("expected a host name"))?;
         let mut connection = ClientConnection::new(Arc::clone(&self.0), name)?;
         let mut socket = TransportAdapter::new(plain.boxed(), Arc::clone(&details.current_time));
         socket.set_timeout(details.timeout);
@@ -177,14 +177,14 @@ fn read_bundle(path: &Path) -> anyhow::Result<Certificates> {
         Ok(files) => files.flatten().filter_map(|file| read_file(&file.path()).ok()).flatten().collect(),
         Err(_) => read_file(path).with_context(|| format!("cannot read the CAs in {}", path.display()))?,
     };
-    ensure!(!certificates.is_empty(), "{}: certificates in PEM format expected", path.display());
+    ensure!(!certificates.is_empty(), "{}: expected certificates in PEM format", path.display());
     Ok(certificates)
 }
 
 fn read_file(path: &Path) -> anyhow::Result<Certificates> {
     let mut bytes = Vec::new();
     let length = File::open(path)?.take(BUNDLE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    ensure!(length as u64 <= BUNDLE_BYTES_MAX, "at most {} MiB expected", BUNDLE_BYTES_MAX >> 20);
+    ensure!(length as u64 <= BUNDLE_BYTES_MAX, "expected at most {} MiB", BUNDLE_BYTES_MAX >> 20);
     let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
     let lines: Vec<_> = text.lines().map(str::trim).collect();
     Ok(CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).flatten().collect())

@@ -92,7 +92,7 @@ impl Partial {
         let found = self.file.metadata()?.len();
         let size = header::page_size(&first).context("the server sent no database")?;
         let expected = u64::from(size) * u64::from(header::page_count(&first).unwrap_or(1));
-        ensure!(found >= expected, "the server sent no database: {expected} bytes expected, found {found}");
+        ensure!(found >= expected, "the server sent no database: expected {expected} bytes, found {found}");
         sqlite::leave_wal_mode(&self.path)?;
         // Sync before the backup is renamed. Otherwise a crash could leave an incomplete file under the final name.
         platform::sync_all(&self.file)?;

@@ -59,7 +59,7 @@ pub fn revoke(dir: &Path, client: &str) -> anyhow::Result<()> {
             expiries.push(certificate.validity().not_after.to_datetime().date());
         }
     }
-    ensure!(!expiries.is_empty(), "{}: a client certificate of this CA expected, found none", path.display());
+    ensure!(!expiries.is_empty(), "{}: expected a client certificate of this CA, found none", path.display());
     let list = sign(&authority, &ca, revoked, number + 1)?;
     // Update `ca.crt` first, so that all later certificates include the list even if this command is interrupted.
     replace_list(&ca_path, &list, &ca)?;

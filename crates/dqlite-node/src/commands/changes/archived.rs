@@ -37,9 +37,9 @@ impl Start {
 /// Prints the commits from `--since` or `--after` up to `--until`.
 pub fn print(options: &Options, location: &str) -> anyhow::Result<()> {
     let start = options.since.map(Start::Since).or(options.consumer.after.map(Start::After));
-    let start = start.context("--since or --after expected")?;
+    let start = start.context("expected --since or --after")?;
     if let Some((since, until)) = options.since.zip(options.until) {
-        ensure!(since <= until, "--until: a time after that of --since expected");
+        ensure!(since <= until, "--until: expected a time after that of --since");
     }
     let archive = options.access.open(location)?;
     let until_us = options.until;
@@ -102,7 +102,7 @@ impl Run<'_> {
         if let Some(oldest) = oldest.filter(|oldest| since_us < oldest.time_us) {
             ensure!(
                 self.includes(oldest.time_us),
-                "--until: a time after the oldest moment expected, which is {oldest}"
+                "--until: expected a time after the oldest moment, which is {oldest}"
             );
             warn(format_args!("--since is before the archive: starting at the oldest moment, {oldest}"));
             return Ok(Start::After(oldest.position));
@@ -243,7 +243,7 @@ impl Run<'_> {
     ) -> anyhow::Result<Feed> {
         match replica.rewind_to(position)? {
             Rewind::Done => {}
-            Rewind::Ahead => bail!("--until: a time after the commit of --after expected"),
+            Rewind::Ahead => bail!("--until: expected a time after the commit of --after"),
             Rewind::TooOld { .. } | Rewind::Foreign => {
                 bail!(PositionLost(format!("the archive does not have the position {position}")));
             }

@@ -30,7 +30,7 @@ const OUTAGE_WARNING: Duration = Duration::from_secs(5);
 
 /// Prints commits until an error, or until the consumer has gone.
 pub fn print(cluster: &connect::Options, consumer: &Consumer) -> anyhow::Result<()> {
-    let state = State::new(consumer.state.as_deref().context("--state expected")?, consumer);
+    let state = State::new(consumer.state.as_deref().context("expected --state")?, consumer);
     let source = Source { servers: cluster.cluster()?, patience: cluster.patience(), consumer, state };
     let origin = match consumer.after {
         Some(_) => Origin::Replica,
@@ -48,7 +48,7 @@ pub fn print(cluster: &connect::Options, consumer: &Consumer) -> anyhow::Result<
         None => source.reach_present(replica)?,
     };
     let in_state = || state.name();
-    let position = consumer.after.or(replica.position()).context("a complete copy expected")?;
+    let position = consumer.after.or(replica.position()).context("expected a complete copy")?;
     let time = replica.time().with_context(in_state)?.unwrap_or_default();
     let mut feed = Feed::start(consumer, replica.state(consumer.database.as_bytes()), position, time)?;
     loop {

@@ -133,7 +133,7 @@ impl<'a> State<'a> {
     fn check_unused(self, replica: &Replica) -> anyhow::Result<()> {
         // A run that was killed while it made a new copy leaves only the previous one.
         let is_used = replica.position().is_some() || self.directory.join(PREVIOUS).try_exists()?;
-        ensure!(!is_used, "a new directory expected, found one that a feed has used: {NAME_THE_START}");
+        ensure!(!is_used, "expected a new directory, found one that a feed has used: {NAME_THE_START}");
         Ok(())
     }
 

@@ -67,7 +67,7 @@ pub fn databases(from: &[String]) -> anyhow::Result<Sources> {
             databases.push(Source::new(name.into(), path.into())?);
         } else {
             bail!(
-                "{source}: a directory with a backup expected, or the name of a database and its file: app={source}"
+                "{source}: expected a directory with a backup, or the name of a database and its file: app={source}"
             );
         }
     }
@@ -76,7 +76,7 @@ pub fn databases(from: &[String]) -> anyhow::Result<Sources> {
         let name = String::from_utf8_lossy(&a.name);
         let first = a.path.display();
         let second = b.path.display();
-        ensure!(a.name != b.name, "each database once expected, found '{name}' twice: {first} and {second}");
+        ensure!(a.name != b.name, "expected each database once, found '{name}' twice: {first} and {second}");
     }
     Ok(Sources { databases, backups })
 }
@@ -86,7 +86,7 @@ fn of_backup(directory: &Path) -> anyhow::Result<Vec<Source>> {
     let mut databases = Vec::new();
     ensure!(
         !directory.join(UNFINISHED).exists(),
-        "{place}: a complete backup expected, found {UNFINISHED} in it"
+        "{place}: expected a complete backup, found {UNFINISHED} in it"
     );
     for file in fs::read_dir(directory).with_context(|| place.to_string())? {
         let path = file.with_context(|| place.to_string())?.path();
@@ -95,7 +95,7 @@ fn of_backup(directory: &Path) -> anyhow::Result<Vec<Source>> {
             databases.push(Source::new(name, path)?);
         }
     }
-    ensure!(!databases.is_empty(), "{place}: a backup expected, found an empty directory");
+    ensure!(!databases.is_empty(), "{place}: expected a backup, found an empty directory");
     Ok(databases)
 }
 

@@ -67,7 +67,7 @@ pub enum Command {
 /// The command in a line that begins with a dot.
 pub fn parse(line: &str) -> anyhow::Result<Command> {
     let line = line.trim_end().trim_end_matches(';');
-    let words = shlex::split(line.get(1..).unwrap_or_default()).context("a closing quote expected")?;
+    let words = shlex::split(line.get(1..).unwrap_or_default()).context("expected a closing quote")?;
     let name = words.first().map_or("", String::as_str);
     let unknown = || anyhow!(".{name}: no such command; .help lists them");
     // In multicall mode, clap would interpret other names as the path of a program.

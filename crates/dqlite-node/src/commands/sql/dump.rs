@@ -44,7 +44,7 @@ pub fn write_schema(session: &mut Session, patterns: &[String], out: &mut dyn Wr
     );
     for row in session.select(query)? {
         let [Value::Text(sql), is_temp] = row.as_slice() else {
-            bail!("a statement expected, found {row:?}")
+            bail!("expected a statement, found {row:?}")
         };
         let comment = if *is_temp == Value::Integer(1) { " -- temporary" } else { "" };
         out.write_all(&sql!(sql, terminator(sql), comment, "\n"))?;
@@ -78,7 +78,7 @@ fn write_objects(session: &mut Session, patterns: &[String], out: &mut dyn Write
     let objects = objects(session, patterns)?;
     let encoding = match session.select("PRAGMA encoding")?.concat().as_slice() {
         [Value::Text(name)] => encoding_rs::Encoding::for_label(name).unwrap_or(encoding_rs::UTF_8),
-        other => bail!("an encoding expected, found {other:?}"),
+        other => bail!("expected an encoding, found {other:?}"),
     };
     let is_counted =
         |object: &Object| tokens(&String::from_utf8_lossy(&object.sql)).any(|it| it == "AUTOINCREMENT");
@@ -146,7 +146,7 @@ fn objects(session: &mut Session, patterns: &[String]) -> anyhow::Result<Vec<Obj
     );
     let object = |row: Vec<Value>| match <[Value; 3]>::try_from(row) {
         Ok([Value::Text(kind), Value::Text(name), Value::Text(sql)]) => Ok(Object { kind, name, sql }),
-        other => bail!("a row of the schema expected, found {other:?}"),
+        other => bail!("expected a row of the schema, found {other:?}"),
     };
     session.select(query)?.into_iter().map(object).collect()
 }
@@ -161,7 +161,7 @@ fn write_rows(
     let columns = session.select(sql!("PRAGMA main.table_info(", literal::name(table), ")"))?;
     let columns = columns.iter().map(|column| match column.get(1) {
         Some(Value::Text(name)) => Ok(tagged(&literal::name(name))),
-        other => bail!("the name of a column expected, found {other:?}"),
+        other => bail!("expected the name of a column, found {other:?}"),
     });
     let columns = columns.collect::<anyhow::Result<Vec<_>>>()?.join(&b',');
     let insert = sql!("INSERT INTO ", literal::short_name(table), " VALUES(");
@@ -200,7 +200,7 @@ fn untagged(value: &Value, encoding: &'static encoding_rs::Encoding) -> anyhow::
                 }
                 sql!("CAST(X'", literal::hex(&bytes), "' AS TEXT)")
             }
-            _ => bail!("a tagged text expected"),
+            _ => bail!("expected a tagged text"),
         },
     })
 }

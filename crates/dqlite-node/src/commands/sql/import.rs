@@ -70,7 +70,7 @@ fn separator(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if !byte.is_ascii_alphanumeric() && !b"\"\r\n".contains(byte) => Ok(*byte),
-        _ => Err("one sign expected, or tab"),
+        _ => Err("expected one sign, or tab"),
     }
 }
 
@@ -78,7 +78,7 @@ fn decimal_mark(text: &str) -> Result<Notation, &'static str> {
     match text {
         "." => Ok(Notation::DecimalPoint),
         "," => Ok(Notation::DecimalComma),
-        _ => Err("a point or a comma expected"),
+        _ => Err("expected a point or a comma"),
     }
 }
 
@@ -86,7 +86,7 @@ fn date_order(text: &str) -> Result<Notation, &'static str> {
     match &*text.to_ascii_lowercase() {
         "dmy" => Ok(Notation::DayFirst),
         "mdy" => Ok(Notation::MonthFirst),
-        _ => Err("dmy or mdy expected"),
+        _ => Err("expected dmy or mdy"),
     }
 }
 
@@ -145,7 +145,7 @@ fn import(
         let may_be_empty = options.no_header || options.skip > 0;
         ensure!(
             may_be_empty && !columns(session, options)?.is_empty(),
-            "a header expected, but there is no row"
+            "expected a header, found an input without rows"
         );
         return Ok(());
     };

@@ -156,7 +156,7 @@ impl Interpreter {
             Command::Import(options) => import::run(&mut self.session, &options)?,
             Command::Quit => return Ok(Flow::Quit),
             Command::Read { encoding, file } => {
-                ensure!(self.depth < DEPTH_MAX, "at most {DEPTH_MAX} nested .read commands expected");
+                ensure!(self.depth < DEPTH_MAX, "expected at most {DEPTH_MAX} nested .read commands");
                 let source = Source::open(&file, encoding)?;
                 self.depth += 1;
                 let flow = self.run_file(source, Some(&file));
@@ -191,9 +191,10 @@ impl Interpreter {
     }
 
     fn print_databases(&mut self) -> anyhow::Result<()> {
-        let mut names = self.session.databases()?.ok_or_else(|| {
-            anyhow!("the leader does not list its databases: it runs the C library")
-        })?;
+        let mut names = self
+            .session
+            .databases()?
+            .ok_or_else(|| anyhow!("the leader does not list its databases: it runs the C library"))?;
         names.sort();
         output::print_names(&names, self.format, &mut self.out)
     }
@@ -269,7 +270,7 @@ fn next_piece(source: &mut Source, splitter: &mut Splitter) -> anyhow::Result<Ne
 fn last_piece(splitter: &mut Splitter) -> anyhow::Result<Option<Piece>> {
     ensure!(
         !splitter.in_block_comment(),
-        "*/ expected, found the end of the input inside a comment: close it"
+        "expected */, found the end of the input inside a comment: close it"
     );
     Ok(splitter.take())
 }

@@ -284,7 +284,7 @@ fn name_refused_pragma(error: anyhow::Error, sql: &str) -> anyhow::Error {
 /// Why the statement that the server has prepared must not run.
 fn objection(statement: Statement, sql: &[u8], text: &str, state: &ConnectionState) -> Option<anyhow::Error> {
     if statement.tail.and_then(|tail| sql.get(tail..)).is_some_and(|rest| !rest.trim_ascii().is_empty()) {
-        return Some(anyhow!("one statement expected, but the server has found several"));
+        return Some(anyhow!("expected one statement, but the server has found several"));
     }
     let name = state.lost_function(text)?.to_lowercase();
     Some(anyhow!("the value of {name}() ended with the connection to the leader: use a transaction"))
@@ -516,7 +516,7 @@ mod tests {
     #[test]
     fn a_second_statement_is_never_overlooked() {
         let error = session(&[prepared("SELECT 1;"), finalized()]).execute("SELECT 1; SELECT 2").unwrap_err();
-        assert!(error.to_string().starts_with("one statement expected"), "{error}");
+        assert!(error.to_string().starts_with("expected one statement"), "{error}");
     }
 
     #[test]

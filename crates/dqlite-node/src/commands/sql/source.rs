@@ -15,7 +15,7 @@ const CHUNK_BYTES: usize = 1 << 16;
 
 /// Why a NUL is refused.
 pub const HAS_NUL: &str =
-    "text expected, found a NUL byte: is this a database, a workbook, a compressed file or UTF-32?";
+    "expected text, found a NUL byte: is this a database, a workbook, a compressed file or UTF-32?";
 
 /// The encoding of a file without a byte-order mark.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ impl FromStr for Encoding {
             return Ok(Self::Bytes);
         }
         let named = encoding_rs::Encoding::for_label_no_replacement(name.as_bytes());
-        named.map(Self::Named).ok_or("a name such as windows-1252 or shift_jis expected, or bytes")
+        named.map(Self::Named).ok_or("expected a name such as windows-1252 or shift_jis, or bytes")
     }
 }
 
@@ -92,7 +92,7 @@ impl Source {
                 Rest::Unread => self.read()?,
                 Rest::Nothing => break,
                 Rest::Malformed(name) => {
-                    bail!("text in {name} expected: the file is cut off, or has another encoding")
+                    bail!("expected text in {name}: the file is cut off, or has another encoding")
                 }
             }
         }
@@ -119,7 +119,7 @@ impl Source {
                     "if the whole file has another encoding, name it, as in --encoding windows-1252"
                 };
                 let error =
-                    anyhow!("UTF-8 expected, found byte {:02X}: {advice}", rest.first().unwrap_or(&0));
+                    anyhow!("expected UTF-8, found byte {:02X}: {advice}", rest.first().unwrap_or(&0));
                 Err((before.iter().filter(|byte| **byte == b'\n').count() as u64, error))
             }
             _ => Ok(()),
@@ -154,7 +154,7 @@ impl Source {
 /// errors.
 pub fn append(text: &mut Vec<u8>, bytes: &[u8], what: &str, max: usize) -> anyhow::Result<()> {
     let length = text.len() + bytes.len();
-    ensure!(length <= max, "{what} of at most {max} bytes expected: is a quote or its end missing?");
+    ensure!(length <= max, "expected {what} of at most {max} bytes: is a quote or its end missing?");
     if length > text.capacity() {
         // Grow by 50%, because doubling could fail with half of the memory still unused.
         let reserved = text.try_reserve_exact((length + length / 2).clamp(64, max) - text.len());
@@ -214,6 +214,6 @@ mod tests {
         let mut text = Vec::new();
         append(&mut text, &[0; 100], "a row", 100).unwrap();
         let error = append(&mut text, &[0], "a row", 100).unwrap_err();
-        assert!(error.to_string().starts_with("a row of at most 100 bytes expected"));
+        assert!(error.to_string().starts_with("expected a row of at most 100 bytes"));
     }
 }

@@ -160,7 +160,7 @@ impl Splitter {
             // With CR-only line endings, this comment or command would extend to the end of the file.
             (Lexeme::LineComment | Lexeme::Command, _) => ensure!(
                 !follows_cr || byte == b'\r' || self.is_crlf.is_some(),
-                "lines that end with LF or CRLF expected, found CR alone: convert the file with tr '\\r' '\\n'"
+                "expected lines that end with LF or CRLF, found CR alone: convert the file with tr '\\r' '\\n'"
             ),
             (Lexeme::Quoted(end), _) if byte == end => self.lexeme = Lexeme::Code,
             (Lexeme::Quoted(_), _) => {}

@@ -98,7 +98,7 @@ impl Nodes {
     fn admit(&mut self, server: &Server, greeting: Greeting) -> anyhow::Result<bool> {
         let (report, mut connection) = greeting?;
         let Some(id) = report.get(item::ID) else { return Ok(false) };
-        ensure!(id == server.id, "node {} expected, found node {id}", server.id);
+        ensure!(id == server.id, "expected node {}, found node {id}", server.id);
         if let Some(theirs) = report.get(item::CLUSTER_RECORD) {
             let (ours, first) = self.identity.get_or_insert_with(|| (theirs.clone(), NodeId(server.id)));
             let relation =

@@ -68,10 +68,10 @@ pub fn newest_backup(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
     if newest.ends_with(DAMAGED) {
         let intact = backups.iter().filter(|name| is_name(name)).max();
         let hint = intact.map(|name| format!(", such as the last intact one, {name}")).unwrap_or_default();
-        bail!("an intact newest backup expected, found {newest}: name one backup{hint}");
+        bail!("expected an intact newest backup, found {newest}: name one backup{hint}");
     }
     if let Some(other) = paths.iter().find(|path| sqlite::is_database(path)) {
-        bail!("backups or databases expected, found both {newest} and {}: name one backup", other.display());
+        bail!("expected backups or databases, found both {newest} and {}: name one backup", other.display());
     }
     let is_past = *newest <= *name(OffsetDateTime::now_utc().saturating_add(Duration::DAY));
     ensure!(

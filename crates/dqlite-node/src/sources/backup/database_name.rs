@@ -82,7 +82,7 @@ pub(super) fn from_file(name: &str) -> anyhow::Result<Vec<u8>> {
         }
         let digits = [rest.next(), rest.next()].map(|digit| char::from(digit.unwrap_or(0)).to_digit(16));
         let [Some(high), Some(low)] = digits else {
-            anyhow::bail!("{name}: two hexadecimal digits expected after %");
+            anyhow::bail!("{name}: expected two hexadecimal digits after %");
         };
         bytes.push(u8::try_from(high * 16 + low).unwrap_or_default());
     }

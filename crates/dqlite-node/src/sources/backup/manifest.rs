@@ -48,13 +48,13 @@ pub fn differences(
         bytes => bytes.with_context(|| path.display().to_string())?,
     };
     let Some(listed) = parse(&bytes) else {
-        return Ok(vec![format!("{}: a list of databases expected, found a damaged file", path.display())]);
+        return Ok(vec![format!("{}: expected a list of databases, found a damaged file", path.display())]);
     };
     let mut found = Vec::new();
     for (name, expected) in listed {
         let Some(file) = find(&name) else {
             found.push(format!(
-                "{}: a database expected, found none",
+                "{}: expected a database, found none",
                 directory.join(to_file(&name)).display()
             ));
             continue;
@@ -63,7 +63,7 @@ pub fn differences(
         let sum = checksum(&file, progress).with_context(|| place.to_string())?;
         if sum != expected {
             found.push(format!(
-                "{place} has changed since the backup: checksum {expected:016x} expected, found {sum:016x}"
+                "{place} has changed since the backup: expected checksum {expected:016x}, found {sum:016x}"
             ));
         }
     }

@@ -39,7 +39,7 @@ impl Unfinished {
             found => found.with_context(|| cannot_write(target))?,
         };
         let is_empty = found.iter().all(|name| name == UNFINISHED || files::is_of_system(name));
-        ensure!(is_empty, "{}: a new directory expected, found one with files", target.display());
+        ensure!(is_empty, "{}: expected a new directory, found one with files", target.display());
         Self::new(target, target.join(UNFINISHED), true)
     }
 

@@ -57,7 +57,7 @@ fn a_backup_becomes_a_new_cluster_with_the_same_rows() {
     }
     assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700);
     let missing = backups.join("missing");
-    for (database, part) in [("nothing", "no database 'nothing'"), ("", "the name of a database expected")] {
+    for (database, part) in [("nothing", "no database 'nothing'"), ("", "expected the name of a database")] {
         let text = refused(&on(&node, "backup", &[database, missing.to_str().unwrap()]));
         assert!(text.contains(part) && !missing.exists(), "{text}");
     }
@@ -107,7 +107,7 @@ fn a_backup_replaces_an_older_one_and_nothing_else() {
     let backup = |to: &Path| on(&node, "backup", &["app", to.to_str().unwrap()]);
     let text = "dqlite://127.0.0.1:1/app\n";
     fs::write(&stub, text).unwrap();
-    assert!(refused(&backup(&stub)).contains("an older backup expected"));
+    assert!(refused(&backup(&stub)).contains("expected an older backup"));
     assert_eq!(fs::read_to_string(&stub).unwrap(), text);
     stdout(&backup(&file));
     for kind in ["-wal", "-journal"] {
@@ -249,7 +249,7 @@ fn a_restore_takes_no_directory_with_a_part_of_a_node() {
     rusqlite::Connection::open(&database).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
     let source = format!("app={}", database.display());
     let output = run(&["restore", "--new", data.to_str().unwrap(), "--address", "a:1", &source]);
-    assert!(refused(&output).contains("an empty directory expected, found files"));
+    assert!(refused(&output).contains("expected an empty directory, found files"));
 }
 
 #[test]
@@ -295,12 +295,12 @@ fn a_restore_that_cannot_succeed_says_why_and_leaves_nothing() {
     };
     let data = place.path().join("data");
     for (source, text) in [
-        (source(&letter), "letter: an SQLite database expected: file is not a database"),
-        (source(&empty), "empty: an SQLite database expected"),
+        (source(&letter), "letter: expected an SQLite database: file is not a database"),
+        (source(&empty), "empty: expected an SQLite database"),
         (source(&damaged), "damaged: "),
         (source(&place.path().join("none")), "none: No such file"),
         (letter.display().to_string(), "the name of a database and its file"),
-        (backup.display().to_string(), "backup: a backup expected, found an empty directory"),
+        (backup.display().to_string(), "backup: expected a backup, found an empty directory"),
     ] {
         refused(&data, &source, text);
         assert!(!data.exists(), "{source}");
@@ -309,7 +309,7 @@ fn a_restore_that_cannot_succeed_says_why_and_leaves_nothing() {
     rusqlite::Connection::open(&good).unwrap().execute_batch(rows).unwrap();
     let node = first(&place);
     let before = names(&node.directory);
-    refused(&node.directory, &source(&good), "an empty directory expected");
+    refused(&node.directory, &source(&good), "expected an empty directory");
     assert_eq!(names(&node.directory), before);
     let closed = place.path().join("closed");
     fs::create_dir(&closed).unwrap();

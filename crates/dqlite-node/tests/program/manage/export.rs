@@ -80,7 +80,7 @@ fn a_stopped_node_gives_each_state_of_its_log_and_stays_as_it_is() {
     );
     assert_says(
         &export(place.path(), "app", &directory.join("x"), &[]),
-        "the data directory of a node expected",
+        "expected the data directory of a node",
     );
     assert_says(&export(&directory, "app", &directory.join("x"), &[]), "outside the data directory");
     assert_eq!(rows(&file), 3, "a failure keeps the older file");

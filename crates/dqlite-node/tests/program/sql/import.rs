@@ -49,18 +49,18 @@ fn what_is_ambiguous_or_wrong_is_refused_with_its_line_and_nothing_is_kept() {
     scene.csv(TABLE);
     let many: String = (1..9000).map(|id| format!("{id},a\n")).collect();
     for (content, expected) in [
-        (&b""[..], "a header expected"),
+        (&b""[..], "expected a header"),
         (b"Sales\nid,name\n", "line 1: the table has no column \"Sales\""),
         (b"id,ID\n", "line 1: two columns are named"),
         (b"id,name;day\n", "line 1: both ',' and ';'"),
-        (b"id,name\n1,\"a\nb\"\n2\n", "line 4: 2 field(s) expected, as in line 1, found 1"),
-        (b"name\na\nb;c\n", "line 3: 1 field(s) expected"),
-        (b"id,name\n1,\"a\n2,b\n", "line 2: a closing quote expected"),
-        (b"id,name\n1,\"a\\\"b\"\n", "line 2: a separator expected"),
+        (b"id,name\n1,\"a\nb\"\n2\n", "line 4: expected 2 field(s), as in line 1, found 1"),
+        (b"name\na\nb;c\n", "line 3: expected 1 field(s)"),
+        (b"id,name\n1,\"a\n2,b\n", "line 2: expected a closing quote"),
+        (b"id,name\n1,\"a\\\"b\"\n", "line 2: expected a separator"),
         (b"id,name,\n1,a,b\n", "line 2: field 3 has a value, but no name"),
-        (b"id,name\n1,a\nid,name\n", "line 3: values expected, found the header again"),
-        (b"id,name\n1,caf\xe9\n", "line 2: UTF-8 expected"),
-        (b"PK\x03\x04\0", "line 1: text expected"),
+        (b"id,name\n1,a\nid,name\n", "line 3: expected values, found the header again"),
+        (b"id,name\n1,caf\xe9\n", "line 2: expected UTF-8"),
+        (b"PK\x03\x04\0", "line 1: expected text"),
         (b"id;price\n1;1,234\n", "line 2: column \"price\", value \"1,234\": the mark may separate"),
         (b"id;price\n1;5 kg\n", "a number without units"),
         (b"id;price\n1;1.234\n", "may separate thousands"),
@@ -155,7 +155,7 @@ fn rows_of_units_or_totals_get_a_warning() {
 #[test]
 fn an_endless_row_is_refused() {
     let scene = Scene::new();
-    for (byte, expected) in [(",", "at most 32767 fields"), ("x", "line 1: a row of")] {
+    for (byte, expected) in [(",", "at most 32767 fields"), ("x", "line 1: expected a row of")] {
         let error =
             scene.refusal_of_endless(&format!("tr '\\0' {byte} </dev/zero"), Some(".import /dev/stdin t"));
         assert!(error.contains(expected), "{error}");

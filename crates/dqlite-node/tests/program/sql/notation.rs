@@ -95,9 +95,9 @@ fn a_column_that_shows_no_notation_or_both_is_refused() {
         ("", "x\ty", "1.234\t2,5", "--decimal ,"),
         ("", "id;x", "1;2.5|2;1,234|3;2,5", "both \"2.5\" in line 2 and \"2,5\" in line 4"),
         ("", "id\tx", "1\t2.5|2\t1.234|3\t2,5", "both \"2.5\" in line 2 and \"2,5\" in line 4"),
-        ("--date-order dmy", "id;a", "1;3/4/2023|2;1/13/2023", "the day before the month expected"),
-        ("--decimal ,", "id;x", "1;1,234|2;2.5", "a decimal comma expected"),
-        ("--date-order ymd", "id;a", "1;3/4/2023", "dmy or mdy expected"),
+        ("--date-order dmy", "id;a", "1;3/4/2023|2;1/13/2023", "expected the day before the month"),
+        ("--decimal ,", "id;x", "1;1,234|2;2.5", "expected a decimal comma"),
+        ("--date-order ymd", "id;a", "1;3/4/2023", "expected dmy or mdy"),
         ("", "id;a", "1;3/4/2023|2;1/13/2023|2;1/14/2023", "line 4: UNIQUE constraint failed"),
     ] {
         let error = refused(&import(&scene, options, header, content));
@@ -156,7 +156,7 @@ fn a_refused_integer_names_the_value_that_made_it_a_fraction() {
     for (content, cause) in [
         ("1;1.234|2;2.000|3;5.0|4;6.0|5;7.0", "a decimal point, as \"5.0\" in line 4 requires"),
         ("1;2,000|2;1,234|3;5,0", "a decimal comma, as \"5,0\" in line 4 requires"),
-        ("1;2.000|2;5.5|3;6.0", "an integer of at most 64 bits expected"),
+        ("1;2.000|2;5.5|3;6.0", "expected an integer of at most 64 bits"),
     ] {
         let error = refused(&import(&scene, "", "id;n", content));
         assert!(error.contains(cause), "{error}");
@@ -175,7 +175,7 @@ fn a_year_of_two_digits_is_named_as_the_fault() {
             ("33/44/23", false),
         ] {
             let error = refused(&import(&scene, options, "id;a", &format!("1;{date}")));
-            assert_eq!(error.contains("a year of four digits expected"), is_short, "{error}");
+            assert_eq!(error.contains("expected a year of four digits"), is_short, "{error}");
         }
     }
 }

@@ -36,14 +36,14 @@ fn errors_name_the_file_the_line_and_the_cause() {
     scene.write("loop.sql", ".read loop.sql");
     for (script, expected) in [
         (&b"SELECT 1; -- a\n/* b\n*/\n\nSELEC\n1;"[..], "line 5: near \"SELEC\""),
-        (b"SELECT 1;\nSELECT\n'caf\xe9';", "line 3: UTF-8 expected, found byte E9"),
+        (b"SELECT 1;\nSELECT\n'caf\xe9';", "line 3: expected UTF-8, found byte E9"),
         (b"\nPRAGMA main.journal_mode=WAL;", "line 2: leave out PRAGMA journal_mode"),
         (b"\n.read 'a b.sql'", "line 2: a b.sql: line 3: near \"SELEC\""),
         (b".read missing.sql", "line 1: missing.sql: No such file"),
         (b".read loop.sql", "at most 25 nested"),
         (b".separator x", "line 1: .separator: no such command"),
         (b".format xml", "line 1: .format: invalid value 'xml'"),
-        (b"SQLite format 3\0", "line 1: text expected, found a NUL"),
+        (b"SQLite format 3\0", "line 1: expected text, found a NUL"),
     ] {
         let error = refused(&scene.script("app", script));
         assert!(error.contains(expected), "{error}");
@@ -59,7 +59,7 @@ fn input_that_ends_inside_a_comment_fails_and_its_last_statement_does_not_run() 
         for output in
             [scene.script("app", script), scene.print("csv", script), scene.print("csv", ".read a.sql")]
         {
-            assert!(refused(&output).contains("*/ expected"), "{output:?}");
+            assert!(refused(&output).contains("expected */"), "{output:?}");
         }
     }
     refused(&scene.print("csv", "DELETE FROM t; /* an argument is checked first"));

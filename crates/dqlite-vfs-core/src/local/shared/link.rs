@@ -223,7 +223,7 @@ impl Link {
                 Err(reason)
             }
             ReplicaAnswer::Pinned { .. } | ReplicaAnswer::Addresses { .. } => {
-                Err("pages expected from the local node, found another answer".to_owned())
+                Err("expected pages from the local node, found another answer".to_owned())
             }
         }
     }

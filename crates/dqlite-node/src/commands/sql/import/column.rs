@@ -65,7 +65,7 @@ impl Column {
     /// From a row of `PRAGMA table_info`.
     pub fn of(row: &[Value]) -> anyhow::Result<Self> {
         let [_, Value::Text(name), Value::Text(declared), Value::Integer(not_null), ..] = row else {
-            bail!("a column expected, found {row:?}");
+            bail!("expected a column, found {row:?}");
         };
         Ok(Self { name: name.clone(), kind: Kind::of(declared), is_required: *not_null != 0 })
     }

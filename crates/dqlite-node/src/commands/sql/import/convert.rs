@@ -196,6 +196,6 @@ fn boolean(text: &str) -> anyhow::Result<Vec<u8>> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "t" | "yes" | "y" => Ok(sql!("1")),
         "0" | "false" | "f" | "no" | "n" => Ok(sql!("0")),
-        _ => bail!("1, 0, true, false, yes or no expected: {CORRECT_IT}"),
+        _ => bail!("expected 1, 0, true, false, yes or no: {CORRECT_IT}"),
     }
 }

@@ -110,13 +110,13 @@ impl Reader {
                         char::from(first),
                         char::from(byte)
                     );
-                    ensure!(fields.len() + 1 < FIELDS_MAX, "at most {FIELDS_MAX} fields expected");
+                    ensure!(fields.len() + 1 < FIELDS_MAX, "expected at most {FIELDS_MAX} fields");
                     fields.push(std::mem::take(&mut field));
                     is_blank = true;
                 }
                 Some(b' ' | b'\t') if field.is_quoted => {}
                 Some(_) if field.is_quoted => bail!(
-                    "a separator expected after the closing quote in line {}: a quote within a field is written twice",
+                    "expected a separator after the closing quote in line {}: a quote within a field is written twice",
                     self.line
                 ),
                 Some(b'"') if is_blank => field = Field { text: self.quoted()?, is_quoted: true },
@@ -139,7 +139,7 @@ impl Reader {
         let mut text = Vec::new();
         loop {
             self.copy_until(b'"', &mut text)?;
-            let byte = self.next_byte()?.context("a closing quote expected before the end of the file")?;
+            let byte = self.next_byte()?.context("expected a closing quote before the end of the file")?;
             if byte == b'"' {
                 if !self.source.peek()?.starts_with(b"\"") {
                     return Ok(text);
@@ -168,7 +168,7 @@ impl Reader {
         ensure!(byte != 0, HAS_NUL);
         ensure!(
             self.row_bytes <= ROW_BYTES_MAX,
-            "a row of at most {ROW_BYTES_MAX} bytes expected: is a quote or its end missing?"
+            "expected a row of at most {ROW_BYTES_MAX} bytes: is a quote or its end missing?"
         );
         if byte == b'\n' || byte == b'\r' && !self.source.peek()?.starts_with(b"\n") {
             self.line += 1;

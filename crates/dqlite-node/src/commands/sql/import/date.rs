@@ -10,7 +10,7 @@ use super::column::{CORRECT_IT, excerpt, is_number};
 use super::notation::{Evidence, Notation};
 pub use spelling::{clue, has_order};
 
-const EXPECTED: &str = "a date like 2024-12-31 or 2024-12-31 23:59 expected";
+const EXPECTED: &str = "expected a date like 2024-12-31 or 2024-12-31 23:59";
 
 /// The second condition finds days such as 30 February, which SQLite moves to the next month.
 const IS_TEXT_DATE: &str =
@@ -55,7 +55,7 @@ impl<'a> Dates<'a> {
         if !looks_like_date(field) {
             ensure!(
                 !spelling::has_short_year(field),
-                "a year of four digits expected, found one of two: add the century"
+                "expected a year of four digits, found one of two: add the century"
             );
             let expected = || format!("{EXPECTED}: {CORRECT_IT}");
             let iso = spelling::to_iso(field, self.order, column)?.with_context(expected)?;

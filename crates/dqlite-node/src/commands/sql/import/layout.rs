@@ -39,7 +39,7 @@ impl DroppedLabels {
         };
         ensure!(
             label == number.to_string().as_bytes(),
-            "line {line}: the row number {number} expected in the first field, which has no name, found {}: give the \
+            "line {line}: expected the row number {number} in the first field, which has no name, found {}: give the \
              field the name of a column, or write the file without row labels",
             excerpt(label)
         );
@@ -92,7 +92,7 @@ impl Layout {
         let (header, columns) = if options.no_header || !has_name && (options.skip > 0 || has_number) {
             ensure!(
                 first.fields.len() == table.len(),
-                "{} fields expected, as the table has columns, found {}",
+                "expected {} fields, as the table has columns, found {}",
                 table.len(),
                 first.fields.len()
             );
@@ -190,12 +190,12 @@ impl Layout {
         let first = self.first_line;
         ensure!(
             found == expected,
-            "{expected} field(s) expected, as in line {first}, found {found}: check the quotes, or see --skip and --separator"
+            "expected {expected} field(s), as in line {first}, found {found}: check the quotes, or see --skip and --separator"
         );
         let repeats = |(name, field): (&Vec<u8>, &Field)| name == without_mark(&field.text);
         ensure!(
             self.header.len() < 2 || !self.header.iter().zip(&row.fields).all(repeats),
-            "values expected, found the header again: remove it"
+            "expected values, found the header again: remove it"
         );
         let mut values = Vec::new();
         for (number, ((column, field), evidence)) in
@@ -227,7 +227,7 @@ fn names(header: &Row) -> anyhow::Result<Vec<Vec<u8>>> {
             excerpt(name)
         );
     }
-    seen.first().context("the names of columns expected")?;
+    seen.first().context("expected the names of columns")?;
     Ok(names)
 }
 

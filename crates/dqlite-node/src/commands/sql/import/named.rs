@@ -27,7 +27,7 @@ impl Named {
         let is_open = !self.is_applied && self.kept.is_none();
         match column.kind {
             Kind::Mixed if self.would_convert(field) => bail!(
-                "a column of type {} expected for {}, found a type that takes any text: import into a table with that \
+                "expected a column of type {} for {}, found a type that takes any text: import into a table with that \
                  type, or with TEXT if this is text",
                 self.converted_type(),
                 self.notation.option()
@@ -50,7 +50,7 @@ impl Named {
         let Some(place) = self.kept.as_ref().filter(|_| !self.is_applied) else { return Ok(()) };
         let option = self.notation.option();
         bail!(
-            "{place}: a column of type {} expected for {option}, found one that keeps text as it is, as all columns of a \
+            "{place}: expected a column of type {} for {option}, found one that keeps text as it is, as all columns of a \
              new table do: create the table with that type first, or leave out {option}",
             self.converted_type()
         )

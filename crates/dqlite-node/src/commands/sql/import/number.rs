@@ -68,7 +68,7 @@ impl Numbers {
         for (rare, usual) in [(comma, point), (point, comma)] {
             if let (1, Some(lone), Some(other)) = (rare.count, &rare.first, &usual.first) {
                 bail!(
-                    "the decimal mark of {other} expected, found {lone}, the only number with the other mark: correct it"
+                    "expected the decimal mark of {other}, found {lone}, the only number with the other mark: correct it"
                 );
             }
         }
@@ -81,7 +81,7 @@ impl Numbers {
             return Ok(if field.starts_with('-') { "-9e999" } else { "9e999" }.to_owned());
         }
         let plain = self.plain(field, '.', column)?;
-        ensure!(plain.parse().is_ok_and(f64::is_finite), "a number below 1.8e308 expected");
+        ensure!(plain.parse().is_ok_and(f64::is_finite), "expected a number below 1.8e308");
         Ok(plain)
     }
 
@@ -94,7 +94,7 @@ impl Numbers {
             && let Some(note) = column.note()
         {
             bail!(
-                "an integer expected, found a fraction, since {note}: correct the value that is wrong, or give the \
+                "expected an integer, found a fraction, since {note}: correct the value that is wrong, or give the \
                  column another type if it has fractions"
             );
         }
@@ -102,7 +102,7 @@ impl Numbers {
         match whole.parse::<i64>() {
             Ok(integer) if is_whole => Ok(integer.to_string()),
             _ => bail!(
-                "an integer of at most 64 bits expected, with all its digits: correct it, or give the column another type"
+                "expected an integer of at most 64 bits, with all its digits: correct it, or give the column another type"
             ),
         }
     }
@@ -117,10 +117,10 @@ impl Numbers {
         {
             let plain = if mark == Notation::DecimalPoint { readings.0 } else { readings.1 };
             return plain
-                .with_context(|| format!("{mark} expected, as --decimal says, found the other mark"));
+                .with_context(|| format!("expected {mark}, as --decimal says, found the other mark"));
         }
         let plain = match readings {
-            (None, None) => bail!("a number without units expected: {CORRECT_IT}"),
+            (None, None) => bail!("expected a number without units: {CORRECT_IT}"),
             (Some(point), Some(comma)) if point != comma => {
                 let is_usual = text.contains(trusted) && self.suggested != Some(Notation::DecimalComma);
                 match column.notation().filter(|mark| column.has_majority() || !self.speaks_against(*mark)) {
@@ -165,7 +165,7 @@ impl Numbers {
             && let Some(comma) = column.example(Notation::DecimalComma)
         {
             bail!(
-                "one decimal mark expected in a column, found both {point} and {comma}: correct the values that differ \
+                "expected one decimal mark in a column, found both {point} and {comma}: correct the values that differ \
                  from the rest"
             );
         }

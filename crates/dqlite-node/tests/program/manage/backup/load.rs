@@ -97,7 +97,7 @@ fn what_cannot_be_loaded_is_refused_with_its_cause() {
         (&damaged, "damaged: page 2"),
         (&cut, "the file is truncated"),
         (&schema, "cannot read the schema"),
-        (&letter, "an SQLite database expected"),
+        (&letter, "expected an SQLite database"),
     ] {
         let found = refused(&on(&node, "load", &["--replace", "app", text(file)]));
         assert!(found.contains(part) && found.contains(text(file)) && found.lines().count() == 1, "{found}");

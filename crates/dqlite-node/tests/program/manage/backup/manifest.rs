@@ -33,8 +33,8 @@ fn a_backup_that_has_changed_is_restored_only_on_request() {
     type Change = fn(&Path);
     let changes: [(&str, Change, &str); 3] = [
         ("a%2fb", change_row, "a%2fb has changed since the backup"),
-        ("a%2fb", |file| fs::remove_file(file).unwrap(), "a%2fb: a database expected, found none"),
-        (".manifest", drop_last_line, "a list of databases expected"),
+        ("a%2fb", |file| fs::remove_file(file).unwrap(), "a%2fb: expected a database, found none"),
+        (".manifest", drop_last_line, "expected a list of databases"),
     ];
     for (number, (file, change, expected)) in changes.into_iter().enumerate() {
         let [nightly, data] = ["nightly", "data"].map(|name| place.path().join(format!("{name}{number}")));

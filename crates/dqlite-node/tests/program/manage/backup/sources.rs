@@ -119,7 +119,7 @@ fn a_directory_that_exists_is_kept_and_half_a_backup_in_it_is_refused() {
     assert!(stdout(&restore(&place.path().join("data"), text(&volume))).starts_with("1 databases"));
     fs::create_dir(volume.join(".unfinished")).unwrap();
     assert!(
-        refused(&restore(&place.path().join("none"), text(&volume))).contains("a complete backup expected")
+        refused(&restore(&place.path().join("none"), text(&volume))).contains("expected a complete backup")
     );
 }
 

@@ -34,7 +34,7 @@ pub fn to_iso(field: &str, named: Option<Notation>, column: &mut Evidence) -> an
     }
     if let Some(order) = order {
         days.retain(|(_, assumed)| assumed.is_none_or(|it| it == order));
-        ensure!(!days.is_empty(), "{order} expected, as --date-order says, found the other order");
+        ensure!(!days.is_empty(), "expected {order}, as --date-order says, found the other order");
     }
     let Some((day, _)) = days.first() else { return Ok(None) };
     Ok(if time.is_empty() {
