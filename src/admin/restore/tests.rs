@@ -84,11 +84,11 @@ fn what_no_node_can_have_is_refused_and_leaves_nothing() {
     let mut large_pages = good.clone();
     large_pages[16..18].copy_from_slice(&[0x20, 0]);
     for (bytes, text) in [
-        (&b""[..], "an SQLite file expected"),
-        (&b"no database"[..], "an SQLite file expected"),
-        (&good[..99], "whole pages of 4096 bytes expected, found 99 bytes"),
-        (&good[..5000], "whole pages of 4096 bytes expected, found 5000 bytes"),
-        (&good[..8192], "3 pages expected, found 2: the file is truncated"),
+        (&b""[..], "expected an SQLite file"),
+        (&b"no database"[..], "expected an SQLite file"),
+        (&good[..99], "expected whole pages of 4096 bytes, found 99 bytes"),
+        (&good[..5000], "expected whole pages of 4096 bytes, found 5000 bytes"),
+        (&good[..8192], "expected 3 pages, found 2: the file is truncated"),
         (&large_pages, "found 8192 with 0: copy it"),
     ] {
         let error = place.refused(&[place.file("good", &good), place.file("bad", bytes)]);
@@ -106,8 +106,8 @@ fn what_no_node_can_have_is_refused_and_leaves_nothing() {
     place.file("twice-wal", b"x");
     let link = DatabaseFile { path: place.files.path().join("link"), ..file.clone() };
     std::os::unix::fs::symlink(&file.path, &link.path).unwrap();
-    assert!(place.refused(&[link]).contains("link: a closed database expected"));
-    assert!(place.refused(&[file]).contains("twice: a closed database expected, found a file with -wal"));
+    assert!(place.refused(&[link]).contains("link: expected a closed database"));
+    assert!(place.refused(&[file]).contains("twice: expected a closed database, found a file with -wal"));
 }
 
 /// Restores with a power failure at each operation; syncs of the class `ignored` have no effect. What was reported as

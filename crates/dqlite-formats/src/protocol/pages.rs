@@ -222,7 +222,7 @@ impl fmt::Display for PagesError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Body(error) => error.fmt(f),
-            Self::Operation(found) => write!(f, "operation: 0 to 7 expected, found {found}"),
+            Self::Operation(found) => write!(f, "operation: expected 0 to 7, found {found}"),
             Self::Flags(found) => write!(f, "flags: expected 0, 1, 3 or 4, found {found}"),
             Self::NoMemory => f.write_str("out of memory"),
         }
