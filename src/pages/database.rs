@@ -40,6 +40,7 @@ pub struct Database {
     takes_pages: AtomicBool,
     read_check: OnceLock<ReadCheck>,
     staged_above: AtomicU64,
+    newest_staged: Mutex<Weak<StagedPages>>,
     /// The store for pages that exceed the memory budget.
     store: OnceLock<Arc<PageStore>>,
 }
@@ -123,6 +124,7 @@ impl Database {
             takes_pages: AtomicBool::new(false),
             read_check: OnceLock::new(),
             staged_above: AtomicU64::new(STAGED_ABOVE_BYTES),
+            newest_staged: Mutex::default(),
             store: OnceLock::new(),
         })
     }

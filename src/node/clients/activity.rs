@@ -8,7 +8,7 @@ use super::Clients;
 use super::client::Client;
 use super::context::Context;
 use crate::base::Time;
-use crate::codec::client::activity::{ActiveConnection, Activity, State, WITH_STATEMENTS};
+use crate::codec::client::activity::{ActiveConnection, Activity, LargeTransaction, State, WITH_STATEMENTS};
 use crate::codec::client::{Failure, code, failure};
 use crate::engine::{ConnectionId, DatabaseId, Databases};
 use crate::node::stats::LockAges;
@@ -22,6 +22,19 @@ fn holder_of(db: DatabaseId, databases: &Databases) -> Option<ConnectionId> {
     let state = databases.get(db)?;
     let granted = state.queue.holder().filter(|conn| !state.queue.is_reserved_by(*conn));
     state.database.lock_holder().map(|holder| ConnectionId(holder.0)).or(granted)
+}
+
+fn large_transactions(node: &Context<'_>) -> Vec<LargeTransaction> {
+    let committing = node.replica.parts_progress();
+    let large = node.databases.iter().filter_map(|(_, state)| {
+        let name = state.database.name();
+        let (changed, stored) = match committing.as_ref().filter(|it| it.database == name) {
+            Some(progress) => (progress.total, progress.done),
+            None => (state.database.staged_bytes()?, 0),
+        };
+        Some(LargeTransaction { database: name.to_vec(), changed, stored })
+    });
+    large.take(LISTED_MAX).collect()
 }
 
 impl Clients {
@@ -69,6 +82,7 @@ impl Clients {
             statements_dropped: table.dropped(),
             connections: active.into_iter().take(LISTED_MAX).map(complete).collect(),
             statements: if flags & WITH_STATEMENTS == 0 { Vec::new() } else { table.list() },
+            large: large_transactions(node),
         };
         Reply::Message(activity.encode())
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::Core;
-use crate::base::health::{Health, Problem, ProblemKind};
+use crate::base::health::{Health, Problem, ProblemKind, size};
 use crate::base::{EntryKind, FlightRecorder, Index, NodeId, Role, Term, Time};
 use crate::codec::client::verify::{TaskState, VerifyResponse};
 use crate::codec::command::{frames_filename, is_part};
@@ -89,11 +89,6 @@ impl Core {
         }
     }
 
-    /// How far the transaction in parts has come, if the applied entries end within one.
-    pub fn parts_progress(&self) -> Option<crate::engine::apply::PartsProgress> {
-        self.replica.parts_progress()
-    }
-
     /// Calls `note` if this log entry may change a database, with the name if that is known.
     pub fn find_change(&self, index: Index, note: impl FnOnce(Option<&[u8]>)) {
         match self.consensus.cached_entry(index) {
@@ -144,6 +139,8 @@ impl Core {
         let mut found: Vec<Problem> = self.consensus.stalls().into_iter().map(Problem::from).collect();
         found.extend(self.consensus.commits_nothing(now).then(|| ProblemKind::NoCommits.into()));
         found.extend(self.consensus.lacks().map(|(_, index)| ProblemKind::LostEntries.with(index)));
+        let received = |(done, total)| format!("{} of {}", size(done), size(total));
+        found.extend(self.intake.progress().map(|bytes| ProblemKind::CatchingUp.with(received(bytes))));
         found.extend(self.consensus.other_leader(now).map(|text| ProblemKind::OtherLeader.with(text)));
         if let Some(error) = self.consensus.copy_failure(now) {
             let detail = format!("it does not follow the leader until it can keep a copy of them: {error}");

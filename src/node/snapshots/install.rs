@@ -16,6 +16,8 @@ pub(in crate::node) struct Intake {
     leader_term: Term,
     /// The last entry that the snapshot covers.
     place: (Index, Term),
+    /// The bytes that have arrived, and all of them.
+    progress: (u64, u64),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +44,11 @@ impl Intake {
     /// Whether this connection must not be read now, because too many bytes of its snapshot wait.
     pub fn pauses(&self, conn: ConnectionId) -> bool {
         self.stage == Stage::Arriving { conn, last_received: None }
+    }
+
+    /// The bytes that have arrived of a snapshot, and all of them.
+    pub fn progress(&self) -> Option<(u64, u64)> {
+        self.conn().map(|_| self.progress)
     }
 
     /// Whether a snapshot is replacing log and databases.
@@ -75,7 +82,12 @@ impl Intake {
             Offer::Skip => false,
             Offer::Take => {
                 let stage = Stage::Arriving { conn, last_received: Some(now) };
-                *self = Self { stage, leader_term: head.term, place: (head.meta.index, head.meta.term) };
+                *self = Self {
+                    stage,
+                    leader_term: head.term,
+                    place: (head.meta.index, head.meta.term),
+                    progress: (0, head.data_bytes),
+                };
                 true
             }
         }
@@ -85,6 +97,7 @@ impl Intake {
     pub fn handle_bytes(&mut self, conn: ConnectionId, bytes: Vec<u8>, outbox: &mut Outbox, now: Time) {
         if self.conn() == Some(conn) {
             self.pause(self.pauses(conn), now);
+            self.progress.0 += bytes.len() as u64;
             outbox.push(Effect::SnapshotBytes { bytes });
         }
     }

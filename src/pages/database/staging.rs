@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Database, check_page};
-use crate::base::{NodeId, PageNo, VersionSeq};
+use crate::base::{NodeId, PageNo, VersionSeq, lock};
 use crate::pages::{ApplyError, Page, StagedPages};
 
 impl Database {
@@ -30,7 +30,15 @@ impl Database {
 
     /// An empty set for the pages of a large transaction.
     pub fn stage(&self) -> Arc<StagedPages> {
-        StagedPages::new(&self.name, self.store.get())
+        let staged = StagedPages::new(&self.name, self.store.get());
+        *lock(&self.newest_staged) = Arc::downgrade(&staged);
+        staged
+    }
+
+    /// The bytes that the newest large transaction has staged, unless it has ended.
+    pub fn staged_bytes(&self) -> Option<u64> {
+        let staged = lock(&self.newest_staged).upgrade()?;
+        Some(staged.count() as u64 * u64::from(self.page_size))
     }
 
     /// Adds pages from the log to `staged`. This does not wait for the disk: the store evicts them later.

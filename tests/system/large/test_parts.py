@@ -173,3 +173,24 @@ def test_the_c_library_takes_a_directory_with_parts_only_after_the_way_back(clus
     cluster.start(node, host=c_library)
     joined = cluster.add(host=c_library)
     assert cluster.on_node(lambda node: node.open("app").query(STATES), joined) == [[ROWS, 0, 0]]
+
+
+@pytest.mark.check
+def test_top_shows_how_far_a_large_transaction_has_come(cluster, server):
+    node = cluster.add(environment=BUDGET)
+    fill(cluster)
+
+    def large():
+        return json.loads(server.require("top", "--servers", cluster.servers(), "--json"))["large_transactions"]
+
+    until("the end of the commit", lambda: not large())
+    with closing(node.open("app")) as client:
+        client.execute("PRAGMA cache_size = 10")
+        client.execute("BEGIN")
+        client.execute("UPDATE t SET state = 1")
+        [found] = large()
+        assert (found["database"], found["stored_bytes"]) == ("app", 0)
+        assert ROWS * 3000 < found["changed_bytes"] <= (ROWS + 10) * 4096
+        assert "app: a transaction has changed 2 MiB" in server.require("top", "--servers", cluster.servers())
+        client.execute("ROLLBACK")
+    until("the end of the transaction", lambda: not large())

@@ -1,6 +1,9 @@
 //! The requests ACTIVITY, which shows what a node's clients run, and CANCEL, which stops one of them.
 
+use std::fmt;
+
 use crate::protocol::frame::{begin, finish};
+use crate::protocol::health::size;
 use crate::protocol::request::{ACTIVITY, CANCEL};
 use crate::protocol::{DecodeError, Reader, Writer};
 
@@ -167,6 +170,26 @@ pub struct StatementTotals {
     pub totals: Totals,
 }
 
+/// A transaction that has changed too many pages to hold them in one piece.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LargeTransaction {
+    pub database: Vec<u8>,
+    /// The bytes of the pages that it has changed so far.
+    pub changed: u64,
+    /// How many of them a majority has stored. That begins with the commit.
+    pub stored: u64,
+}
+
+impl fmt::Display for LargeTransaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (database, changed) = (String::from_utf8_lossy(&self.database), size(self.changed));
+        match self.stored {
+            0 => write!(f, "{database}: a transaction has changed {changed}"),
+            stored => write!(f, "{database}: a commit has stored {} of {changed}", size(stored)),
+        }
+    }
+}
+
 /// The response to ACTIVITY.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Activity {
@@ -179,6 +202,7 @@ pub struct Activity {
     /// Holders of a write lock first, then by age.
     pub connections: Vec<ActiveConnection>,
     pub statements: Vec<StatementTotals>,
+    pub large: Vec<LargeTransaction>,
 }
 
 impl Activity {
@@ -192,11 +216,12 @@ impl Activity {
         for StatementTotals { database, sql, totals } in &self.statements {
             totals.encode(w.text(database).text(sql.as_bytes()));
         }
-        // Optional: they are left out if no connection has one.
-        if self.connections.iter().any(|it| !it.process.is_empty()) {
-            for connection in &self.connections {
-                w.text(connection.process.as_bytes());
-            }
+        for connection in &self.connections {
+            w.text(connection.process.as_bytes());
+        }
+        w.u64(self.large.len() as u64);
+        for LargeTransaction { database, changed, stored } in &self.large {
+            w.text(database).u64(*changed).u64(*stored);
         }
         finish(w, ACTIVITY, 0).unwrap_or_default()
     }
@@ -220,10 +245,22 @@ impl Activity {
             statements: (0..r.count("statements", u64::MAX, 8)?)
                 .map(|_| statement(r))
                 .collect::<Result<_, DecodeError>>()?,
+            large: Vec::new(),
         };
+        // The response of release 11 ends before one of the next two lists.
         if !r.is_empty() {
             for connection in &mut activity.connections {
                 connection.process = String::from_utf8_lossy(r.text("process")?).into_owned();
+            }
+        }
+        if !r.is_empty() {
+            for _ in 0..r.count("large transactions", u64::MAX, 24)? {
+                let database = r.text("database")?.to_vec();
+                activity.large.push(LargeTransaction {
+                    database,
+                    changed: r.u64("changed")?,
+                    stored: r.u64("stored")?,
+                });
             }
         }
         Ok(activity)

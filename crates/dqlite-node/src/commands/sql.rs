@@ -21,6 +21,7 @@ mod shell;
 mod source;
 mod split;
 mod state;
+mod watch;
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;

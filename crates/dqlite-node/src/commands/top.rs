@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dqlite_formats::protocol::activity::{ActiveConnection, Activity, StatementTotals, WITH_STATEMENTS};
+use dqlite_formats::protocol::activity::{
+    ActiveConnection, Activity, LargeTransaction, StatementTotals, WITH_STATEMENTS,
+};
 use dqlite_wire::{Cluster, Connection};
 use serde_json::{Value, json};
 
@@ -121,7 +123,12 @@ fn sample_json(Sample { node, activity }: &Sample) -> Value {
         "connections_omitted": activity.connections_omitted,
         "statements": activity.statements.iter().map(statement_json).collect::<Value>(),
         "statements_dropped": activity.statements_dropped,
+        "large_transactions": activity.large.iter().map(large_json).collect::<Value>(),
     })
+}
+
+fn large_json(LargeTransaction { database, changed, stored }: &LargeTransaction) -> Value {
+    json!({ "database": String::from_utf8_lossy(database), "changed_bytes": changed, "stored_bytes": stored })
 }
 
 fn seconds(ns: u64) -> f64 {

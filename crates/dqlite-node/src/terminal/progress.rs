@@ -24,7 +24,8 @@ impl Progress {
         done
     }
 
-    pub(super) fn show(what: &'static str) -> Self {
+    /// Shows the bar until [`Reported::finish`].
+    pub fn show(what: &'static str) -> Self {
         let progress = Self(ProgressBar::no_length());
         progress.stage(what, None);
         if progress.is_shown() {
@@ -46,6 +47,11 @@ impl Progress {
         if let Some(bytes) = bytes {
             self.expect(bytes);
         }
+    }
+
+    /// Replaces the name of this stage.
+    pub fn say(&self, what: String) {
+        self.0.set_message(what);
     }
 
     /// Sets the bytes of this stage, unless they are known already.

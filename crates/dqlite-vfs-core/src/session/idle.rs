@@ -94,11 +94,8 @@ impl LeaderSession {
         let mut session = Self::open_unconnected(target)?;
         if !session.current.cache().contains(1) {
             session.current.forget();
-            let found = session.is_database_empty();
-            if may_be_missing(&found) {
-                Self::check_literal_name(target)?;
-            }
-            found?;
+            Self::check_literal_name(target)?;
+            session.is_database_empty()?;
         }
         Ok(session)
     }
@@ -127,8 +124,8 @@ impl LeaderSession {
         Ok(self.current.get().is_none_or(|version| version.is_empty()))
     }
 
-    /// Fails if the stub's data is stored under its name with escapes and comments taken literally, as release 2 read
-    /// them. An empty database must not open in its place.
+    /// Fails if data is stored under the stub's name with escapes and comments taken literally, as release 2 read them.
+    /// Another database must not open in its place.
     fn check_literal_name(target: &Target) -> Result<(), VfsError> {
         let Some(literal) = &target.literal else { return Ok(()) };
         let found = Self::new(&Target { database: literal.clone(), ..target.clone() })?.is_database_empty();
@@ -136,11 +133,14 @@ impl LeaderSession {
             return Ok(());
         }
         found?;
+        let spelled =
+            |name: &str| name.bytes().map(percent_encoding::percent_encode_byte).collect::<String>();
         let text = format!(
-            "expected the database {:?}, found only {literal:?}. To open that one, write its name in the stub as {}. To \
-             begin a new one, first create a table in it with dqlite-node sql",
+            "expected one database for this stub, found that it can also mean {literal:?}. To open that one, write its name \
+             in the stub as {}. To open {:?}, write {}",
+            percent_encoding::utf8_percent_encode(literal, percent_encoding::NON_ALPHANUMERIC),
             target.database,
-            percent_encoding::utf8_percent_encode(literal, percent_encoding::NON_ALPHANUMERIC)
+            spelled(&target.database)
         );
         Err(VfsError::new(code::CANTOPEN, text))
     }

@@ -40,13 +40,18 @@ impl EmbeddedStub {
 
     /// Writes the stub into the folder of this data directory, unless it is there. Returns its path.
     pub fn write(&self, data: &Path) -> io::Result<PathBuf> {
+        let path = self.write_files(data)?;
+        self.file_names().iter().for_each(|name| implicit::forget(&path.with_file_name(name)));
+        Ok(path)
+    }
+
+    fn write_files(&self, data: &Path) -> io::Result<PathBuf> {
         let text = self.text();
         let mut path = PathBuf::new();
         for name in self.file_names() {
             path = data.join(folder::NAME).join(name);
             write_file(&path, &text)
                 .map_err(|it| io::Error::new(it.kind(), format!("{}: {it}", path.display())))?;
-            implicit::forget(&path);
         }
         let needs_mark = check_embedded_stub(&text) == Ok(true);
         if needs_mark
@@ -115,8 +120,9 @@ pub fn prepare(path: &Path) -> Result<bool, VfsError> {
         )),
         None if is_filled => Ok(false),
         Some(stub) => {
-            let written = stub.write(data).and_then(|_| implicit::record(path));
-            written.map(|()| true).or_else(|error| refuse(format!("cannot write the stub: {error}")))
+            // In this order, no failure leaves a stub that would pass for a backup.
+            let written = implicit::record(path).and_then(|()| stub.write_files(data));
+            written.map(|_| true).or_else(|error| refuse(format!("cannot write the stub: {error}")))
         }
         None if has_hash(&name) => refuse(
             "this name does not spell out its options: ask the node for the database's path".to_owned(),

@@ -490,3 +490,12 @@ fn a_statement_whose_preparation_is_refused_does_not_count_as_prepared() {
     assert!(world.answers(A)[0].starts_with(NOT_LEADER), "too old by now");
     assert_eq!(world.core.stats().prepared, 0);
 }
+
+#[test]
+fn a_node_reports_how_much_of_a_snapshot_it_has_received() {
+    let mut world = World::following(Role::Voter);
+    world.begin_intake();
+    world.core.intake.handle_bytes(C, vec![0; 40], &mut world.core.outbox, world.now);
+    let problems: Vec<_> = world.core.health(None, world.now).own.iter().map(ToString::to_string).collect();
+    assert!(problems.contains(&"is getting the databases: 40 bytes of 100 bytes".to_owned()), "{problems:?}");
+}

@@ -43,7 +43,7 @@ class Stubs(Case):
             self.assertEqual(out, REFUSED)
             self.assertIn(cause, err)
 
-    def test_no_empty_database_opens_in_place_of_one_with_an_escape_or_a_comment_in_its_name(self):
+    def test_no_other_database_opens_in_place_of_one_with_an_escape_or_a_comment_in_its_name(self):
         code = "print(attempt(lambda: one(connect(), 'SELECT count(*) FROM t')))"
         for suffix, escaped in [("%20a", "%2520a"), (" #1", "%20%231"), ("#2", "%232")]:
             self.client(self.name + suffix).execute("CREATE TABLE t(a)")
@@ -51,7 +51,11 @@ class Stubs(Case):
             self.assertEqual((out, escaped in err), ("ok", False) if suffix == "#2" else (REFUSED, True), err)
             self.assertEqual(self.python(code, self.stub(self.url + escaped)), ("ok", ""))
         self.client(self.name + " a").execute("CREATE TABLE u(a)")
-        self.assertEqual(self.python(CREATE, self.stub(self.url + "%20a")), ("ok", ""))
+        out, err = self.python(CREATE, self.stub(self.url + "%20a"))
+        self.assertEqual(out, REFUSED)
+        spelled = "".join(f"%{byte:02X}" for byte in f"{self.name} a".encode())
+        self.assertIn(spelled, err)
+        self.assertEqual(self.python(CREATE, self.stub(self.url.replace(self.name, spelled))), ("ok", ""))
 
     def test_a_url_in_a_comment_is_not_opened(self):
         self.client(self.name + "-old").execute("CREATE TABLE t(a)")

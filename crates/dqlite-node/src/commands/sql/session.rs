@@ -84,9 +84,14 @@ impl Session {
         Self::new(self.cluster.clone(), self.patience, &self.database, self.interrupt_flag.clone())
     }
 
+    /// A new connection to the leader, without a database.
+    pub fn leader(&self) -> anyhow::Result<Connection> {
+        connect::leader(&self.cluster, self.patience)
+    }
+
     /// The names of the cluster's databases, if the leader reports them.
     pub fn databases(&self) -> anyhow::Result<Option<Vec<String>>> {
-        let mut leader = connect::leader(&self.cluster, self.patience)?;
+        let mut leader = self.leader()?;
         let unescaped = |name: &str| name.replace("%2C", ",").replace("%25", "%");
         let listed = leader.node_report()?.get(item::DATABASES);
         Ok(listed.map(|names| names.split_terminator(',').map(unescaped).collect()))

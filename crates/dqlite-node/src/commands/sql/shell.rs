@@ -9,6 +9,7 @@ use rustyline::{Config, DefaultEditor};
 
 use super::script::{Flow, Interpreter};
 use super::split::Splitter;
+use super::watch::Watch;
 use crate::terminal::{print, print_error, warn};
 
 pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
@@ -30,7 +31,10 @@ pub fn run(mut interpreter: Interpreter) -> anyhow::Result<()> {
         }
         // Discard a Ctrl-C that arrived too late for the previous statement.
         interpreter.session().take_interrupt();
-        match interpreter.run_text(&input) {
+        let watch = Watch::begin(interpreter.session());
+        let ran = interpreter.run_text(&input);
+        drop(watch);
+        match ran {
             Ok(Flow::Continue) => {}
             Ok(Flow::Quit) => break,
             Err(error) => print_error(format_args!("{error:#}")),

@@ -87,7 +87,12 @@ pub fn summary(Sample { node, activity }: &Sample, order: Column) -> String {
     };
     let active = activity.connections.len();
     let omitted = extra(activity.connections_omitted, "omitted");
-    format!("{}  active connections: {active}{omitted}  statements: {statements}", visible(node))
+    let large: Vec<_> = activity.large.iter().map(|it| ["  ", &visible(it.to_string())].concat()).collect();
+    format!(
+        "{}{}  active connections: {active}{omitted}  statements: {statements}",
+        visible(node),
+        large.concat()
+    )
 }
 
 /// The heading, and a line for each connection.

@@ -116,3 +116,15 @@ fn names_in_errors_and_reports_stay_on_their_line() {
     let report = text(&run(&["check", directory.to_str().unwrap()]).stdout);
     assert!(report.contains(shown) && !report.contains('\x1b'), "{report}");
 }
+
+#[test]
+fn the_shell_shows_how_much_a_large_transaction_has_changed() {
+    let scene = Scene::new();
+    let Some(mut shell) = Shell::start(&scene) else { return };
+    shell.enter("BEGIN; CREATE TABLE t AS SELECT randomblob(70000000);");
+    shell.press(&format!("{ENDLESS} SELECT count(*) FROM c;\r"), "app: a transaction has changed");
+    shell.press("\x03", "interrupted");
+    shell.press("", "dqlite> ");
+    shell.press("\x04", "the open transaction was rolled back");
+    assert!(shell.process.wait().unwrap().success());
+}
