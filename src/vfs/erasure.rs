@@ -20,7 +20,7 @@ pub(super) struct Erasure {
     /// The erased pages that were kept out of the write set.
     deferred: BTreeSet<PageNo>,
     /// The free pages of the pinned version, once they were needed.
-    free: Option<Freelist>,
+    free: Option<Box<Freelist>>,
 }
 
 impl Erasure {
@@ -53,7 +53,7 @@ impl Erasure {
     /// log it even if it writes the image that the page has.
     pub(super) fn is_blanked(&mut self, no: PageNo, pin: &Version) -> bool {
         let image = |no| Some(pin.read(no).ok()??.as_slice().to_vec());
-        self.free.get_or_insert_with(|| Freelist::read_from(pin.n_pages(), image)).contains(no)
+        self.free.get_or_insert_with(|| Box::new(Freelist::read_from(pin.n_pages(), image))).contains(no)
     }
 
     pub(super) fn truncate(&mut self, n_pages: u32) {

@@ -42,7 +42,7 @@ pub fn replay<D: Disk>(
         if cancelled.load(Ordering::Relaxed) {
             return Err("it is not needed any more".to_owned());
         }
-        applier.apply(&mut databases, &entry, Known::Nothing).map_err(|failure| failure.to_string())?;
+        applier.apply(&mut databases, entry, Known::Nothing).map_err(|failure| failure.to_string())?;
         drop(databases.take_garbage());
         let spilled = store.filter(|store| store.is_behind() || store.is_full()).map(PageStore::spill);
         spilled.transpose().map(drop).map_err(|error| format!("page file: {error}"))

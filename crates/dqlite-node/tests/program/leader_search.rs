@@ -84,6 +84,7 @@ fn serve(
 }
 
 /// Runs a search on each case. It gets the addresses and a time limit, and returns the leader's address.
+#[expect(clippy::disallowed_methods, reason = "threads of the test")]
 fn check(search: impl Fn(&[String], Duration) -> Option<String>) {
     for &(name, peers, given, leader) in CASES {
         let listeners: Vec<_> = peers.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();

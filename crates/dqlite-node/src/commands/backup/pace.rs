@@ -5,7 +5,6 @@
 //! which does not report its indexes.
 
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use dqlite_formats::protocol::report::{Report, item};
@@ -43,7 +42,7 @@ impl Pace {
             let cluster = self.0.cluster.clone();
             let shared = Arc::downgrade(&self.0);
             // Without the thread, the limit stays.
-            let _ = thread::Builder::new().name("pace".to_owned()).spawn(move || watch(&cluster, &shared));
+            let _ = dqlite_os::threads::Builder::named("pace").spawn(move || watch(&cluster, &shared));
         });
         let pause = self.0.writers().pause(began, Instant::now());
         dqlite_wire::pause(pause);
