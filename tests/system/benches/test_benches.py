@@ -29,6 +29,7 @@ COMMANDS = {
     "jobs": ("jobs LAST --only shell,many,Rust,go --rows 2500 --databases 10 --runs 1", "sql: read a dump |"),
     "large": ("large LAST --mib 24 --memory 16 --operations 200 --pairs 1 --seconds 1", "bulk load of 12 MiB, 10 in a transaction | peak MiB"),
     "latency": ("latency sid --seconds 1", "beside a SELECT that counts | commits/s"),
+    "large-changes": ("large LAST --changes --mib 4 --memory 16", "VACUUM | longest read"),
     "latency-large": ("latency sid --mib 4 --seconds 0.05", "a dump | peak MiB"),
     "memory": ("memory sid --mib 1 --commits 1 --connections 5 --seconds 1", "writers | peak MiB"),
     "memory-go": ("memory sid --endurance go --requests 500", "500 requests | descriptors"),

@@ -19,6 +19,12 @@ def test_kills_with_a_small_cache(cluster, c_host, chance, size):
     Ledger(cluster, [c_host], chance, {"LIBDQLITE_TEST_CACHE_PAGES": "16"}).run(size("kills", 100))
 
 
+@pytest.mark.shipped
+@pytest.mark.lasts(30)
+def test_kills_during_transactions_in_parts(cluster, c_host, chance, size):
+    Ledger(cluster, [c_host], chance, {"LIBDQLITE_TEST_CACHE_PAGES": "16", "LIBDQLITE_TEST_PART_PAGES": "1"}).run(size("kills", 100))
+
+
 @pytest.mark.soak
 def test_kills_with_ballast_beyond_the_budget(cluster, c_host, chance, size):
     ledger, mib = Ledger(cluster, [c_host], chance, {"LIBDQLITE_MEMORY_MIB": "16"}), size("ballast", 1024)
