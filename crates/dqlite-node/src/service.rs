@@ -23,9 +23,6 @@ use signals::exit_now;
 /// The exit status of a node that was removed: the service manager must not start it again.
 const EXIT_REMOVED: u8 = 3;
 
-/// The exit status after a second signal: what shells report for a process killed by SIGTERM.
-const EXIT_TERMINATED: i32 = 143;
-
 /// The signals, once they are forwarded.
 static REQUESTS: OnceLock<Mutex<Receiver<()>>> = OnceLock::new();
 
@@ -113,14 +110,16 @@ impl Process for Service {
     /// has the exit status 0.
     fn wait_for_end(&self, ended: &Receiver<anyhow::Result<()>>, report_timeout: &dyn Fn()) {
         let wait = Duration::from_millis(20);
-        for _ in 0..server::STOP_TIMEOUT.as_millis() / wait.as_millis() {
+        let left = server::STOP_TIMEOUT
+            .saturating_sub(signals::first_at().map_or(Duration::ZERO, |at| at.elapsed()));
+        for _ in 0..left.as_millis() / wait.as_millis() {
             match ended.recv_timeout(wait) {
                 Ok(Ok(())) => return,
                 Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => return self.fail(),
                 Err(RecvTimeoutError::Timeout) => {}
             }
             if stop_requests().try_recv().is_ok() {
-                exit_now(EXIT_TERMINATED);
+                exit_now(signals::EXIT_TERMINATED);
             }
         }
         report_timeout();

@@ -45,6 +45,12 @@ def test_a_recovery_needs_a_choice_about_the_archive_and_staging_leaves_it_alone
         cluster.program.wait_until_healthy([address])
         node.stop()
     assert archive.store.objects() == objects
+    # The choice was a mistake.
+    archive.refused("confirm --moved", "recover", "--archive", "keep", staging)
+    shutil.rmtree(production.directory)
+    archive.run("recover", staging)
+    archive.run("confirm", "--moved", staging)
+    assert NOTHING not in write_and_stop(cluster, staging, "--archive", archive.store.location)
 
 
 def clone_of(cluster, node, kind):

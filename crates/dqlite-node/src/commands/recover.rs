@@ -123,7 +123,17 @@ fn with_archive_choice(directory: &Path, choice: Option<ArchiveChoice>) -> anyho
     }
     let mut kept = Settings::read(&directory.join(KEPT), false)?;
     let location = kept.options.text(&ARCHIVE).filter(|it| *it != OFF).map(str::to_owned);
-    let Some(location) = location else { return Ok(None) };
+    let Some(location) = location else {
+        let is_copy = kept.original.as_ref().is_some_and(|it| it.is_declared);
+        ensure!(
+            !(is_copy && matches!(choice, Some(ArchiveChoice::Keep))),
+            "expected an archive to keep, found that an earlier recovery has turned it off. If this node replaces its \
+             cluster after all, recover it without --archive, run dqlite-node confirm --moved {}, and start it with \
+             --archive. Nothing was changed",
+            directory.display()
+        );
+        return Ok(None);
+    };
     match choice {
         Some(ArchiveChoice::Keep) => {
             // The choice says nothing about an original that has another archive.

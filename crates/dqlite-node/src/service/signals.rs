@@ -8,6 +8,7 @@ use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use anyhow::Context;
 use tokio::sync::Notify;
@@ -17,6 +18,12 @@ use crate::terminal::signal::{self, SIGHUP, SIGINT, SIGTERM};
 
 /// Reports the signals to the node once it serves.
 static REPORT: OnceLock<Sender<()>> = OnceLock::new();
+
+/// When the first signal was reported.
+static FIRST: OnceLock<Instant> = OnceLock::new();
+
+/// The exit status after a second signal: what shells report for a process killed by SIGTERM.
+pub const EXIT_TERMINATED: i32 = 143;
 
 /// Reports SIGHUP once the node can reload its certificate.
 static HANGUPS: OnceLock<Arc<Notify>> = OnceLock::new();
@@ -42,6 +49,7 @@ fn handle(signal: c_int) {
         return;
     }
     match REPORT.get() {
+        Some(_) if FIRST.set(Instant::now()).is_err() => exit_now(EXIT_TERMINATED),
         // Without a receiver the node has stopped already.
         Some(report) => _ = report.send(()),
         None if EXPECTS_ARCHIVE.load(Ordering::SeqCst) => {
@@ -65,6 +73,11 @@ pub fn forward() -> Receiver<()> {
     let (report, signals) = channel();
     REPORT.get_or_init(|| report);
     signals
+}
+
+/// When a signal asked the node to stop, which may have been during its start.
+pub fn first_at() -> Option<Instant> {
+    FIRST.get().copied()
 }
 
 /// From now on SIGHUP is reported.

@@ -53,6 +53,7 @@ impl Interpreter {
             pieces.push(piece);
         }
         pieces.extend(last_piece(&mut splitter)?);
+        self.session.note_pause();
         for piece in pieces {
             if self.run_piece(&piece)? == Flow::Quit {
                 return Ok(Flow::Quit);
@@ -91,6 +92,7 @@ impl Interpreter {
             // Flush before a read that may block, so that slow input does not delay statements.
             if source.is_drained() || batch.is_full() {
                 self.flush(batch)?;
+                self.session.note_pause();
             }
             let piece =
                 match next_piece(&mut source, &mut splitter).with_context(|| place(splitter.line()))? {

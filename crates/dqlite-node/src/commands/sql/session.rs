@@ -38,6 +38,8 @@ pub struct Session {
     patience: Duration,
     database: String,
     connection: Option<Connection>,
+    /// No wait for input lies between the last statement and now.
+    has_just_answered: bool,
     state: ConnectionState,
     interrupt_flag: Option<Arc<AtomicBool>>,
 }
@@ -55,6 +57,7 @@ impl Session {
             patience,
             database: database.to_owned(),
             connection: None,
+            has_just_answered: false,
             state: ConnectionState::default(),
             interrupt_flag,
         }
@@ -72,6 +75,11 @@ impl Session {
     /// Whether the user has asked to stop since the last call.
     pub fn take_interrupt(&self) -> bool {
         self.interrupt_flag.as_ref().is_some_and(|flag| flag.swap(false, Ordering::Relaxed))
+    }
+
+    /// The next statement comes after a wait for input, during which the leader may be lost.
+    pub fn note_pause(&mut self) {
+        self.has_just_answered = false;
     }
 
     /// The name of the session's database.
@@ -147,7 +155,9 @@ impl Session {
     /// Runs one statement. If the leader changed before it could begin, it is retried on the new leader.
     pub fn run(&mut self, sql: &[u8], consumer: &mut Consumer<'_>) -> anyhow::Result<()> {
         let text = String::from_utf8_lossy(sql);
-        self.on_leader(&text, |session| session.attempt(sql, &text, consumer))
+        let ran = self.on_leader(&text, |session| session.attempt(sql, &text, consumer));
+        self.has_just_answered = ran.is_ok();
+        ran
     }
 
     /// Runs statements of the open transaction that return no rows, in one round trip. Together they must change the
@@ -211,9 +221,14 @@ impl Session {
                 none.insert(connection)
             }
         };
-        // A query can be repeated on the next leader until its first rows arrive, so it need not be prepared first.
-        if text.as_bytes() == sql && is_one_select(text) && self.state.lost_function(text).is_none() {
-            let mut rows = connection.query(text).map_err(Failed::before)?;
+        // A query that was sent is not repeated, since it may have crashed the leader. So after a pause it is prepared
+        // first, which finds a lost connection in time.
+        if self.has_just_answered
+            && text.as_bytes() == sql
+            && is_one_select(text)
+            && self.state.lost_function(text).is_none()
+        {
+            let mut rows = connection.query(text).map_err(Failed::of_request)?;
             return consumer(&mut rows).map_err(Failed::within);
         }
         let precaution = match c_leader_precaution(text, &self.state) {

@@ -164,6 +164,16 @@ fn piped_writes_run_before_more_input_comes() {
     assert!(refused(&child.wait_with_output().unwrap()).contains("line 21: UNIQUE"));
 }
 
+#[test]
+fn a_query_that_ends_its_connection_is_not_sent_again() {
+    let (scene, requests) = counted_scene();
+    refused(&scene.script("app", "CREATE TABLE t(a);\nSELECT 'cut';\n"));
+    assert_eq!(requests.load(Ordering::Relaxed) / CUT, 1);
+}
+
+/// What a request with the text `'cut'` counts. The relay closes its connection, as a crash of the leader would.
+const CUT: usize = 1000;
+
 /// Forwards a client's requests until it closes the connection.
 fn count_requests(mut client: TcpStream, mut server: TcpStream, count: &AtomicUsize) -> io::Result<()> {
     io::copy(&mut (&client).take(8), &mut server)?;
@@ -172,6 +182,11 @@ fn count_requests(mut client: TcpStream, mut server: TcpStream, count: &AtomicUs
         count.fetch_add(1, Ordering::Relaxed);
         let mut body = vec![0; 8 * u32::from_le_bytes(*header.first_chunk().unwrap()) as usize];
         client.read_exact(&mut body)?;
+        if body.windows(5).any(|it| it == b"'cut'") {
+            count.fetch_add(CUT, Ordering::Relaxed);
+            client.shutdown(Shutdown::Both)?;
+            break;
+        }
         server.write_all(&[&header, &body[..]].concat())?;
     }
     server.shutdown(Shutdown::Both)
