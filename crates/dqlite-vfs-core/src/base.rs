@@ -3,6 +3,7 @@
 pub mod error;
 pub mod memory;
 pub mod messages;
+pub mod overflow;
 pub mod process;
 pub mod program;
 

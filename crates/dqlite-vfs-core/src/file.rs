@@ -16,6 +16,8 @@ mod source;
 mod transaction;
 mod writes;
 
+use std::borrow::Cow;
+
 use dqlite_formats::btree::header::{self, field};
 
 use crate::base::error::{VfsError, code};
@@ -95,8 +97,17 @@ impl MainFile {
         }
     }
 
-    pub fn is_provisional(&self) -> bool {
-        self.source.target().is_provisional
+    /// The file's journal could not be read or written.
+    pub fn note_journal_failure(&mut self, error: &VfsError) {
+        self.log_if_full(error);
+        self.failures.note_statement_failure(error);
+    }
+
+    /// SQLite's own message does not say which disk is full.
+    fn log_if_full(&self, error: &VfsError) {
+        if error.code == code::FULL {
+            messages::print(format_args!("{:?}: {}", self.source.target().database, error.text));
+        }
     }
 
     pub fn is_read_only(&self) -> bool {
@@ -186,9 +197,9 @@ impl MainFile {
                 }
                 Some(page) => {
                     let image = self.image(page)?;
-                    part.copy_from_slice(part_of(image, page, within..within + count)?);
+                    part.copy_from_slice(part_of(&image, page, within..within + count)?);
                     if page == 1 {
-                        let cookie = field(image, header::COOKIE);
+                        let cookie = field(&image, header::COOKIE);
                         self.show_header(part, within, cookie);
                     }
                 }
@@ -203,7 +214,7 @@ impl MainFile {
         if self.source.take_schema_doubt() {
             self.shown.doubt_schema();
         }
-        let is_written = self.transaction.writes().is_some_and(|writes| writes.get(1).is_some());
+        let is_written = self.transaction.writes().is_some_and(|writes| writes.first().is_some());
         self.shown.show(part, within, (!is_written).then_some(cookie));
     }
 
@@ -214,12 +225,12 @@ impl MainFile {
         (u32::try_from(offset / size + 1).ok(), within)
     }
 
-    fn image(&mut self, page: u32) -> Result<&[u8], VfsError> {
+    fn image(&mut self, page: u32) -> Result<Cow<'_, [u8]>, VfsError> {
         static ZEROS: [u8; 65536] = [0; 65536];
-        match self.transaction.writes().map(|writes| writes.get(page)) {
+        match self.transaction.writes().map(|writes| writes.get(page)).transpose()? {
             Some(Some(written)) => Ok(written),
-            Some(None) if page > self.n_stored_pages() => Ok(&ZEROS),
-            Some(None) | None => self.source.page(page),
+            Some(None) if page > self.n_stored_pages() => Ok(Cow::Borrowed(&ZEROS)),
+            Some(None) | None => self.source.page(page).map(Cow::Borrowed),
         }
     }
 
@@ -259,7 +270,7 @@ impl MainFile {
         if written.is_err() {
             self.transaction = Transaction::Abandoned(std::mem::take(writes));
         }
-        written
+        written.inspect_err(|error| self.log_if_full(error))
     }
 
     pub fn truncate(&mut self, bytes: u64) -> Result<(), VfsError> {

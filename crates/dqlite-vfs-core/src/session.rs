@@ -4,6 +4,7 @@
 //! transaction if nobody has written since it began; otherwise the loss is an error. The leader is notified
 //! when a transaction ends, unless the next one may begin without asking it.
 
+mod changed;
 mod commit;
 mod connection;
 mod current;
@@ -12,6 +13,7 @@ mod early;
 mod forecast;
 mod idle;
 mod position;
+mod stage;
 mod wait;
 
 use std::cell::LazyCell;
@@ -28,6 +30,7 @@ use crate::pages::cache::Cache;
 use crate::pages::version::Version;
 use crate::stubs::route::NodeRun;
 use crate::stubs::target::Target;
+pub use changed::ChangedPages;
 pub use commit::{ChooseId, random_id};
 use connection::SharedConnection;
 use current::{Asked, CurrentVersion};

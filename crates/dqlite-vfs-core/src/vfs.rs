@@ -117,10 +117,8 @@ unsafe extern "C" fn open(
         Err(_) => Err(ffi::SQLITE_CANTOPEN),
     };
     if let Ok(File::Main { file, journal_owner, .. }) = &mut file {
-        if file.is_provisional() {
-            // SAFETY: the name of a main file, as SQLite passed it.
-            *journal_owner = Some(names::note_journal_owner(unsafe { sqlite::journal_name(name) }, to));
-        }
+        // SAFETY: the name of a main file, as SQLite passed it.
+        *journal_owner = Some(names::note_journal_owner(unsafe { sqlite::journal_name(name) }, to));
         // SAFETY: the name of a main file, as SQLite passed it.
         if [c"immutable", c"nolock"].iter().any(|parameter| unsafe { sqlite::has_parameter(name, parameter) })
         {
@@ -131,9 +129,10 @@ unsafe extern "C" fn open(
                 flags & !(ffi::SQLITE_OPEN_READWRITE | ffi::SQLITE_OPEN_CREATE) | ffi::SQLITE_OPEN_READONLY;
         }
     }
-    if let Ok(File::Journal(_)) = file {
+    if let Ok(File::Journal { owner, .. }) = &mut file {
+        *owner = names::find_journal_owner(name);
         // SAFETY: only open files are found. This one belongs to the calling pager, so none of its methods is running.
-        unsafe { methods::note_journal(names::find_journal_owner(name)) };
+        unsafe { methods::with_owner(*owner, MainFile::note_journal) };
     }
     let (raw, code) = match file {
         Ok(file) => {
@@ -249,7 +248,7 @@ fn open_ours(name: Option<&[u8]>, flags: c_int) -> Option<Result<File, c_int>> {
     // Other super-journals are real files, even next to a stub: after a crash, the transaction's ordinary
     // databases look for them.
     if flags & ffi::SQLITE_OPEN_MAIN_JOURNAL != 0 && names::is_journal(name) {
-        return Some(Ok(File::Journal(Journal::default())));
+        return Some(Ok(File::Journal { journal: Journal::default(), owner: ptr::null_mut() }));
     }
     None
 }

@@ -6,7 +6,7 @@ use super::{Lock, MainFile, Transaction, convert};
 use crate::base::error::{VfsError, code};
 use crate::base::messages;
 use crate::base::program::{Intent, Program};
-use crate::pages::Pages;
+use crate::session::ChangedPages;
 
 impl MainFile {
     /// SQLite has written all pages of a transaction, or of its rollback.
@@ -30,7 +30,9 @@ impl MainFile {
             return Err(VfsError::new(code::IOERR, "a rollback after the commit"));
         }
         let Transaction::Writing(writes) = &mut self.transaction else { return Ok(()) };
-        let Some(first) = writes.get(1).filter(|first| !self.shown.is_rollback(first)) else { return Ok(()) };
+        let Some(first) = writes.first().filter(|first| !self.shown.is_rollback(first)) else {
+            return Ok(());
+        };
         // Print the reason: SQLite will only report "disk I/O error", and retrying will not help.
         let converted =
             convert::convert(writes, self.page_size).inspect_err(|it| messages::print(&it.text))?;
@@ -52,7 +54,7 @@ impl MainFile {
         }
         let n_pages = writes.n_pages();
         let mut pages = std::mem::take(writes).into_pages();
-        self.shown.note_written(counter, pages.get_mut(&1).map(|first| &mut **first));
+        self.shown.note_written(counter, pages.first_mut());
         // The leader ends the transaction whether or not the commit succeeds.
         self.transaction = Transaction::Unreadable;
         self.source.leader().watch(None);
@@ -69,13 +71,14 @@ impl MainFile {
     }
 
     /// Sends the commit to the leader. A page count of 0 deletes the database.
-    pub(super) fn send_commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
+    pub(super) fn send_commit(&mut self, n_pages: u32, pages: ChangedPages) -> Result<(), VfsError> {
         let source = &mut self.source;
         let committed =
             if n_pages == 0 { source.leader().delete() } else { source.leader().commit(n_pages, pages) };
-        // SQLite's own message lacks the reason, and a program with an embedded node has a log for it.
+        // SQLite's own message lacks the reason, and a program with an embedded node has a log for it. Other
+        // programs get it where that message, "database or disk is full", would mislead.
         if let Err(error) = &committed
-            && source.target().directory.is_some()
+            && (source.target().directory.is_some() || error.code == code::FULL)
         {
             messages::print(format_args!(
                 "{:?}: a commit has failed: {}",

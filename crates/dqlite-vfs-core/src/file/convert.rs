@@ -3,18 +3,18 @@
 //! The backup API and VACUUM copy their source byte by byte over a file, whatever its pages were before. Such a commit
 //! has the whole database, so its b-trees can be repacked without asking the leader for a page.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dqlite_formats::btree::{Checked, Pages, header};
 
-use super::writes::{Writes, check_size};
+use super::writes::Writes;
 use crate::base::error::{VfsError, code};
+use crate::session::ChangedPages;
 
 /// Repacks the database into pages of `page_size` bytes, and returns it with a notice for the user. `None` if
 /// no conversion is needed.
 pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String)>, VfsError> {
-    let Some(first) = writes.get(1) else { return Ok(None) };
+    let Some(first) = writes.first() else { return Ok(None) };
     // If this is not a database, leave it to the leader to refuse it.
     let Some(size) = header::page_size(first) else { return Ok(None) };
     let reserved = header::reserved_bytes(first);
@@ -34,11 +34,10 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
     );
     let read = |page| read(writes, page_size, size, page);
     let source = Pages { count: header::page_count(first).unwrap_or(0), size, read: &read };
-    let mut pages = BTreeMap::new();
+    let mut pages = ChangedPages::default();
     let mut code = code::IOERR;
     let mut write = |page, image: &[u8]| {
-        pages.insert(page, Box::from(image));
-        check_size(&pages, image.len()).map_err(|error| {
+        pages.insert(page, image).map_err(|error| {
             code = error.code;
             error.text
         })
@@ -47,7 +46,7 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
     read(source.count.max(1))
         .and_then(|_| dqlite_formats::btree::repack(source, page_size, &mut write))
         .map_err(|text| VfsError::new(code, format!("the database cannot be converted {change}: {text}")))?;
-    let n_pages = pages.last_key_value().map_or(0, |(page, _)| *page);
+    let n_pages = pages.last().unwrap_or(0);
     Ok(Some((Writes::new(n_pages, pages), format!("the database is converted {change}"))))
 }
 
@@ -55,14 +54,14 @@ pub fn convert(writes: &Writes, page_size: u32) -> Result<Option<(Writes, String
 fn read(writes: &Writes, part_size: u32, size: u32, page: u32) -> Checked<Arc<[u8]>> {
     let start = u64::from(page.saturating_sub(1)) * u64::from(size);
     let part_size = u64::from(part_size);
-    let bytes_at = |offset: u64| {
-        let part = writes.get(u32::try_from(offset / part_size + 1).ok()?)?;
-        let rest = part.get(usize::try_from(offset % part_size).ok()?..)?;
-        rest.get(..rest.len().min(size as usize))
-    };
     let mut image = Vec::with_capacity(size as usize);
     while image.len() < size as usize {
-        let bytes = bytes_at(start + image.len() as u64).filter(|bytes| !bytes.is_empty());
+        let offset = start + image.len() as u64;
+        let number = u32::try_from(offset / part_size + 1).unwrap_or(u32::MAX);
+        let part = writes.get(number).map_err(|error| error.text)?.unwrap_or_default();
+        let rest = usize::try_from(offset % part_size).ok().and_then(|within| part.get(within..));
+        let bytes =
+            rest.and_then(|rest| rest.get(..rest.len().min(size as usize))).filter(|it| !it.is_empty());
         image.extend_from_slice(bytes.ok_or_else(|| format!("page {page} expected, found none"))?);
     }
     Ok(image.into())

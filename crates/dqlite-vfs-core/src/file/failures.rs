@@ -67,6 +67,14 @@ impl Failures {
         self.is_in_doubt = false;
     }
 
+    /// Records a failure after which SQLite may continue the transaction.
+    pub fn note_statement_failure(&mut self, error: &VfsError) {
+        self.siblings.note_failure(error.code, self.is_final);
+        if !self.is_final {
+            self.set_notice(error.text.clone());
+        }
+    }
+
     /// Records a failure, and returns the code to report to SQLite.
     pub fn report(&mut self, error: &VfsError, transaction: &Transaction) -> i32 {
         // SQLite repeats the statement, and the program learns nothing of it.

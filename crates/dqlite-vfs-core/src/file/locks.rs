@@ -9,8 +9,7 @@ use super::busy::LOCK_ATTEMPT;
 use super::{Exclusive, Lock, MainFile, Transaction, Writes};
 use crate::base::error::{VfsError, code};
 use crate::base::program::{Intent, Probe, Program, StatementKey};
-use crate::pages::Pages;
-use crate::session::LeaderSession;
+use crate::session::{ChangedPages, LeaderSession};
 
 /// A program of which nothing is known, since its SQLite takes no locks.
 struct Lockless;
@@ -60,7 +59,7 @@ impl MainFile {
                 self.begin(Access::Upgrade, program)?;
             }
         }
-        self.transaction = Transaction::Writing(Writes::new(self.n_stored_pages(), Pages::new()));
+        self.transaction = Transaction::Writing(Writes::new(self.n_stored_pages(), ChangedPages::default()));
         self.known_writes.note_locked();
         self.source.leader().watch(Some(program.probe()));
         Ok(())

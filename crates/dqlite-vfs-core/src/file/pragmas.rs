@@ -130,7 +130,7 @@ impl MainFile {
         let is_one_page = self.n_pages() == 1;
         let changed = self.source.session()?.page(1).map(Box::<[u8]>::from).and_then(|mut first| {
             if is_one_page && header::set_auto_vacuum(&mut first, is_incremental) {
-                self.send_commit(1, BTreeMap::from([(1, first)])).map(|()| Answer::PassReloaded)
+                self.send_commit(1, BTreeMap::from([(1, first)]).into()).map(|()| Answer::PassReloaded)
             } else {
                 Ok(Answer::Pass)
             }

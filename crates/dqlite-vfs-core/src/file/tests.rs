@@ -162,15 +162,14 @@ fn a_provisional_commit_without_changes_fails_before_another_file_commits() {
 }
 
 #[test]
-fn a_transaction_is_refused_before_it_takes_more_memory_than_a_commit_may() {
+fn a_transaction_is_not_committed_after_a_write_has_failed() {
     let (target, commits) = leader(|_| PLAN);
     let mut file = MainFile::open(&target).unwrap();
     file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
     file.page_size = 65536;
-    let pages = (1..16383).map(|page| (page, Box::default())).collect();
-    file.transaction = Transaction::Writing(Writes::new(16382, pages));
-    file.write(16382 << 16, &[7; 65536]).unwrap();
-    assert_eq!(file.write(16383 << 16, &[7; 65536]).unwrap_err().code, code::FULL);
+    file.write(0, &[7; 65536]).unwrap();
+    let Transaction::Writing(writes) = file.transaction else { panic!() };
+    file.transaction = Transaction::Abandoned(writes);
     // SQLite may end the rollback without writing the old pages back.
     file.commit(&Intent::Read).unwrap_err();
     assert_eq!(commits.load(Ordering::Relaxed), 0);
@@ -183,11 +182,11 @@ fn a_database_grows_past_a_gibibyte_without_the_page_that_sqlite_leaves_out() {
         let mut file = MainFile::open(&target).unwrap();
         file.lock(Lock::Reserved, &mut Intent::Read).unwrap();
         file.page_size = page_size;
-        file.transaction = Transaction::Writing(Writes::new(lock_page - 2, BTreeMap::new()));
+        file.transaction = Transaction::Writing(Writes::new(lock_page - 2, BTreeMap::new().into()));
         let offset = u64::from(lock_page) * u64::from(page_size);
         file.write(offset, &vec![7; page_size as usize]).unwrap();
         let Transaction::Writing(writes) = file.transaction else { panic!() };
-        let written: Vec<u32> = writes.into_pages().into_keys().collect();
+        let written: Vec<u32> = writes.into_pages().numbers().collect();
         assert_eq!(written, [lock_page - 1, lock_page + 1]);
     }
 }

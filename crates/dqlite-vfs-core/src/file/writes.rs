@@ -1,18 +1,16 @@
 //! What a write transaction has changed.
 
+use std::borrow::Cow;
+
 use dqlite_formats::btree::header::{self, field};
 
 use crate::base::error::{VfsError, code};
-use crate::base::{memory, messages};
-use crate::pages::Pages;
-
-/// The largest transaction, in bytes. A leader closes the connection if a request is longer. On 32-bit
-/// systems, the address space could not hold that many pages as well as their request.
-const COMMIT_BYTES_MAX: usize = if usize::BITS == 32 { 1 << 29 } else { 1 << 30 };
+use crate::base::messages;
+use crate::session::ChangedPages;
 
 #[derive(Debug, Default)]
 pub struct Writes {
-    pages: Pages,
+    pages: ChangedPages,
     n_pages: u32,
     is_vacuum: bool,
     /// SQLite has opened a journal, so it has changed a page.
@@ -24,7 +22,7 @@ pub struct Writes {
 }
 
 impl Writes {
-    pub fn new(n_pages: u32, pages: Pages) -> Self {
+    pub fn new(n_pages: u32, pages: ChangedPages) -> Self {
         Self { pages, n_pages, ..Self::default() }
     }
 
@@ -32,11 +30,16 @@ impl Writes {
         self.n_pages
     }
 
-    pub fn get(&self, page: u32) -> Option<&[u8]> {
-        self.pages.get(&page).map(|image| &**image)
+    pub fn get(&self, page: u32) -> Result<Option<Cow<'_, [u8]>>, VfsError> {
+        self.pages.get(page)
     }
 
-    pub fn into_pages(self) -> Pages {
+    /// Page 1, if it has changed.
+    pub fn first(&self) -> Option<&[u8]> {
+        self.pages.first()
+    }
+
+    pub fn into_pages(self) -> ChangedPages {
         self.pages
     }
 
@@ -64,16 +67,14 @@ impl Writes {
         // stored.
         let lock_page = header::pending_page(page_size);
         for between in (self.n_pages.saturating_add(1)..page).filter(|between| *between != lock_page) {
-            self.pages.insert(between, vec![0; image.len()].into());
-            check_size(&self.pages, image.len())?;
+            self.pages.insert(between, &vec![0; image.len()])?;
         }
-        self.pages.insert(page, image.into());
         self.n_pages = self.n_pages.max(page);
-        check_size(&self.pages, image.len())
+        self.pages.insert(page, image)
     }
 
     pub fn truncate(&mut self, n_pages: u32) {
-        let _behind_the_end = self.pages.split_off(&n_pages.saturating_add(1));
+        self.pages.truncate(n_pages);
         self.n_pages = self.n_pages.min(n_pages);
     }
 
@@ -86,7 +87,7 @@ impl Writes {
 
     /// Whether the commit means a deletion. Other changes would be lost with it, so they fail the commit.
     pub fn is_deletion(&self) -> Result<bool, VfsError> {
-        let is_marked = |mark| self.get(1).is_some_and(|first| field(first, header::USER_VERSION) == mark);
+        let is_marked = |mark| self.first().is_some_and(|first| field(first, header::USER_VERSION) == mark);
         let deletes = self.deletion_mark.is_some_and(is_marked);
         if deletes && self.pages.len() > 1 {
             let text = "PRAGMA delete_database must be the only statement run in the transaction.";
@@ -95,15 +96,4 @@ impl Writes {
         }
         Ok(deletes)
     }
-}
-
-/// Called after adding a page. Fails if the transaction has reached its size limit, or memory is short.
-pub fn check_size(pages: &Pages, page_size: usize) -> Result<(), VfsError> {
-    if pages.len() * (page_size + size_of::<u32>()) < COMMIT_BYTES_MAX {
-        return memory::check(page_size);
-    }
-    Err(VfsError::new(
-        code::FULL,
-        format!("less than {COMMIT_BYTES_MAX} bytes in one transaction expected, found more"),
-    ))
 }

@@ -96,9 +96,11 @@ impl<T: Transaction> Batch<T> {
         &self.transaction
     }
 
-    /// Call this only after a flush: pending pages and statements are dropped.
-    pub fn into_transaction(self) -> T {
-        self.transaction
+    /// Hands the transaction to the running statement, with the function that chooses the IDs of its commit. Call this
+    /// only after a flush: pending pages and statements are dropped.
+    pub fn into_transaction(self) -> (T, impl FnMut(CommitId) -> Result<CommitId, VfsError>) {
+        let Self { transaction, mut promised, running, .. } = self;
+        (transaction, move |random| announce_to(promised.take().unwrap_or(random), running.iter()))
     }
 
     pub fn n_pages(&self) -> u32 {
@@ -230,7 +232,13 @@ impl<T: Transaction> Batch<T> {
 
 /// Returns `id` once the workers of all these statements know it.
 fn announce(id: CommitId, statements: &[Waiting]) -> Result<CommitId, VfsError> {
-    let mut workers = statements.iter().filter_map(|statement| statement.worker.as_ref());
+    announce_to(id, statements.iter().filter_map(|statement| statement.worker.as_ref()))
+}
+
+fn announce_to<'a>(
+    id: CommitId,
+    mut workers: impl Iterator<Item = &'a Worker>,
+) -> Result<CommitId, VfsError> {
     if has_bug(SeededBug::NoAnnouncement) || workers.all(|it| it.promised == id || (it.announce)(id)) {
         return Ok(id);
     }

@@ -11,6 +11,7 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 use dqlite_formats::btree::header::{COOKIE, field};
+use dqlite_wire::CommitId;
 
 use super::writers::{Group, POLL_INTERVAL, Writers};
 use super::{Order, Receipt, Transaction};
@@ -19,7 +20,7 @@ use crate::base::lock;
 use crate::base::program::Probe;
 use crate::pages::Pages;
 use crate::pages::version::Version;
-use crate::session::{ChooseId, Counts, LeaderSession, Leadership};
+use crate::session::{ChangedPages, ChooseId, Counts, LeaderSession, Leadership};
 pub use for_worker::Grant;
 
 pub struct GroupMember {
@@ -116,10 +117,17 @@ impl GroupMember {
     }
 
     /// Commits the pages. The new version becomes the current one, unless it is lost or stays with a group.
-    pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
+    pub fn commit(&mut self, n_pages: u32, pages: ChangedPages) -> Result<(), VfsError> {
         if !self.is_joined() {
             return self.session.commit(n_pages, pages, false);
         }
+        if pages.is_large() {
+            let mut choose_id = self.take_over_group()?;
+            self.session.commit_with_ids(n_pages, pages, false, &mut choose_id)?;
+            self.committed = self.session.version();
+            return Ok(());
+        }
+        let pages = pages.into_memory();
         // A schema change ends the group. No other connection may parse a schema that can still be lost,
         // because its cookie would then be reused.
         if self.page(1).ok().map(|first| field(first, COOKIE))
@@ -133,20 +141,30 @@ impl GroupMember {
     /// Deletes the database, which takes a commit of its own.
     pub fn delete(&mut self) -> Result<(), VfsError> {
         if self.is_joined() {
-            self.confirm().inspect_err(|_| drop(self.leave_group(None)))?;
-            let Role::Running(Statement { writers, group, holds_queue, .. }) =
-                std::mem::replace(&mut self.role, Role::Left)
-            else {
-                return Err(statement_ended());
-            };
-            let batch = lock(&group.batch).take().ok_or_else(statement_ended)?;
-            self.session.exchange(&mut batch.into_transaction());
-            self.role = Role::None;
-            if holds_queue {
-                writers.give_up_group(true);
-            }
+            let _a_deletion_has_no_id = self.take_over_group()?;
         }
         self.session.delete()
+    }
+
+    /// Commits the group's earlier statements, and moves its transaction to the member's own session. Returns the
+    /// function that chooses the IDs of that transaction's commit.
+    fn take_over_group(
+        &mut self,
+    ) -> Result<impl FnMut(CommitId) -> Result<CommitId, VfsError> + use<>, VfsError> {
+        self.confirm().inspect_err(|_| drop(self.leave_group(None)))?;
+        let Role::Running(Statement { writers, group, holds_queue, .. }) =
+            std::mem::replace(&mut self.role, Role::Left)
+        else {
+            return Err(statement_ended());
+        };
+        let batch = lock(&group.batch).take().ok_or_else(statement_ended)?;
+        let (mut session, choose_id) = batch.into_transaction();
+        self.session.exchange(&mut session);
+        self.role = Role::None;
+        if holds_queue {
+            writers.give_up_group(true);
+        }
+        Ok(choose_id)
     }
 
     /// See [`LeaderSession::confirm`].
@@ -356,7 +374,7 @@ impl Transaction for LeaderSession {
         keeps_lock: bool,
         ids: ChooseId<'_>,
     ) -> Result<Option<Version>, VfsError> {
-        self.commit_with_ids(n_pages, pages, keeps_lock, ids)?;
+        self.commit_with_ids(n_pages, pages.into(), keeps_lock, ids)?;
         Ok(self.version())
     }
 

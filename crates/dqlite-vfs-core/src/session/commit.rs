@@ -3,10 +3,11 @@
 use std::cell::LazyCell;
 use std::time::{Duration, Instant};
 
-use dqlite_wire::{Access, CommitId, Error};
+use dqlite_wire::{Access, CommitId, Error, PageSet};
 
 use super::connection::Early;
-use super::{Asked, EXACT, LeaderSession, Resumed, is_leader_lost};
+use super::stage::{Unsent, only_first};
+use super::{Asked, ChangedPages, EXACT, LeaderSession, Resumed, is_leader_lost};
 use crate::base::error::{VfsError, code};
 use crate::pages::Pages;
 use crate::pages::change_log::ChangeLog;
@@ -48,15 +49,20 @@ impl LeaderSession {
 
     /// Commits the pages. The new version becomes the current one, unless it is lost. Even with `keeps_lock`,
     /// the lock may be lost with the leader.
-    pub fn commit(&mut self, n_pages: u32, pages: Pages, keeps_lock: bool) -> Result<(), VfsError> {
-        self.commit_with_ids(n_pages, pages, keeps_lock, &mut Ok)
+    pub fn commit(
+        &mut self,
+        n_pages: u32,
+        pages: impl Into<ChangedPages>,
+        keeps_lock: bool,
+    ) -> Result<(), VfsError> {
+        self.commit_with_ids(n_pages, pages.into(), keeps_lock, &mut Ok)
     }
 
     /// Like [`Self::commit`], for a commit whose outcome other processes may have to look up.
     pub fn commit_with_ids(
         &mut self,
         n_pages: u32,
-        pages: Pages,
+        pages: ChangedPages,
         keeps_lock: bool,
         choose_id: ChooseId<'_>,
     ) -> Result<(), VfsError> {
@@ -68,7 +74,7 @@ impl LeaderSession {
     fn offer(
         &mut self,
         n_pages: u32,
-        pages: Pages,
+        pages: ChangedPages,
         keeps_lock: bool,
         choose_id: ChooseId<'_>,
         offers: u32,
@@ -77,6 +83,66 @@ impl LeaderSession {
         let base = self.current.get();
         let asked = Asked::now();
         self.access = Access::Read;
+        let (answer, is_sent) = match self.stage(&pages) {
+            Ok(rest) => (self.send_commit(id, n_pages, &rest, keeps_lock)?, true),
+            Err(Unsent::Leader(error)) => (Err(error), false),
+            Err(Unsent::Program(error)) => return Err(self.give_up(error)),
+        };
+        let error = match answer {
+            Ok(set) => {
+                if keeps_lock {
+                    self.access = EXACT;
+                    self.leader.has_granted_early = false;
+                }
+                self.forecast.handle_commit(Instant::now());
+                if pages.is_large() {
+                    // Its pages would only push each other out of the cache.
+                    self.current.forget();
+                    self.advance(&set, only_first(&pages));
+                } else {
+                    self.advance(&set, pages.into_memory());
+                }
+                self.note_commit(asked);
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+        if is_sent && error.is_in_doubt() {
+            let outcome = self.is_committed(id, base).map_err(|unknown| {
+                let text = format!("commit in doubt, {error}: {}", unknown.text);
+                self.failed(VfsError::new(code::IN_DOUBT, text))
+            });
+            if outcome? {
+                self.note_commit(asked);
+                return Ok(());
+            }
+        } else if is_leader_lost(&error) || error.is_in_doubt() {
+            // The leader is handing over, or was lost before the last request, so the transaction is not in the log.
+            // Ask for its outcome anyway, because the new leader gives priority to clients that do.
+            if let Err(error) = self.is_committed(id, base)
+                && !self.is_connected()
+            {
+                return Err(error);
+            }
+        } else {
+            return Err(self.give_up(error.into()));
+        }
+        if offers == 0 {
+            let text = format!("not committed, and each leader that got it was lost: {error}");
+            return Err(self.failed(VfsError::new(code::IOERR, text)));
+        }
+        self.lock_again(base, &error.to_string())?;
+        self.offer(n_pages, pages, keeps_lock, choose_id, offers - 1)
+    }
+
+    /// Sends the request that commits, and waits for as long as the leader is alive.
+    fn send_commit(
+        &mut self,
+        id: CommitId,
+        n_pages: u32,
+        pages: &Pages,
+        keeps_lock: bool,
+    ) -> Result<Result<PageSet, Error>, VfsError> {
         let images = pages.iter().map(|(page, image)| (*page, &**image));
         let next = self.expects_next().then(|| self.write_access());
         let mut is_next_due = false;
@@ -93,49 +159,15 @@ impl LeaderSession {
         if is_next_due {
             self.connection.keep_early(Early::Next, sent);
         }
-        let error = match answer.ok_or_else(|| self.lost())? {
-            Ok(set) => {
-                if keeps_lock {
-                    self.access = EXACT;
-                    self.leader.has_granted_early = false;
-                }
-                self.forecast.handle_commit(Instant::now());
-                self.advance(&set, pages);
-                self.note_commit(asked);
-                return Ok(());
-            }
-            Err(error) => error,
-        };
-        if error.is_in_doubt() {
-            let outcome = self.is_committed(id, base).map_err(|unknown| {
-                let text = format!("commit in doubt, {error}: {}", unknown.text);
-                self.failed(VfsError::new(code::IN_DOUBT, text))
-            });
-            if outcome? {
-                self.note_commit(asked);
-                return Ok(());
-            }
-        } else if is_leader_lost(&error) {
-            // The leader is handing over, so the transaction is not in the log. Ask for its outcome anyway,
-            // because the new leader gives priority to clients that do.
-            if let Err(error) = self.is_committed(id, base)
-                && !self.is_connected()
-            {
-                return Err(error);
-            }
-        } else {
-            self.current.forget();
-            // The request may have been refused before it reached the transaction, which would then still be
-            // open.
-            let _fails_anyway = self.end();
-            return Err(self.failed(error.into()));
-        }
-        if offers == 0 {
-            let text = format!("not committed, and each leader that got it was lost: {error}");
-            return Err(self.failed(VfsError::new(code::IOERR, text)));
-        }
-        self.lock_again(base, &error.to_string())?;
-        self.offer(n_pages, pages, keeps_lock, choose_id, offers - 1)
+        answer.ok_or_else(|| self.lost())
+    }
+
+    /// Ends a transaction whose commit has certainly failed.
+    fn give_up(&mut self, error: VfsError) -> VfsError {
+        self.current.forget();
+        // The commit may have failed before it reached the transaction, which would then still be open.
+        let _fails_anyway = self.end();
+        self.failed(error)
     }
 
     fn note_commit(&mut self, asked: Asked) {

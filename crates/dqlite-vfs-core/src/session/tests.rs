@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use dqlite_formats::protocol::OLDEST_PEER_RELEASE;
+use dqlite_formats::protocol::pages::STAGE_OFFERED;
 use dqlite_wire::Access;
 
 use super::commit::OFFERS_MAX;
 use super::idle::{HOST_SHARED_MAX, IDLE_MAX, SessionPool, sessions};
-use super::{Cache, CurrentVersion, LeaderSession, Target, code};
+use super::{Cache, ChangedPages, CurrentVersion, LeaderSession, Target, code};
 use crate::base::platform::Uptime;
 
 fn target(server: &str) -> Target {
@@ -86,6 +87,7 @@ pub const COMMIT: u8 = 2;
 pub const END: u8 = 3;
 pub const OUTCOME: u8 = 4;
 pub const RELEASE: u8 = 5;
+const STAGE: u8 = 7;
 
 /// The log entry that leaders have applied, if none changed the database later.
 const APPLIED: u64 = 9;
@@ -103,6 +105,8 @@ pub struct Plan {
     pub images: u32,
     /// Whether it serves pages, unlike leaders of the C library.
     pub serves: bool,
+    /// Whether it takes a commit in several requests, unlike leaders of release 11.
+    pub stages: bool,
     /// What it reports.
     pub release: Option<u32>,
     pub digest: u64,
@@ -115,6 +119,7 @@ pub const PLAN: Plan = Plan {
     refused: Some((OUTCOME, 4)),
     images: 0,
     serves: true,
+    stages: true,
     release: Some(OLDEST_PEER_RELEASE),
     digest: 5,
 };
@@ -138,7 +143,9 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
                 name.resize((name.len() + 1).next_multiple_of(8), 0);
                 (1, [words(&[1]), name].concat())
             }
-            (1, _) => (2, words(&[15_000, u64::from(plan.serves)])),
+            (1, _) => {
+                (2, words(&[15_000, u64::from(plan.serves) | (u64::from(plan.stages) * STAGE_OFFERED)]))
+            }
             (64, _) => match plan.release {
                 Some(release) => {
                     (64, [words(&[1]), format!("release\0{release:\0<8}").into_bytes()].concat())
@@ -155,7 +162,7 @@ fn serve(mut client: &TcpStream, address: &str, plan: impl Fn() -> Plan) -> std:
                 let head = words(&[1, 2, entry, applied, 1 | 4096 << 32, 1 << 32, 1]);
                 (66, [head, vec![7; 4096]].concat())
             }
-            (66, END | OUTCOME) => (8, words(&[0])),
+            (66, END | OUTCOME | STAGE) => (8, words(&[0])),
             (66, BEGIN) => {
                 let counts = u64::from(u32::MAX) | u64::from(plan.images) << 32;
                 let mut numbers: Vec<u8> = (1..=plan.images).flat_map(u32::to_le_bytes).collect();
@@ -383,4 +390,35 @@ fn the_age_of_a_version_counts_from_the_question() {
     session.commit(1, BTreeMap::from([(1, vec![7; 4096].into())]), false).unwrap();
     // Another test may have committed meanwhile.
     assert!(session.current.validated_at().is_none_or(|at| at <= *heard.lock().unwrap()));
+}
+
+fn commit_large(target: &Target) -> Result<usize, i32> {
+    let mut pages = ChangedPages::default();
+    (1..=20).for_each(|page| pages.insert(page, &[7; 4096]).unwrap());
+    let mut session = LeaderSession::open(target).unwrap();
+    session.begin(super::EXACT, Duration::ZERO).unwrap();
+    session.commit(20, pages, false).map(|()| session.cached_bytes()).map_err(|error| error.code)
+}
+
+#[test]
+fn a_large_commit_is_sent_again_to_the_next_leader_and_stays_out_of_the_cache() {
+    // The outcome of a commit whose last request was never sent is known without the next leader.
+    for (last, outcome, expected) in
+        [(STAGE, 4, Ok(4096)), (STAGE, 1, Ok(4096)), (COMMIT, 4, Ok(4096)), (COMMIT, 1, Err(code::IN_DOUBT))]
+    {
+        let (target, lost) = leader(move |number| Plan {
+            last: (number == 0).then_some(last),
+            refused: Some((OUTCOME, outcome)),
+            ..PLAN
+        });
+        assert_eq!((commit_large(&target), lost.load(Ordering::Relaxed)), (expected, 1), "{last} {outcome}");
+    }
+}
+
+#[test]
+fn pages_are_staged_only_on_a_leader_that_offers_it() {
+    for (stages, expected) in [(true, Err(code::FULL)), (false, Ok(4096))] {
+        let (target, _) = leader(move |_| Plan { last: None, refused: Some((STAGE, 13)), stages, ..PLAN });
+        assert_eq!(commit_large(&target), expected);
+    }
 }

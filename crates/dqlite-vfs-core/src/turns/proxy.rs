@@ -15,10 +15,9 @@ use super::channel::{self, BYTES_MAX, Receiver};
 use super::message::{Answer, Call, Database, LockCall};
 use super::service::{OpenTurn, TurnService};
 use crate::base::error::{VfsError, code};
-use crate::base::memory;
 use crate::group_commit::{Announce, GroupMember};
 use crate::pages::Pages;
-use crate::session::LeaderSession;
+use crate::session::{ChangedPages, LeaderSession};
 use crate::stubs::target::{CONNECT_RANGE, Target};
 
 /// How long a connection may go without a turn. Closing it frees its thread and the sessions of its groups.
@@ -30,13 +29,10 @@ const PREFETCHED_MAX: usize = 16;
 /// Limit for one wait for the leader's write lock.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Limit for the pages of one statement, as in a worker.
-const WRITTEN_BYTES_MAX: usize = 1 << 30;
-
 enum Stage {
     Idle,
     /// A turn is open. Holds the pages that the worker has changed, or the error if one was refused.
-    Writing(Result<Pages, VfsError>),
+    Writing(Result<ChangedPages, VfsError>),
     /// The turn has ended, but the worker is still reading.
     Reading,
 }
@@ -93,7 +89,7 @@ impl Proxy {
                 member.confirm().map(|()| Answer::Done { committed: None, kept: None })
             }
             (Call::Commit { n_pages, keeps_reading }, Stage::Writing(written), Some(member)) => {
-                let written = std::mem::replace(written, Ok(Pages::new()));
+                let written = std::mem::replace(written, Ok(ChangedPages::default()));
                 self.stage = Stage::Idle;
                 finish(member, self.process, keeps_reading, |member| commit(member, n_pages, written))
             }
@@ -147,7 +143,7 @@ impl Proxy {
         let announce = announcer(Arc::clone(&self.socket));
         let joined = member.join_for_worker(call.leadership, call.process, call.wait.min(WAIT_MAX), announce);
         let Some(grant) = joined? else { return Ok(Answer::Declined) };
-        self.stage = Stage::Writing(Ok(Pages::new()));
+        self.stage = Stage::Writing(Ok(ChangedPages::default()));
         // Only calls from the worker count as activity.
         member.watch(Some(Box::new(|| false)));
         let changes = member.changes_since(call.leadership, call.kept);
@@ -213,31 +209,30 @@ fn cached_pages(member: &mut GroupMember, mut found: Pages, wanted: &[u32]) -> P
     found
 }
 
-pub fn add(written: &mut Pages, images: &[(u32, &[u8])], page_size: usize) -> Result<(), VfsError> {
+pub fn add(written: &mut ChangedPages, images: &[(u32, &[u8])], page_size: usize) -> Result<(), VfsError> {
     for (page, image) in images {
         if image.len() != page_size {
             let text = format!("pages of {page_size} bytes expected, found {}", image.len());
             return Err(VfsError::new(code::IOERR, text));
         }
-        if written.len() >= WRITTEN_BYTES_MAX / page_size {
-            let text = format!("less than {WRITTEN_BYTES_MAX} bytes in one transaction expected, found more");
-            return Err(VfsError::new(code::FULL, text));
-        }
-        memory::check(page_size)?;
-        written.insert(*page, Box::from(*image));
+        written.insert(*page, image)?;
     }
     Ok(())
 }
 
 /// A statement that is refused here does not fail its group.
-fn commit(member: &mut GroupMember, n_pages: u32, written: Result<Pages, VfsError>) -> Result<(), VfsError> {
+fn commit(
+    member: &mut GroupMember,
+    n_pages: u32,
+    written: Result<ChangedPages, VfsError>,
+) -> Result<(), VfsError> {
     let pages = written.and_then(|pages| check_end(n_pages, pages)).inspect_err(|_| member.abandon())?;
     member.commit(n_pages, pages)
 }
 
-pub fn check_end(n_pages: u32, pages: Pages) -> Result<Pages, VfsError> {
-    match pages.last_key_value() {
-        Some((last, _)) if *last <= n_pages => Ok(pages),
+pub fn check_end(n_pages: u32, pages: ChangedPages) -> Result<ChangedPages, VfsError> {
+    match pages.last() {
+        Some(last) if last <= n_pages => Ok(pages),
         _ => Err(VfsError::new(code::IOERR, format!("changed pages from 1 to {n_pages} expected"))),
     }
 }

@@ -188,11 +188,11 @@ fn a_node_that_stops_admits_nobody_and_ends_its_connections() {
 
 #[test]
 fn pages_that_the_leader_would_refuse_do_not_enter_a_group() {
-    let mut written = Pages::new();
+    let mut written = crate::session::ChangedPages::default();
     add(&mut written, &[(1, &[1; 512]), (7, &[2; 512])], 512).unwrap();
     assert_eq!(add(&mut written, &[(2, &[1; 1024])], 512).unwrap_err().code, code::IOERR);
-    assert_eq!(check_end(7, written), Ok(pages()));
-    assert!(check_end(6, pages()).is_err() && check_end(0, Pages::new()).is_err());
+    assert_eq!(check_end(7, written).unwrap().into_memory(), pages());
+    assert!(check_end(6, pages().into()).is_err() && check_end(0, Pages::new().into()).is_err());
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::local::node::LocalNode;
 use crate::pages::Pages;
 use crate::pages::read_ahead::{Limits, ReadAhead};
 use crate::pages::version::Version;
-use crate::session::LeaderSession;
+use crate::session::{ChangedPages, LeaderSession};
 use crate::stubs::target::Target;
 
 /// How many of the pages that a turn has read are expected in the next turn, which prefetches those that have
@@ -178,17 +178,27 @@ impl Turn {
     }
 
     /// Hands the changed pages over, and waits for their commit.
-    pub fn commit(&mut self, n_pages: u32, pages: &Pages, keeps_reading: bool) -> Result<Ended, Failure> {
+    pub fn commit(
+        &mut self,
+        n_pages: u32,
+        pages: &ChangedPages,
+        keeps_reading: bool,
+    ) -> Result<Ended, Failure> {
         self.n_written = pages.len();
-        let images: Vec<_> = pages.iter().map(|(page, image)| (*page, &**image)).collect();
+        let mut images = pages.images().peekable();
         let mut calls = Vec::new();
-        for part in images.chunks(BYTES_MAX / self.version.page_size as usize) {
+        while images.peek().is_some() {
+            let part = images.by_ref().take(BYTES_MAX / self.version.page_size as usize);
+            // Closing the link ends the turn. The session then reads the pages again, and reports the reason.
+            let part = part.collect::<Result<Vec<_>, _>>().map_err(|_| Failure::Broken(Broken::NotSent))?;
             if !calls.is_empty() {
                 self.link
                     .send_only(&std::mem::take(&mut calls), self.connect_timeout)
                     .map_err(Failure::Broken)?;
             }
-            Call::Write(part.to_vec()).encode().append_to(&mut calls);
+            Call::Write(part.iter().map(|(page, image)| (*page, &**image)).collect())
+                .encode()
+                .append_to(&mut calls);
         }
         Call::Commit { n_pages, keeps_reading }.encode().append_to(&mut calls);
         self.await_done(&calls)

@@ -16,9 +16,8 @@ use super::turn::{Ended, Failure, Turn};
 use crate::base::error::{VfsError, code};
 use crate::base::program::Probe;
 use crate::group_commit::{Grant, GroupMember};
-use crate::pages::Pages;
 use crate::pages::version::Version;
-use crate::session::{Counts, LeaderSession};
+use crate::session::{ChangedPages, Counts, LeaderSession};
 
 const NODE_LOST: &str = "the local node has stopped or does not answer";
 
@@ -260,7 +259,7 @@ impl Writer {
     }
 
     /// Commits the pages. The new version becomes the current one, unless it is lost or stays with a group.
-    pub fn commit(&mut self, n_pages: u32, pages: Pages) -> Result<(), VfsError> {
+    pub fn commit(&mut self, n_pages: u32, pages: ChangedPages) -> Result<(), VfsError> {
         let Some(mut turn) = self.take_turn()? else { return self.member.commit(n_pages, pages) };
         let result = turn.commit(n_pages, &pages, self.keeps_reading);
         let grant = turn.grant();

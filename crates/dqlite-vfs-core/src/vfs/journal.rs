@@ -1,69 +1,137 @@
-//! An in-memory rollback journal. SQLite needs it to roll back its own transactions; the cluster does not.
+//! A rollback journal: its start in memory, and the rest in a temporary file. SQLite needs it to roll back its own
+//! transactions; the cluster does not.
 
+use crate::base::error::{VfsError, code};
 use crate::base::memory;
+use crate::base::overflow::{self, Overflow};
 
-/// A file in memory.
 #[derive(Debug, Default)]
-pub struct Journal(Vec<u8>);
+pub struct Journal {
+    /// It does not grow once there is a file.
+    start: Vec<u8>,
+    /// Has the bytes after `start`, at their offsets in the journal.
+    overflow: Overflow,
+    size: u64,
+}
 
 impl Journal {
     /// Fills `out`; returns whether all of it lies within the file. The rest is zeros.
-    pub fn read(&self, offset: u64, out: &mut [u8]) -> bool {
+    pub fn read(&self, offset: u64, out: &mut [u8]) -> Result<bool, VfsError> {
+        let wanted = out.len();
+        let (there, beyond) = out.split_at_mut(count_before(self.size, offset, wanted));
+        beyond.fill(0);
+        let (head, tail) = there.split_at_mut(count_before(self.start.len() as u64, offset, there.len()));
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        let there = self.0.get(from..).unwrap_or_default();
-        let count = there.len().min(out.len());
-        out.fill(0);
-        out.iter_mut().zip(there).for_each(|(to, from)| *to = *from);
-        count == out.len()
-    }
-
-    /// Writes the bytes. Returns false if out of memory.
-    pub fn write(&mut self, offset: u64, bytes: &[u8]) -> bool {
-        let Some((from, end)) =
-            usize::try_from(offset).ok().and_then(|from| Some((from, from.checked_add(bytes.len())?)))
-        else {
-            return false;
-        };
-        if end > self.0.len() {
-            // The capacity doubles, so a single reallocation can use up all remaining memory.
-            let doubled = if end > self.0.capacity() { self.0.capacity() } else { 0 };
-            if memory::check(doubled + bytes.len()).is_err()
-                || self.0.try_reserve(end - self.0.len()).is_err()
-            {
-                return false;
-            }
-            self.0.resize(end, 0);
+        head.iter_mut().zip(self.start.get(from..).unwrap_or_default()).for_each(|(to, from)| *to = *from);
+        if let Some(file) = self.overflow.file().filter(|_| !tail.is_empty()) {
+            file.read(offset + head.len() as u64, tail)?;
         }
-        let Some(place) = self.0.get_mut(from..end) else { return false };
-        place.copy_from_slice(bytes);
-        true
+        Ok(beyond.is_empty())
     }
 
-    pub fn truncate(&mut self, size: u64) {
-        self.0.truncate(usize::try_from(size).unwrap_or(usize::MAX));
+    pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), VfsError> {
+        let end = offset.checked_add(bytes.len() as u64).ok_or_else(no_memory)?;
+        if end > overflow::memory_max() as u64 {
+            self.overflow.create();
+        }
+        if self.overflow.file().is_none() {
+            self.grow(usize::try_from(end).map_err(|_| no_memory())?)?;
+        }
+        let (head, tail) = bytes.split_at(count_before(self.start.len() as u64, offset, bytes.len()));
+        let from = usize::try_from(offset).unwrap_or(usize::MAX);
+        if let Some(place) = self.start.get_mut(from..).and_then(|rest| rest.get_mut(..head.len())) {
+            place.copy_from_slice(head);
+        }
+        if let Some(file) = self.overflow.file().filter(|_| !tail.is_empty()) {
+            file.write(offset + head.len() as u64, tail)?;
+        }
+        self.size = self.size.max(end);
+        Ok(())
+    }
+
+    fn grow(&mut self, end: usize) -> Result<(), VfsError> {
+        let Some(more) = end.checked_sub(self.start.len()) else { return Ok(()) };
+        // The capacity doubles, so a single reallocation can use up all remaining memory.
+        let doubled = if end > self.start.capacity() { self.start.capacity() } else { 0 };
+        memory::check(doubled.saturating_add(more))?;
+        self.start.try_reserve(more).map_err(|_| no_memory())?;
+        self.start.resize(end, 0);
+        Ok(())
+    }
+
+    pub fn truncate(&mut self, size: u64) -> Result<(), VfsError> {
+        if size == 0 {
+            // SQLite may keep the journal open for its next transaction.
+            *self = Self::default();
+        } else if size < self.size {
+            self.overflow.file().map_or(Ok(()), |file| file.truncate(size))?;
+            self.start.truncate(usize::try_from(size).unwrap_or(usize::MAX));
+            self.size = size;
+        }
+        Ok(())
     }
 
     pub fn size(&self) -> u64 {
-        self.0.len() as u64
+        self.size
     }
+}
+
+/// How many of `count` bytes from `offset` on lie before `end`.
+fn count_before(end: u64, offset: u64, count: usize) -> usize {
+    usize::try_from(end.saturating_sub(offset)).map_or(count, |before| before.min(count))
+}
+
+fn no_memory() -> VfsError {
+    VfsError::new(code::IOERR_NOMEM, "out of memory")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Journal;
+    use super::{Journal, overflow};
 
     #[test]
     fn it_is_a_file() {
         let mut journal = Journal::default();
-        assert!(journal.write(4, b"abcd"));
+        journal.write(4, b"abcd").unwrap();
         let mut out = [9; 6];
-        assert!(journal.read(2, &mut out));
+        assert_eq!(journal.read(2, &mut out), Ok(true));
         assert_eq!(&out, b"\0\0abcd");
-        assert!(!journal.read(6, &mut out));
+        assert_eq!(journal.read(6, &mut out), Ok(false));
         assert_eq!(&out, b"cd\0\0\0\0");
-        assert!(!journal.read(u64::MAX, &mut out));
-        assert!(!journal.write(u64::MAX, b"a"));
-        journal.truncate(5);
+        assert_eq!(journal.read(u64::MAX, &mut out), Ok(false));
+        journal.write(u64::MAX, b"a").unwrap_err();
+        journal.truncate(5).unwrap();
         assert_eq!(journal.size(), 5);
+    }
+
+    #[test]
+    fn it_stays_a_file_beyond_its_memory() {
+        let mut journal = Journal::default();
+        let mut expected = Vec::new();
+        let mut random = 1_u64;
+        let mut below = |bound: usize| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            usize::try_from(random >> 33).unwrap() % bound
+        };
+        let mut largest = 0;
+        for step in 0..2000_usize {
+            let offset = if step % 100 == 99 { 0 } else { below(expected.len() + 2000) };
+            if step % 50 == 49 {
+                journal.truncate(offset as u64).unwrap();
+                expected.truncate(offset);
+            } else {
+                let bytes = step.to_le_bytes().repeat(1 + below(1000));
+                journal.write(offset as u64, &bytes).unwrap();
+                expected.resize(expected.len().max(offset + bytes.len()), 0);
+                expected[offset..offset + bytes.len()].copy_from_slice(&bytes);
+            }
+            let from = below(expected.len() + 1);
+            let mut found = vec![9; expected.len() - from];
+            assert_eq!(journal.read(from as u64, &mut found), Ok(true));
+            assert!(found == expected[from..] && journal.size() == expected.len() as u64, "{step}");
+            assert!(journal.start.len() <= overflow::memory_max());
+            largest = largest.max(expected.len());
+        }
+        assert!(largest > overflow::memory_max());
     }
 }

@@ -28,13 +28,17 @@ pub enum File {
         is_shared: bool,
         /// Keeps the file's name registered, so that its journals can be recognised.
         _name: Arc<[u8]>,
-        /// Only a provisional transaction has to know whether it has a journal.
+        /// Lets its journals find the file.
         journal_owner: Option<Arc<JournalOwner>>,
         /// SQLite has asked for a lock.
         has_locked: bool,
         implicit: Option<ImplicitStub>,
     },
-    Journal(Journal),
+    Journal {
+        journal: Journal,
+        /// Its main file, which SQLite closes later. Null if that is not known.
+        owner: *mut ffi::sqlite3_file,
+    },
     /// The list of journals of one transaction, beside a main database that is named by a URL.
     SuperJournal,
 }
@@ -190,23 +194,39 @@ fn code(file: &mut MainFile, body: impl FnOnce(&mut MainFile) -> Result<(), VfsE
     run(file, |file| body(file).map(|()| ffi::SQLITE_OK))
 }
 
-/// SQLite has opened the journal of this file.
+/// Runs `body` on the main file of a journal. Returns whether there is one.
 ///
 /// # Safety
 /// `file` is null or open, and not borrowed.
-pub unsafe fn note_journal(file: *mut ffi::sqlite3_file) {
+pub unsafe fn with_owner(file: *mut ffi::sqlite3_file, body: impl FnOnce(&mut MainFile)) -> bool {
     let body = |file: &mut File| {
         if let Some((file, _)) = file.main() {
-            file.note_journal();
+            body(file);
         }
         ffi::SQLITE_OK
     };
     // SAFETY: by the contract above; a file with these methods was opened by this VFS.
     unsafe {
-        if file.as_ref().is_some_and(|file| ptr::eq(file.pMethods, &METHODS)) {
-            with_file(file, ffi::SQLITE_OK, body);
-        }
+        file.as_ref().is_some_and(|file| ptr::eq(file.pMethods, &METHODS))
+            && with_file(file, ffi::SQLITE_ERROR, body) == ffi::SQLITE_OK
     }
+}
+
+/// SQLite's code for a call of a journal. The reason of a failure goes to the main file.
+///
+/// # Safety
+/// As for [`with_owner`].
+unsafe fn journal_code(owner: *mut ffi::sqlite3_file, result: Result<c_int, VfsError>) -> c_int {
+    result.unwrap_or_else(|error| {
+        if error.code == error::code::IOERR_NOMEM {
+            return ffi::SQLITE_NOMEM;
+        }
+        // SAFETY: by the contract above.
+        if !unsafe { with_owner(owner, |file| file.note_journal_failure(&error)) } {
+            messages::print(&error.text);
+        }
+        error.code
+    })
 }
 
 fn complete(complete: bool) -> c_int {
@@ -244,7 +264,10 @@ unsafe extern "C" fn read(
     let out = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), amount) };
     let body = |file: &mut File| match file {
         File::Main { file, .. } => run(file, |file| file.read(offset, out).map(complete)),
-        File::Journal(journal) => complete(journal.read(offset, out)),
+        // SAFETY: a pager calls one of its files at a time.
+        File::Journal { journal, owner } => unsafe {
+            journal_code(*owner, journal.read(offset, out).map(complete))
+        },
         File::SuperJournal => ffi::SQLITE_IOERR_READ,
     };
     // SAFETY: SQLite passes an open file.
@@ -272,9 +295,9 @@ unsafe extern "C" fn write(
             ffi::SQLITE_IOERR_WRITE
         }
         File::Main { file, .. } => code(file, |file| file.write(offset, bytes)),
-        File::Journal(journal) => match journal.write(offset, bytes) {
-            true => ffi::SQLITE_OK,
-            false => ffi::SQLITE_NOMEM,
+        // SAFETY: a pager calls one of its files at a time.
+        File::Journal { journal, owner } => unsafe {
+            journal_code(*owner, journal.write(offset, bytes).map(|()| ffi::SQLITE_OK))
         },
         File::SuperJournal if lists_ours(bytes) => ffi::SQLITE_OK,
         File::SuperJournal => {
@@ -292,10 +315,10 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int 
     let Ok(size) = u64::try_from(size) else { return ffi::SQLITE_IOERR_TRUNCATE };
     let body = |file: &mut File| match file {
         File::Main { file, .. } => code(file, |file| file.truncate(size)),
-        File::Journal(journal) => {
-            journal.truncate(size);
-            ffi::SQLITE_OK
-        }
+        // SAFETY: a pager calls one of its files at a time.
+        File::Journal { journal, owner } => unsafe {
+            journal_code(*owner, journal.truncate(size).map(|()| ffi::SQLITE_OK))
+        },
         File::SuperJournal => ffi::SQLITE_OK,
     };
     // SAFETY: SQLite passes an open file.
@@ -318,7 +341,7 @@ unsafe extern "C" fn file_size(file: *mut ffi::sqlite3_file, out: *mut i64) -> c
     };
     let body = |file: &mut File| match file {
         File::Main { file, .. } => run(file, |file| file.size().map(write_size)),
-        File::Journal(journal) => write_size(journal.size()),
+        File::Journal { journal, .. } => write_size(journal.size()),
         File::SuperJournal => write_size(0),
     };
     // SAFETY: SQLite passes an open file.

@@ -2,6 +2,7 @@
 //! which journals are in memory, since the stub may be gone or unreadable by the time SQLite asks.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ffi::c_char;
 use std::ptr;
 use std::sync::atomic::AtomicPtr;
@@ -66,25 +67,24 @@ pub fn is_journal(name: &[u8]) -> bool {
 ///
 /// `sqlite3_database_file_object` would crash on a copy of the name, which APSW's VFS passes when it is on top of this one.
 pub struct JournalOwner {
-    name_address: usize,
     file: AtomicPtr<sqlite3_file>,
 }
 
-/// The registered main files. The weak references of closed files have expired.
-static OWNERS: Mutex<Vec<Weak<JournalOwner>>> = Mutex::new(Vec::new());
+/// The main files, by that address. The weak references of closed files have expired.
+static OWNERS: Mutex<BTreeMap<usize, Weak<JournalOwner>>> = Mutex::new(BTreeMap::new());
 
 /// Notes a main file, for as long as the result lives.
 pub fn note_journal_owner(journal: *const c_char, file: *mut sqlite3_file) -> Arc<JournalOwner> {
-    let owner = Arc::new(JournalOwner { name_address: journal.addr(), file: AtomicPtr::new(file) });
+    let owner = Arc::new(JournalOwner { file: AtomicPtr::new(file) });
     let mut owners = lock(&OWNERS);
-    owners.retain(|owner| owner.strong_count() > 0);
-    owners.push(Arc::downgrade(&owner));
+    owners.retain(|_, owner| owner.strong_count() > 0);
+    owners.insert(journal.addr(), Arc::downgrade(&owner));
     owner
 }
 
 /// Null if the journal's main file was not noted, or the name is a copy.
 pub fn find_journal_owner(journal: *const c_char) -> *mut sqlite3_file {
-    let owner = lock(&OWNERS).iter().filter_map(Weak::upgrade).find(|it| it.name_address == journal.addr());
+    let owner = lock(&OWNERS).get(&journal.addr()).and_then(Weak::upgrade);
     owner.map_or(ptr::null_mut(), |owner| owner.file.load(Relaxed))
 }
 
