@@ -71,7 +71,7 @@ impl MainFile {
         Ok(Answer::Text(position.to_string()))
     }
 
-    /// In every mode, the journal is in memory and commits are atomic. Two modes are reported but never
+    /// In every mode, the journal is private and commits are atomic. Two modes are reported but never
     /// passed to SQLite: `wal` cannot work here, and with `off` a failed statement could corrupt the database
     /// for all programs.
     fn set_journal_mode(&mut self, value: Option<&str>) -> Answer {
