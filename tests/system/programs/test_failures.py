@@ -56,6 +56,28 @@ def test_threads_that_share_commits_are_told_the_truth_when_leaders_are_killed(t
         last_start = max(last_start, start)
 
 
+def test_a_large_commit_is_repeated_when_its_leader_is_killed(cluster, programs):
+    for number in (1, 2, 3):
+        cluster.join(cluster.new("--metrics", cluster.metrics_address(number), environment={**PAGES, "LIBDQLITE_TEST_PART_PAGES": "1"}))
+    cluster.wait_until_healthy()
+    rows = "WITH s(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM s LIMIT 600) SELECT 0 AS n, zeroblob(3000) FROM s"
+    cluster.execute(f"CREATE TABLE t AS {rows}")
+    process = programs.start("commanded.py", programs.stub("app"), DQLITE_TEST_OVERFLOW_BYTES="4096")
+    # While the program sends its pages, and while the leader replicates them.
+    for number, parts in enumerate((0, 30), 1):
+        print("BEGIN", "UPDATE t SET n = n + 1", sep="\n", file=process.stdin, flush=True)
+        assert [process.stdout.readline() for _ in range(2)] == ["[]\n"] * 2
+        killed = cluster.leader()
+        wanted = cluster.metrics(killed)["dqlite_applied_index"] + parts
+        print("COMMIT", file=process.stdin, flush=True)
+        until(f"{parts} parts", lambda: cluster.metrics(killed)["dqlite_applied_index"] >= wanted)  # noqa: B023
+        killed.kill()
+        assert process.stdout.readline() == "[]\n"
+        assert cluster.query("SELECT count(*), min(n), max(n) FROM t") == [[600, number, number]]
+        cluster.start(killed)
+        cluster.wait_until_healthy()
+
+
 def test_certificates_come_from_the_stub_or_the_environment(cluster, server, programs, folder):
     def pair(number):
         return "--cert", f"certs/{number}.crt", "--key", f"certs/{number}.key"
