@@ -133,7 +133,9 @@ impl Applier {
                 return self.parts.stage(entry, part, databases).map_err(|error| failed(&error));
             }
             Step::Whole => {
-                pages.splice(..0, std::mem::take(&mut self.unfinished));
+                if self.has_unfinished_frames() {
+                    pages = self.unfinished.drain(..).chain(pages).collect();
+                }
                 None
             }
             Step::Commit { parts, count } => {

@@ -19,7 +19,7 @@ use crate::base::{BrokenInvariant, Index, Payload, Term, Time, VersionSeq, limit
 use crate::codec::command::{encode_frames, with_commit_ids};
 use crate::pages::{Database, PageError};
 use large::{LargeTransaction, Next};
-pub use large::{Splitting, StagedRead, StagedResult};
+pub use large::{PartSizes, Splitting, StagedRead, StagedResult};
 
 /// A group of transactions whose entry is not committed yet.
 #[derive(Debug)]

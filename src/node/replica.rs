@@ -1,7 +1,6 @@
 //! This node's copy of the databases, and the log behind it: proposes finished transactions, applies committed entries,
 //! and decides whether the databases take writes. The replica knows nothing of clients or peers.
 
-use super::config::PartSizes;
 use super::effect::{Effect, Outbox};
 use super::last_writes::{LastWrites, WriteIndexes};
 use super::quarantine::Quarantine;
@@ -13,7 +12,7 @@ use crate::codec::command::{encode_undo, is_part};
 use crate::codec::peer::TakesParts;
 use crate::consensus::{Consensus, ConsensusError, SeededBug};
 use crate::engine::apply::{Applier, ApplyFailure, Known, PartsProgress};
-use crate::engine::proposer::{Proposer, Splitting, StagedResult};
+use crate::engine::proposer::{PartSizes, Proposer, Splitting, StagedResult};
 use crate::engine::{ConnectionId, Databases};
 use crate::pages::CommitDenied;
 

@@ -12,6 +12,15 @@ use crate::engine::activity::ActivityMonitor;
 use crate::format::verdict::StoredVerdict;
 use crate::pages::{Database, Version};
 
+/// What a FOLLOW client still needs of the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Followed {
+    /// The first such entry.
+    pub next: Index,
+    /// That entry is a part of a transaction which the client has reached, and the client keeps reading.
+    pub is_within_parts: bool,
+}
+
 /// Limit for counted failure codes; further ones count as code 0. There are far fewer.
 const CODES_MAX: usize = 128;
 

@@ -205,7 +205,7 @@ fn an_answer_takes_one_read_and_one_with_many_pages_two() {
         let numbers: Vec<u8> =
             (1..=count).flat_map(|page| u32::try_from(page).unwrap().to_le_bytes()).collect();
         let images = vec![7; usize::try_from(count).unwrap() * 4096];
-        let mut connection = connect(message(66, &[&head, &numbers, &images]));
+        let mut connection = connect(message(66, &[&head, &numbers, &images, &[0; 24]]));
         READS.set(0);
         assert_eq!(connection.read_pages(&[]).unwrap().images().count() as u64, count);
         assert_eq!(READS.get(), reads, "for {count} pages");

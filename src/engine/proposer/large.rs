@@ -6,12 +6,40 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::{CommitId, Index, PageNo, Payload, Term, VersionSeq, limits};
+use crate::base::{CommitId, Index, PageNo, Payload, SLOT_BYTES, Term, VersionSeq, bytes_of_slots, limits};
 use crate::codec::command::{Step, encode_step, with_commit_ids};
 use crate::engine::DatabaseId;
 use crate::pages::{Database, Page, PageError, StagedPages};
 
 type Pages = Vec<(PageNo, Page)>;
+
+/// The sizes that decide how a large transaction enters the log, in bytes of pages. Only tests change them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartSizes {
+    /// A larger transaction is staged. It enters the log in parts if all replicas have a memory budget.
+    pub staged_above: u64,
+    /// A larger one does so without a budget too. So does any that does not fit one entry.
+    pub unbudgeted_above: u64,
+    pub part: usize,
+}
+
+impl Default for PartSizes {
+    fn default() -> Self {
+        Self {
+            staged_above: limits::STAGED_ABOVE_BYTES,
+            unbudgeted_above: u64::MAX,
+            part: limits::PART_BYTES,
+        }
+    }
+}
+
+impl PartSizes {
+    /// For tests: parts of this many pages, for every transaction that has more.
+    pub fn of_pages(pages: usize) -> Self {
+        let above = bytes_of_slots(pages);
+        Self { staged_above: above, unbudgeted_above: above, part: pages.saturating_mul(SLOT_BYTES) }
+    }
+}
 
 /// When a transaction is split, and how.
 #[derive(Clone, Copy, Debug)]

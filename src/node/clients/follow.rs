@@ -20,7 +20,7 @@ use crate::codec::client::follow::{OTHER_HISTORY, Subscription, TOO_OLD};
 use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::effect::LogRead;
-use crate::node::snapshots::retention::Followed;
+use crate::node::stats::Followed;
 use crate::pages::{Page, PageError};
 use stream::Stream;
 use times::CommitTimes;

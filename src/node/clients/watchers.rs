@@ -10,7 +10,7 @@ use crate::codec::client::{Failure, failure};
 use crate::engine::wait::WaitPragma;
 use crate::engine::{ConnectionId, Databases};
 use crate::node::effect::LogRead;
-use crate::node::snapshots::retention::Followed;
+use crate::node::stats::Followed;
 use crate::session::{Reply, Sql};
 
 /// Maximum number of waits that are answered before other clients are served again.

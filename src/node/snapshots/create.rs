@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::policy::{SnapshotPolicy, SnapshotSchedule};
-use super::retention::{Compaction, Followed, KeepLog, Retention};
+use super::retention::{Compaction, KeepLog, Retention};
 use crate::base::{Entry, Event, FileUsage, Index, SnapshotFailure, SpaceRequest, Term, Time};
 use crate::codec::membership::SnapshotMeta;
 use crate::consensus::Consensus;
@@ -16,6 +16,7 @@ use crate::engine::{DataSize, Databases};
 use crate::node::disk_space::{DiskSpace, Situation, SpaceStep};
 use crate::node::effect::{Effect, Outbox, SnapshotForm, SnapshotJob};
 use crate::node::replica::DataReplica;
+use crate::node::stats::Followed;
 use crate::node::stats::Snapshots;
 use crate::pages::{MemoryBudget, View};
 

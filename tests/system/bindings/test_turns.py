@@ -368,6 +368,36 @@ def test_the_leader_rolls_back_the_turn_of_a_frozen_node_and_refuses_its_late_co
     scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="600000")
 
 
+def test_a_large_transaction_in_a_turn_is_whole_also_when_its_leader_is_killed(scenario):
+    program = """
+        addresses = [sys.argv[1], sys.argv[2], sys.argv[3]]
+        leader, follower, third = nodes = agent(), agent(), agent()
+        for name, it, address in zip("abc", nodes, addresses):
+            join = {} if it is leader else {"join": addresses[0]}
+            it(f"(node := Node({name!r}, address={address!r}, **{join!r})).wait_until_ready(120)")
+        until(lambda: subprocess.run(["dqlite-node", "status", "--data", "a"], capture_output=True, text=True).stdout.count(" voter ") == 3)
+        at_leader(*SCHEMA, "CREATE TABLE large AS WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 600) SELECT 0 AS n, zeroblob(3000) FROM s")
+        first, second = worker("b"), worker("b")
+
+        def commit(disturb):
+            enter_turn(first, second)
+            assert first("w.sql('UPDATE large SET n = n + 1')") == []
+            before = first("w.sql('SELECT sum(n) FROM large')")[0] - 600
+            first("w.start(w.sql, 'COMMIT')"), disturb()
+            result = first("w.result()")
+            found = third("retry(lambda: run(node.database('app'), 'SELECT sum(n) FROM large'))")[0] - before
+            assert (result, found) in [([], 600), (10, 0), (516, 0), (7690, 0), (7690, 600)], (result, found)
+            return result
+
+        assert commit(lambda: None) == []
+        commit(leader.kill)
+        assert commit(lambda: None) == []
+        assert third("run(node.database('app'), 'PRAGMA integrity_check')") == ["ok"]
+        follower.kill(), third.kill()
+    """
+    scenario(program, argument=free_address(), DQLITE_TEST_OVERFLOW_BYTES="8192", LIBDQLITE_TEST_PART_PAGES="1")
+
+
 def test_workers_of_dqlite_node_use_their_own_sessions(scenario):
     program = """
         with subprocess.Popen(["dqlite-node", "--data", "b", "--address", sys.argv[1], "--new-cluster", "--pages", "write"]) as server:

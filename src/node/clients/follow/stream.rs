@@ -14,7 +14,7 @@ use crate::codec::client::{Failure, Position, failure};
 use crate::engine::{ConnectionId, DatabaseId};
 use crate::node::clients::context::Context;
 use crate::node::effect::LogRead;
-use crate::node::snapshots::retention::Followed;
+use crate::node::stats::Followed;
 use crate::pages::{Page, PageError};
 
 /// A batch ends with the record that takes it to this size.

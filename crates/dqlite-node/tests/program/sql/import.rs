@@ -155,7 +155,7 @@ fn rows_of_units_or_totals_get_a_warning() {
 #[test]
 fn an_endless_row_is_refused() {
     let scene = Scene::new();
-    for (byte, expected) in [(",", "at most 32767 fields"), ("x", "line 1: expected a row of")] {
+    for (byte, expected) in [(",", "at most 32767 fields"), ("x", "line 1: a row of")] {
         let error =
             scene.refusal_of_endless(&format!("tr '\\0' {byte} </dev/zero"), Some(".import /dev/stdin t"));
         assert!(error.contains(expected), "{error}");
