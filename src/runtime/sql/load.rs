@@ -57,8 +57,9 @@ fn check_allowed(file: &mut ClientFile, request: &LoadRequest, defensive: bool) 
     database.check_writable().map_err(denied)?;
     let (max, member) = database.transaction_max();
     if request.bytes > max {
-        let reason =
-            format!("member {member} runs the C library or release 11, and takes no larger transaction");
+        let reason = format!(
+            "member {member} runs the C library or release 11, and takes no larger transaction; upgrade that member"
+        );
         return Err(load::too_large(request.bytes, max, &reason));
     }
     let (max, reason) = match request.offset {

@@ -13,7 +13,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use dqlite_formats::btree::header;
 use dqlite_formats::protocol::code::NOT_AUTHORIZED;
-use dqlite_wire::load::{HAS_TABLES, Load, TOO_LARGE};
+use dqlite_wire::load::{HAS_TABLES, Load};
 use dqlite_wire::{Cluster, CommitId, Connection, Error, PageSet, Value};
 
 use crate::sources::import::{self, Import};
@@ -212,9 +212,6 @@ impl Target {
 fn explained(error: Error) -> anyhow::Error {
     match error {
         Error::Refused { code: HAS_TABLES, text } => anyhow!("{text}: add --replace to overwrite it"),
-        Error::Refused { code: TOO_LARGE, text } => {
-            anyhow!("{text}: upgrade all members, or make a new cluster with dqlite-node restore")
-        }
         Error::Refused { code: NOT_AUTHORIZED, text } => {
             anyhow!("{text}: a load needs a machine's certificate, not a client's")
         }

@@ -87,13 +87,13 @@ fn what_cannot_be_loaded_is_refused_with_its_cause() {
         path
     });
     let opened = |path| File::options().write(true).open(path).unwrap();
-    opened(&huge).set_len(1 << 40).unwrap();
+    opened(&huge).set_len(9 << 40).unwrap();
     opened(&damaged).write_all_at(&[0xff; 100], 4096).unwrap();
     opened(&cut).set_len(8192).unwrap();
     create(&schema, "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE TABLE t('");
     fs::write(&letter, "Dear reader").unwrap();
     for (file, part) in [
-        (&huge, "at most 1023 MiB, found 1048576 MiB: dqlite-node restore"),
+        (&huge, "found 9437184 MiB: no database is larger"),
         (&damaged, "damaged: page 2"),
         (&cut, "the file is truncated"),
         (&schema, "cannot read the schema"),
