@@ -348,7 +348,7 @@ fn transactions_in_parts_survive_full_disks_and_leaders_that_run_ahead() {
 
 #[test]
 fn seeded_bugs_of_transactions_in_parts_are_found() {
-    for (bug, recorded) in [(SeededBug::SnapshotBetweenParts, 0), (SeededBug::PartsForAll, 69)] {
+    for (bug, recorded) in [(SeededBug::SnapshotBetweenParts, 0), (SeededBug::PartsForAll, 309)] {
         let run = |cluster: Cluster| cluster.with_parts().run();
         let seed = search(bug, recorded, (1..4000).step_by(4).chain(0..200), |seed| {
             run(Cluster::new(seed, None).with_bug(bug)).is_err()

@@ -11,7 +11,7 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::pages::{CommitId, PageSet};
 
-pub use dqlite_formats::protocol::load::{HAS_TABLES, TOO_LARGE};
+pub use dqlite_formats::protocol::load::HAS_TABLES;
 
 /// Bytes that are read and sent at a time.
 const CHUNK_BYTES: usize = 256 << 10;
