@@ -35,7 +35,7 @@ from web.deployment import Deployment, Load
 from web.machine import OPTIONS
 
 KINDS = [*OPTIONS, "postgres", "file"]
-PLOTTED = {"ours": "defaults", "tuned": "with options", "postgres": "PostgreSQL", "file": "plain file"}
+PLOTTED = {"lease": "with a lease", "tuned": "with options", "postgres": "PostgreSQL", "file": "plain file"}
 SETTLE_SECONDS = 1.5
 C_LACKS = "package that embeds a node in Python"
 LOADS = {
