@@ -122,7 +122,7 @@ def test_options_are_checked_before_running_and_before_attaching(python):
                 ({"log_level": "loud"}, "log_level: "),
                 ({"never_vote": "maybe"}, "never_vote: "),
                 ({"extension": "missing"}, "extension: "),
-                ({"peers": "127.0.0.1:1"}, "the address" if not attaches else "peers"),
+                ({"peers": "127.0.0.1:1"}, "expected the address" if not attaches else "peers"),
                 ({"cert": "missing.crt", "key": "missing.key"}, "cert: "),
                 ({"cert": "program.py", "key": "-----BEGIN PRIVATE KEY-----hidden"}, "key: "),
                 ({"cert": "program.py", "key": b"hidden"}, "key: "),

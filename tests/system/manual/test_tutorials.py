@@ -43,12 +43,14 @@ def history_examples():
     feed = sections("docs/coding/changes.md")["The feed"]
     # The update follows the feed's first line. The feed never ends by itself.
     update = """{ read -r line; echo "$line"; dqlite-node sql app "UPDATE users SET name = 'Alan' WHERE id = 1" </dev/null; head -n 2; }"""
-    drop = commands('dqlite-node sql app "DROP TABLE users"')
+    archived = 'until dqlite-node export --from archive app newest.db && [ "$(sqlite3 newest.db ".tables users")" {} users ]; do sleep 0.2; done'
+    drop = commands('dqlite-node sql app "DROP TABLE users"', archived.format("!="))
+    undo = restore["Undo a mistake"].replace("### Bring back one table", commands(archived.format("=")))
     return [
         sections(BACKUP)["Start archiving"],
         commands("archiver=$!"),
         # This archive is only seconds old.
-        restore["Undo a mistake"].replace('"yesterday 18:00"', "now").replace("### Bring back a dropped table", drop),
+        undo.replace('"yesterday 18:00"', "now").replace("### Bring back a dropped table", drop),
         restore["Lose the whole site"].replace("/var/lib/dqlite", "new-site"),
         failed_table_restore(),
         commands("kill $archiver; wait $archiver", "dqlite-node archive --forget"),

@@ -255,7 +255,7 @@ def _requests(node: Node) -> Iterator[str]:
         (67, "restrict", struct.pack("<QQ8s", 0, 1, b"x"), 67),
         (72, "expiry", struct.pack("<3Q", *[2**33] * 3), 8),
         (73, "follow", bytes(56), 73),
-        (74, "archived", struct.pack("<3Q", *[int(time.time())] * 3), 8),
+        (74, "archived", struct.pack("<11Q8s8s24s", *[int(time.time())] * 3, *[1] * 8, b"", b"second", b"0000000000000007/0"), 8),
         (75, "verify", bytes(8), 75),
         (76, "activity", bytes(8), 76),
     ):
