@@ -4,6 +4,8 @@
 #[path = "../../crates/dqlite-node/src/commands/sql/literal.rs"]
 #[allow(unused)]
 mod literal;
+#[path = "../../crates/dqlite-node/src/commands/sql/scan.rs"]
+mod scan;
 #[path = "../../crates/dqlite-node/src/commands/sql/source.rs"]
 #[allow(unused)]
 mod source;
