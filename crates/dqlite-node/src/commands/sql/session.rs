@@ -542,7 +542,7 @@ mod tests {
     #[test]
     fn a_server_of_the_c_library_does_not_tell_null_from_an_empty_date() {
         let row = [&1u64.to_le_bytes()[..], b"d\0\0\0\0\0\0\0", &10u64.to_le_bytes(), &[0; 8], &[0xff; 8]];
-        let mut session = session(&[answer(7, &row.concat())]);
+        let mut session = session(&[prepared("SELECT"), answer(7, &row.concat()), finalized()]);
         let mut found = None;
         let ran = session.run(b"SELECT", &mut |rows| {
             found = Some((rows.next_row()?, rows.has_guessed()));
