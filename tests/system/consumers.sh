@@ -39,13 +39,14 @@ fi
 
 # A build of its own, so only when asked for. Debian's cargo-c does where there is no other.
 if [ "${DQLITE_TEST_CINSTALL:-}" = yes ]; then
-    cinstall=(cargo cinstall)
     if ! cargo cinstall --version >/dev/null 2>&1; then
         peers=${DQLITE_PEERS:-$PWD/.peers}
         [ -e "$peers/cargo-c/run" ] || quietly tools/debian-root sid "$peers/cargo-c" cargo-c
-        cinstall=("$peers/cargo-c/run" cargo-cinstall cinstall)
+        printf '#!/bin/sh\nexec "%s/cargo-c/run" cargo-cinstall "$@"\n' "$peers" >"$scratch/cargo-cinstall"
+        chmod +x "$scratch/cargo-cinstall"
+        PATH=$scratch:$PATH
     fi
-    quietly "${cinstall[@]}" -p dqlite --locked --profile "${PROFILE:-release}" --prefix="$scratch/prefix" --libdir="$scratch/prefix/lib" --destdir="$scratch/cinstall"
+    quietly cargo cinstall -p dqlite --locked --profile "${PROFILE:-release}" --prefix="$scratch/prefix" --libdir="$scratch/prefix/lib" --destdir="$scratch/cinstall"
     # libcowsql is C, which only `make` builds.
     tree() { (cd "$1" && find . ! -name '*cowsql*' \( -type f -printf '%P\n' -o -type l -printf '%P -> %l\n' \) | LC_ALL=C sort); }
     [ "$(tree "$scratch/prefix")" = "$(tree "$scratch/cinstall$scratch/prefix")" ] ||

@@ -101,7 +101,9 @@ def test_cargo_c(checkout, provide, folder):
     tool = Path(checkout.environment["DQLITE_PEERS"]) / "cargo-c"
     if not (tool / "run").exists():
         provide("tools/debian-root", "sid", tool, "cargo-c")
-    checkout.run('"$tool/run" cargo-cinstall cinstall -p dqlite --frozen --prefix=/usr --libdir=/usr/lib --destdir="$folder"', tool=tool)
+    # Through Cargo, as users call it: rustup then fixes the toolchain, and ignores a dependency's own `rust-toolchain`.
+    command = checkout.write(folder / "bin/cargo-cinstall", f'#!/bin/sh\nexec "{tool}/run" cargo-cinstall "$@"\n')
+    checkout.run('PATH=$bin:$PATH cargo cinstall -p dqlite --frozen --prefix=/usr --libdir=/usr/lib --destdir="$folder"', bin=command.parent)
     try_library(folder / "usr/lib", folder, folder / "usr/include")
     try_archive(folder / "usr/lib", folder)
 
