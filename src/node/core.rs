@@ -78,9 +78,9 @@ impl Core {
         let snapshots = Snapshotter::new(config.snapshots, config.settings.keep_log, restored.snapshot)
             .ignoring_transactions(consensus.has_bug(consensus::SeededBug::SnapshotBetweenParts));
         let mut core = Self {
+            replica: DataReplica::new(restored.snapshot, consensus.last_index(), config.settings.parts),
             consensus,
             databases,
-            replica: DataReplica::new(restored.snapshot, config.settings.parts),
             clients: Clients::new(&config.settings),
             peers: Peers::default(),
             membership: Membership::new(&config),

@@ -8,6 +8,8 @@ pub struct LastWrites {
     /// The last write that this node has acknowledged. If no other node leads, it is the last applied write
     /// instead.
     pub index: Index,
+    /// The last applied write among those that the log had at the start. An earlier run may have acknowledged it.
+    pub earlier: Index,
     /// The last write that was applied from the log. Unlike a snapshot, it proves a write at its index.
     pub newest_entry: Index,
     /// This node has acknowledged a write since its start.
@@ -24,13 +26,24 @@ pub(super) struct WriteIndexes {
     applied: Index,
     newest_entry: Index,
     acknowledged: Index,
+    /// The last entry of the log at the start.
+    loaded: Index,
+    earlier: Index,
 }
 
 impl WriteIndexes {
+    /// For a log that ends with this entry at the start.
+    pub fn new(loaded: Index) -> Self {
+        Self { loaded, ..Self::default() }
+    }
+
     /// A write is applied. `is_own` means that this node acknowledges it to a client.
     pub fn handle_applied(&mut self, index: Index, is_own: bool) {
         self.applied = index;
         self.newest_entry = index;
+        if index <= self.loaded {
+            self.earlier = index;
+        }
         if is_own {
             self.acknowledged = index;
         }
@@ -39,11 +52,13 @@ impl WriteIndexes {
     /// A snapshot is applied, which may end with a write.
     pub fn handle_restored(&mut self, index: Index) {
         self.applied = index;
+        self.earlier = index.min(self.loaded);
     }
 
     pub fn last(&self, has_other_leader: bool, in_flight: usize, durable: Index) -> LastWrites {
         LastWrites {
             index: if has_other_leader { self.acknowledged } else { self.applied },
+            earlier: self.earlier,
             newest_entry: self.newest_entry,
             has_acknowledged: self.acknowledged > Index(0),
             is_final: in_flight == 0,

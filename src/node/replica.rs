@@ -53,9 +53,9 @@ pub(super) struct DataReplica {
 }
 
 impl DataReplica {
-    /// A follower whose databases are those of a snapshot at this entry.
-    pub fn new(applied: (Index, Term), part_sizes: PartSizes) -> Self {
-        let mut replica = Self { part_sizes, ..Self::default() };
+    /// A follower whose databases are those of a snapshot at this entry, and whose log ends with the entry `last`.
+    pub fn new(applied: (Index, Term), last: Index, part_sizes: PartSizes) -> Self {
+        let mut replica = Self { part_sizes, writes: WriteIndexes::new(last), ..Self::default() };
         replica.handle_restored(applied);
         replica
     }

@@ -103,11 +103,32 @@ def test_runs_without_a_leader_fail_until_a_stop_has_looked_after_the_archive(cl
     for node in nodes:
         cluster.start(node, wait=False)
     assert cluster.query("SELECT a FROM t") == [[1]]
-    archive.wait_for_rows([[1]])
+    cluster.wait_until_ready(first)
     first.stop()
+    assert archive.export()[1] == [[1]]
     cluster.kill(*cluster.running())
     for _ in range(2):
         cluster.start(first).stop()
+
+
+def test_a_follower_archives_what_it_has_acknowledged_before_it_was_killed(cluster, archive):
+    start(cluster, archive, 3)
+    archive.store.kill()
+    first = cluster.on_leader(lambda leader: (leader, leader.open("app").execute("REPLACE INTO t VALUES(1)")))[0]
+    first.kill()
+    others = cluster.running()
+    cluster.leader()
+    cluster.start(first)
+    cluster.execute("CREATE TABLE u(a)")
+    until("the follower's log", lambda: cluster.run("verify").returncode == 0)
+    first.stop(status=1)
+    assert UNARCHIVED in first.output()
+    archive.store.start()
+    cluster.start(first)
+    until("the follower's log", lambda: cluster.run("verify").returncode == 0)
+    first.stop()
+    cluster.kill(*others)
+    assert archive.export()[1] == [[1]]
 
 
 def test_a_separate_archiver_fails_if_it_is_stopped_before_it_could_begin(cluster, archive):

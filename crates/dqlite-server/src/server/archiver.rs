@@ -252,6 +252,8 @@ impl HostedArchiver {
     /// received.
     pub fn finish(self, last: Option<LastWrites>, limit: Duration) -> anyhow::Result<()> {
         let index = last.map_or(0, |last| last.index.0);
+        // Even a follower answers for the commits that it has acknowledged before a kill or a failed stop.
+        let index = last.filter(|_| self.may_lag).map_or(index, |last| last.earlier.0.max(index));
         if let Destination::Withheld(store) = &self.destination {
             // Finishing cannot succeed, so this only stops the archiver. The marker stays, for a later takeover.
             let _ = self.archiver.finish(index, Duration::ZERO);

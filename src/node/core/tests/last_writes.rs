@@ -10,6 +10,18 @@ fn write(world: &mut World, conn: ConnectionId) -> Index {
     world.core.consensus.last_index()
 }
 
+fn acknowledged(index: Index) -> LastWrites {
+    let earlier = Index(0);
+    LastWrites {
+        index,
+        earlier,
+        newest_entry: index,
+        has_acknowledged: true,
+        is_final: true,
+        is_durable: true,
+    }
+}
+
 #[test]
 fn a_write_in_the_log_is_still_acknowledged_and_a_later_one_never_enters_it() {
     let mut world = World::new();
@@ -22,10 +34,7 @@ fn a_write_in_the_log_is_still_acknowledged_and_a_later_one_never_enters_it() {
     assert_eq!(world.answers(A), ["result 1"]);
     assert!(world.answers(B).is_empty());
     assert_eq!(world.core.consensus.last_index(), index);
-    assert_eq!(
-        world.core.last_writes(),
-        LastWrites { index, newest_entry: index, has_acknowledged: true, is_final: true, is_durable: true }
-    );
+    assert_eq!(world.core.last_writes(), acknowledged(index));
 }
 
 #[test]
@@ -37,8 +46,5 @@ fn a_full_disk_still_has_the_writes_that_it_took() {
     let ticket = world.disk.pop_front().unwrap();
     let lacks = crate::base::Resource::DiskSpace;
     world.core.handle_persist_failed(ticket, Some(lacks), "no space left", world.now);
-    assert_eq!(
-        world.core.last_writes(),
-        LastWrites { index, newest_entry: index, has_acknowledged: true, is_final: true, is_durable: true }
-    );
+    assert_eq!(world.core.last_writes(), acknowledged(index));
 }
