@@ -96,6 +96,9 @@ impl Core {
     /// Drops the log up to this entry, the last of a transaction in parts, as soon as a snapshot can cover it.
     pub fn shed_parts(&mut self, last: Index) {
         self.snapshots.shed_parts(last);
+        if self.snapshots.is_due(&self.replica, &self.consensus, self.databases.size()) {
+            self.start_usual_snapshot();
+        }
     }
 
     /// Which transactions this node takes in parts.

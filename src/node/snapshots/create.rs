@@ -110,8 +110,10 @@ impl Snapshotter {
         let (index, term) = replica.applied();
         let waits =
             || consensus.awaits_entries() && self.schedule.may_wait(data) && self.space.is_ample(data);
+        // The snapshot of an earlier run may cover the parts, and yet have kept them in the log.
+        let again = self.counts.taken == 0;
         let sheds =
-            self.shed.is_some_and(|last| last <= index) && self.schedule.is_useful(index, term, false);
+            self.shed.is_some_and(|last| last <= index) && self.schedule.is_useful(index, term, again);
         self.may_begin(replica) && (sheds || (self.schedule.is_due(index, term, data) && !waits()))
     }
 

@@ -176,6 +176,16 @@ def test_the_c_library_takes_a_directory_with_parts_only_after_the_way_back(clus
 
 
 @pytest.mark.check
+def test_a_follower_of_an_idle_cluster_finds_the_way_back_although_a_snapshot_covers_the_parts(cluster):
+    cluster.grow(3, environment={"LIBDQLITE_MEMORY_MIB": "64"})
+    fill(cluster, 10_000)
+    node = cluster.followers()[0]
+    until("the snapshot", lambda: list(node.directory.glob("snapshot-*.meta")))
+    cluster.restart(node, "--memory", "0")
+    node.wait_for("the C library can take this directory")
+
+
+@pytest.mark.check
 def test_top_shows_how_far_a_large_transaction_has_come(cluster, server):
     node = cluster.add(environment=BUDGET)
     fill(cluster)
