@@ -26,7 +26,7 @@ pub use lease_tag::{LeaseRequest, LeaseTag};
 pub use message::{
     AppendEntries, AppendResult, InstallSnapshot, Message, RequestVote, TimeoutNow, VoteResult,
 };
-pub use offer::{OFFER_ACCEPTED, OFFER_ACCEPTED_WITH_PARTS, has_offer, with_offer};
+pub use offer::{OfferAnswer, has_offer, with_offer};
 pub use parts::TakesParts;
 pub use read_lease::{ReadLeaseGrant, ReadLeaseRequest};
 pub use reader::{Incoming, PeerReader};

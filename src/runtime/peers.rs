@@ -14,7 +14,7 @@ use mio::{Registry, Token};
 use super::net::{Connection, ReadOutcome, Stream, WriteOutcome};
 use crate::base::limits::{PEER_CHANNELS_MAX, PEER_SILENCE_MAX};
 use crate::base::{NodeId, Time};
-use crate::codec::peer::{OFFER_ACCEPTED, OFFER_ACCEPTED_WITH_PARTS};
+use crate::codec::peer::OfferAnswer;
 use crate::engine::ConnectionId;
 use crate::node::stats::MessageCounts;
 use channel::{Action, Channel, EncodedMessage};
@@ -178,11 +178,12 @@ impl Peers {
         loop {
             match connection.read(buffer) {
                 ReadOutcome::Nothing => return,
-                ReadOutcome::Bytes(count) if !peer.channel.has_deltas() => match buffer.get(..count) {
-                    Some(OFFER_ACCEPTED) => peer.channel.handle_offer_accepted(),
-                    Some(OFFER_ACCEPTED_WITH_PARTS) => peer.channel.handle_parts_accepted(),
-                    _ => return peer.channel.handle_broken(now),
-                },
+                ReadOutcome::Bytes(count) if !peer.channel.has_deltas() => {
+                    match buffer.get(..count).and_then(OfferAnswer::decode) {
+                        Some(answer) => peer.channel.handle_answer(answer),
+                        None => return peer.channel.handle_broken(now),
+                    }
+                }
                 ReadOutcome::Bytes(_) | ReadOutcome::Gone => return peer.channel.handle_broken(now),
             }
         }

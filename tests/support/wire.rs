@@ -21,8 +21,8 @@ use dqlite::base::{EntryKind, NodeId, Term};
 use dqlite::codec::client::{FrameReader, PROTOCOL_VERSION, Request};
 use dqlite::codec::membership::Configuration;
 use dqlite::codec::peer::{
-    AppendEntries, AppendResult, Incoming, Message, OFFER_ACCEPTED, OFFER_ACCEPTED_WITH_PARTS, PeerReader,
-    TakesParts, encode_connect, has_offer, receiver_of, with_offer, with_receiver,
+    AppendEntries, AppendResult, Incoming, Message, PeerReader, TakesParts, encode_connect, has_offer,
+    receiver_of, with_offer, with_receiver,
 };
 
 use super::capture::Recorded;
@@ -146,7 +146,7 @@ impl Check<'_> {
                 format!("{from} to {to}: opening bytes {opening:02x?} expected, found {found:02x?}"),
             );
         }
-        let answer = if takes == TakesParts::Never { OFFER_ACCEPTED } else { OFFER_ACCEPTED_WITH_PARTS };
+        let answer = if takes == TakesParts::Never { [2] } else { [3] };
         let accepted = offers && self.is_ours(to) && recorded.answered == answer;
         if !recorded.answered.is_empty() && !accepted {
             let count = recorded.answered.len();

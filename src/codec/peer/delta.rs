@@ -83,7 +83,10 @@ impl DeltaEncoder {
     /// Whether an append is small enough for deltas, and large enough to contain a page.
     pub fn suits(append: &AppendEntries) -> bool {
         let bytes: u64 = append.entries.iter().map(|entry| entry.payload.len() as u64).sum();
+        // The parts of a transaction repeat no page, so they gain only from pages of zeros.
+        let has_parts = append.entries.iter().any(command::needs_parts);
         (PAGE_BYTES as u64..=ENTRIES_BYTES_MAX).contains(&bytes)
+            && (!has_parts || content_bytes(append) as u64 <= bytes / 2)
             && (bytes <= CONTENT_BYTES_MAX || content_bytes(append) as u64 <= CONTENT_BYTES_MAX)
     }
 

@@ -11,11 +11,27 @@ use crate::codec::client::Frame;
 
 const OFFER: &[u8; 8] = b"peer-v3\0";
 
-/// The answer to an offer.
-pub const OFFER_ACCEPTED: &[u8] = &[2];
+const PARTS: u8 = 1;
+const DELTAS: u8 = 2;
 
-/// The answer to a node that takes transactions in parts itself: it may send such entries on this connection.
-pub const OFFER_ACCEPTED_WITH_PARTS: &[u8] = &[3];
+/// The answer to an offer: what the connecting node may send on this connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OfferAnswer {
+    pub takes_deltas: bool,
+    /// Only a node that takes transactions in parts itself is told so. Any other would not know the byte.
+    pub takes_parts: bool,
+}
+
+impl OfferAnswer {
+    pub fn encode(self) -> [u8; 1] {
+        [u8::from(self.takes_deltas) * DELTAS + u8::from(self.takes_parts) * PARTS]
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let &[byte @ 1..=3] = bytes else { return None };
+        Some(Self { takes_deltas: byte & DELTAS != 0, takes_parts: byte & PARTS != 0 })
+    }
+}
 
 /// Adds the offer to an encoded CONNECT request. The request must already have a cluster identity, or the offer would
 /// be read as one.

@@ -31,8 +31,8 @@ impl EventLoop {
         if let Some(connection) = self.sockets.connections.get_mut(&conn) {
             // A new socket's buffer always takes one byte. Without the byte, the peer sends what the C
             // library would.
-            let answer = if with_parts { peer::OFFER_ACCEPTED_WITH_PARTS } else { peer::OFFER_ACCEPTED };
-            let _outcome = connection.write(answer);
+            let answer = peer::OfferAnswer { takes_deltas: true, takes_parts: with_parts };
+            let _outcome = connection.write(&answer.encode());
         }
     }
 

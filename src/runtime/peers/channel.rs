@@ -39,7 +39,9 @@ use crate::base::limits::{
 };
 use crate::base::{Chunk, Part, Payload, Term, Time};
 use crate::codec::command::needs_parts;
-use crate::codec::peer::{AppendEntries, DeltaEncoder, EncodeError, Message, encode, encode_head};
+use crate::codec::peer::{
+    AppendEntries, DeltaEncoder, EncodeError, Message, OfferAnswer, encode, encode_head,
+};
 
 #[cfg(test)]
 mod tests;
@@ -280,18 +282,13 @@ impl Channel {
         wanted
     }
 
-    /// The peer has accepted the offer of extensions, for this connection.
-    pub fn handle_offer_accepted(&mut self) {
-        if let State::Open { deltas, .. } = &mut self.state {
-            deltas.get_or_insert_default();
-        }
-    }
-
-    /// The peer has accepted the offer, and takes transactions in parts on this connection.
-    pub fn handle_parts_accepted(&mut self) {
-        self.handle_offer_accepted();
-        if let State::Open { takes_parts, .. } = &mut self.state {
-            *takes_parts = true;
+    /// The peer has answered the offer of extensions, for this connection.
+    pub fn handle_answer(&mut self, answer: OfferAnswer) {
+        if let State::Open { deltas, takes_parts, .. } = &mut self.state {
+            if answer.takes_deltas {
+                deltas.get_or_insert_default();
+            }
+            *takes_parts = answer.takes_parts;
         }
     }
 

@@ -19,6 +19,7 @@ SHORT = {
 LONG = {"no_delay": "", "lease": "--delay 10", "quorum": "--delay 4 --reads quorum", "mixed": "--delay 2 --reads mixed"}
 # The C library, and the last release.
 OTHERS = ["sid", "last"]
+IN_PARTS = {"LIBDQLITE_TEST_CACHE_PAGES": "16", "LIBDQLITE_TEST_PART_PAGES": "1"}
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def run(dist, folder, seed):
 @pytest.fixture
 def episodes(size):
     """An episode takes a minute. The long scenarios share them."""
-    return math.ceil(size("episodes", 240) / (len(LONG) + len(OTHERS)))
+    return math.ceil(size("episodes", 240) / (len(LONG) + len(OTHERS) + 1))
 
 
 @pytest.mark.shipped
@@ -69,6 +70,16 @@ def test_a_short_history(run, kind):
 @pytest.mark.shipped
 def test_a_history_with_a_small_cache(run):
     run("--seconds", 12, "--nodes", 3, LIBDQLITE_TEST_CACHE_PAGES="16")
+
+
+@pytest.mark.shipped
+def test_a_history_with_transactions_in_parts(run):
+    run("--seconds", 12, "--nodes", 3, **IN_PARTS)
+
+
+@pytest.mark.soak
+def test_long_histories_with_transactions_in_parts(run, episodes):
+    run("--episodes", episodes, "--delay", 2, **IN_PARTS)
 
 
 @pytest.mark.soak

@@ -2,8 +2,9 @@ use super::{Action, Channel, EncodedMessage, LIFETIME_MIN};
 use crate::base::limits::{PEER_CLOSED_PAUSE, PEER_DIAL_RETRY, PEER_DIAL_RETRY_MAX, PEER_MESSAGE_AGE_MAX};
 use crate::base::{Entry, EntryKind, Index, PageNo, Payload, Term, Time};
 use crate::codec::command::encode_frames;
-use crate::codec::peer::{AppendEntries, Incoming, Message, PeerReader, TimeoutNow, encode};
+use crate::codec::peer::{AppendEntries, Incoming, Message, OfferAnswer, PeerReader, TimeoutNow, encode};
 
+const ONLY_DELTAS: OfferAnswer = OfferAnswer { takes_deltas: true, takes_parts: false };
 const HOME: &str = "10.0.0.2:9000";
 
 fn channel() -> Channel {
@@ -425,7 +426,7 @@ fn deltas_begin_between_messages_and_refer_to_no_message_that_was_dropped() {
     encode(&page_append(1, 2), &mut bytes).unwrap();
     bytes.truncate(10);
     channel.handle_written(10);
-    channel.handle_offer_accepted();
+    channel.handle_answer(ONLY_DELTAS);
     bytes.extend(written(&mut channel, 1000));
     (4..=5).for_each(|number| send_page(&mut channel, number, 2));
     // The socket is full when the fourth is encoded; then a new term drops the fifth.
@@ -445,7 +446,7 @@ fn deltas_begin_between_messages_and_refer_to_no_message_that_was_dropped() {
 fn a_new_connection_carries_the_bytes_of_the_c_library_until_its_own_offer_is_accepted() {
     let mut channel = open();
     written(&mut channel, 100);
-    channel.handle_offer_accepted();
+    channel.handle_answer(ONLY_DELTAS);
     (1..=2).for_each(|number| send_page(&mut channel, number, 2));
     channel.gather(&mut Vec::new());
     channel.handle_broken(Time(0));
@@ -461,12 +462,12 @@ fn parts_are_sent_only_on_a_connection_that_has_accepted_them() {
     let parts = || EncodedMessage { has_parts: true, ..append(b"part", &[]) };
     let mut channel = open();
     assert_eq!(written(&mut channel, 100), b"first");
-    for accept in [|_: &mut Channel| {}, Channel::handle_offer_accepted] {
-        accept(&mut channel);
+    for answer in [None, Some(ONLY_DELTAS)] {
+        answer.into_iter().for_each(|answer| channel.handle_answer(answer));
         channel.send(HOME, parts());
         assert_eq!((drain(&mut channel), channel.has_output()), (vec![Action::Lost], false));
     }
-    channel.handle_parts_accepted();
+    channel.handle_answer(OfferAnswer { takes_parts: true, ..ONLY_DELTAS });
     channel.send(HOME, parts());
     assert_eq!(written(&mut channel, 100), b"part");
 

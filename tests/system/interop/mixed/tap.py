@@ -28,7 +28,7 @@ import peer_tap  # noqa: E402
 
 HANDSHAKE, CONNECT = 8, peer_tap.CONNECT
 INSTALL = 5
-OFFER, OFFER_ACCEPTED = b"peer-v3\0", (b"\2", b"\3")
+OFFER, DELTAS, PARTS, BOTH = b"peer-v3\0", b"\2", b"\1", b"\3"
 
 
 def address(text):
@@ -132,9 +132,11 @@ class Link:
                 task.cancel()
 
     async def backtalk(self, offers):
-        """Only the answer to an offer is written on an accepted connection. It is withheld: rules drop single messages, which page deltas rule out."""
+        """Only the answer to an offer is written on an accepted connection. It loses the page deltas, since rules drop single messages."""
         data = await self.other[0].read(64)
-        if offers and data in OFFER_ACCEPTED:
+        if offers and data in (DELTAS, BOTH):
+            if data == BOTH:
+                self.writer.write(PARTS)
             data = await self.other[0].read(64)
         if data:
             self.tap.write(event="backtalk", conn=self.number, source=self.source, to=self.to, hex=data.hex())
