@@ -64,6 +64,8 @@ pub struct Connection {
 #[derive(Default)]
 struct KnownNode {
     id: Option<u64>,
+    /// The extensions in its welcome.
+    offers: Option<u64>,
     /// From its last report.
     release: Option<u64>,
     /// Its address in the cluster.
@@ -226,8 +228,12 @@ impl Connection {
 
     /// Runs a prepared statement that returns no rows.
     pub fn execute_prepared(&mut self, statement: Statement) -> Result<Changes, Error> {
+        self.execute_bound(statement, Params::default())
+    }
+
+    /// As [`Self::execute_prepared`], with parameters. More than 255 need a server that reports a [`Statement::tail`].
+    pub fn execute_bound(&mut self, statement: Statement, params: Params<'_>) -> Result<Changes, Error> {
         let schema = Schema::V0;
-        let params = Params::default();
         self.send(Request::Exec { schema, db: 0, stmt: statement.id, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
@@ -235,8 +241,12 @@ impl Connection {
 
     /// Runs a prepared statement.
     pub fn query_prepared(&mut self, statement: Statement) -> Result<Rows<'_>, Error> {
+        self.query_bound(statement, Params::default())
+    }
+
+    /// As [`Self::query_prepared`], with parameters as for [`Self::execute_bound`].
+    pub fn query_bound(&mut self, statement: Statement, params: Params<'_>) -> Result<Rows<'_>, Error> {
         let schema = Schema::V0;
-        let params = Params::default();
         self.send(Request::Query { schema, db: 0, stmt: statement.id, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::ROWS)?;
         Rows::new(self, answer)
@@ -284,8 +294,16 @@ impl Connection {
     /// Whether the server runs this library, and so supports [`Self::report`] and [`Self::dump_parts`]. Do not send
     /// those requests to the C library: its release 1.11 never answers an unknown request.
     pub fn has_extensions(&mut self) -> Result<bool, Error> {
-        let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
-        Ok(self.decoded(extension::decode_offers(&answer.body))? & extension::REPORT_AND_PARTS != 0)
+        self.offers(extension::REPORT_AND_PARTS)
+    }
+
+    /// Whether the server's welcome has this bit. It is asked once.
+    pub(crate) fn offers(&mut self, bit: u64) -> Result<bool, Error> {
+        if self.node.offers.is_none() {
+            let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
+            self.node.offers = Some(self.decoded(extension::decode_offers(&answer.body))?);
+        }
+        Ok(self.node.offers.is_some_and(|offers| offers & bit != 0))
     }
 
     /// The server's state, as names and values.

@@ -33,8 +33,7 @@ impl Connection {
 
     /// Whether the server supports [`Self::activity`] and [`Self::cancel`]. Call them only if it does.
     pub fn offers_activity(&mut self) -> Result<bool, Error> {
-        let answer = self.ask_with_timeout(Request::Client { id: extension::ASK }, answer::WELCOME)?;
-        Ok(self.decoded(extension::decode_offers(&answer.body))? & activity::OFFERED != 0)
+        self.offers(activity::OFFERED)
     }
 
     /// Lists the active connections, plus any details that `flags` requests.

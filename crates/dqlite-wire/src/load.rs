@@ -4,7 +4,6 @@ use std::io::{self, Read, Write};
 
 use dqlite_formats::protocol::load::{LoadRequest, OFFERED};
 use dqlite_formats::protocol::pages::{PageNo, PagesRequest, STAGE_OFFERED};
-use dqlite_formats::protocol::{Request, extension};
 
 use crate::codec::answer;
 use crate::connection::Connection;
@@ -43,11 +42,6 @@ impl Connection {
     /// Whether the server supports [`Self::stage_pages`], and takes a file in several requests.
     pub fn offers_stage(&mut self) -> Result<bool, Error> {
         self.offers(STAGE_OFFERED)
-    }
-
-    fn offers(&mut self, bit: u64) -> Result<bool, Error> {
-        let answer = self.ask(Request::Client { id: extension::ASK }.encode(), answer::WELCOME)?;
-        Ok(extension::decode_offers(&answer.body).is_ok_and(|offers| offers & bit != 0))
     }
 
     /// Adds these page images, which must be in ascending order and without page 1, to the next commit. That commit may

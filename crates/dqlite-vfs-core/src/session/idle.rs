@@ -95,7 +95,7 @@ impl LeaderSession {
         if !session.current.cache().contains(1) {
             session.current.forget();
             Self::check_literal_name(target)?;
-            session.is_database_empty()?;
+            session.learn_newest_version()?;
         }
         Ok(session)
     }
@@ -117,10 +117,15 @@ impl LeaderSession {
         Ok(())
     }
 
-    /// Reads the newest version, and returns whether it is empty.
-    fn is_database_empty(&mut self) -> Result<bool, VfsError> {
+    /// That also fetches its page 1.
+    fn learn_newest_version(&mut self) -> Result<(), VfsError> {
         self.begin(Access::Read, Duration::ZERO)?;
         self.release();
+        Ok(())
+    }
+
+    fn is_database_empty(&mut self) -> Result<bool, VfsError> {
+        self.learn_newest_version()?;
         Ok(self.current.get().is_none_or(|version| version.is_empty()))
     }
 
