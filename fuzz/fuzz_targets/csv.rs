@@ -7,8 +7,6 @@ mod csv;
 #[path = "../../crates/dqlite-node/src/commands/sql/literal.rs"]
 #[allow(unused)]
 mod literal;
-#[path = "../../crates/dqlite-node/src/commands/sql/scan.rs"]
-mod scan;
 #[path = "../../crates/dqlite-node/src/commands/sql/source.rs"]
 #[allow(unused)]
 mod source;
@@ -16,7 +14,7 @@ mod source;
 /// Where `csv` looks for them.
 mod commands {
     pub mod sql {
-        pub(crate) use crate::{scan, source};
+        pub(crate) use crate::source;
     }
 }
 

@@ -4,8 +4,6 @@
 #[path = "../../crates/dqlite-node/src/commands/sql/literal.rs"]
 #[allow(unused)]
 mod literal;
-#[path = "../../crates/dqlite-node/src/commands/sql/scan.rs"]
-mod scan;
 #[path = "../../crates/dqlite-node/src/commands/sql/source.rs"]
 #[allow(unused)]
 mod source;

@@ -47,6 +47,9 @@ use schema_changes::SchemaChanges;
 use statement::{Halt, TooMany};
 use transaction::Began;
 
+/// Beyond this offset, a script without parameters is taken for bulk data: its statements would only flush the cache.
+const CACHED_SCRIPT_BYTES: usize = 4096;
+
 #[cfg(test)]
 mod tests;
 
@@ -417,8 +420,9 @@ impl SqlConn {
         // Compile on the newest version: almost all such statements write, and those after a CREATE TABLE
         // must see the table.
         self.set_prepare_view(View::Head);
+        let is_bulk = script.at > CACHED_SCRIPT_BYTES && script.params.view().is_empty();
         let prepared = self
-            .compile(text, Reuse::Possible)
+            .compile(text, if is_bulk { Reuse::Never } else { Reuse::Possible })
             .map_err(|error| Halt::Failed(statement::failure_of(error)))?;
         let Some(id) = prepared.id else { return Ok(false) };
         let outcome = self.check_may_continue().and_then(|()| {

@@ -113,7 +113,8 @@ impl Conn {
                 (_, false) => Err(conn.last_error()),
             }
         };
-        let begins_with = |words| Tokens::new(sql).accept(words);
+        let verb = Tokens::new(sql).next();
+        let begins_with = |words| verb.is_some_and(|verb| verb.is(words));
         let rolls_back = begins_with(&["ROLLBACK"]);
         let compiled = self.guarded(Kind::Compile(depth), compile);
         let effects = effects::take();

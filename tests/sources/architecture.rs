@@ -194,7 +194,7 @@ const VFS_SOURCES: &str = "crates/dqlite-vfs-core/src";
 
 /// The modules of other crates, from the bottom up. Each may import those before it.
 const SERVER: Layout = &[
-    (FORMATS_SOURCES, &["text", "btree", "settings", "cluster", "protocol", "lib"]),
+    (FORMATS_SOURCES, &["scan", "text", "btree", "settings", "cluster", "protocol", "lib"]),
     (OS_SOURCES, &["mutex", "platform", "threads", "resolver", "dial", "access", "lib"]),
     (
         VFS_SOURCES,

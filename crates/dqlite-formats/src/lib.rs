@@ -7,5 +7,6 @@
 pub mod btree;
 pub mod cluster;
 pub mod protocol;
+pub mod scan;
 pub mod settings;
 pub mod text;

@@ -67,10 +67,13 @@ pub fn sql_name(name: &[u8]) -> Vec<u8> {
 pub fn quoted(text: &[u8], quote: u8) -> Vec<u8> {
     let mut quoted = Vec::with_capacity(text.len() + 2);
     quoted.push(quote);
-    for part in text.split_inclusive(|byte| *byte == quote) {
+    let mut rest = text;
+    while let Some((part, after)) = rest.split_at_checked(crate::scan::until(rest, [quote]) + 1) {
         quoted.extend_from_slice(part);
-        quoted.extend(part.last().filter(|last| **last == quote));
+        quoted.push(quote);
+        rest = after;
     }
+    quoted.extend_from_slice(rest);
     quoted.push(quote);
     quoted
 }

@@ -46,7 +46,8 @@ impl<'a> Tokens<'a> {
     /// Begins at the first statement: SQLite skips empty ones.
     pub fn new(text: &'a [u8]) -> Self {
         let mut tokens = Self(text);
-        while tokens.clone().next() == Some(Token::Symbol(b';')) {
+        let may_be_empty = |tokens: &Self| !tokens.0.first().is_some_and(u8::is_ascii_alphabetic);
+        while may_be_empty(&tokens) && tokens.clone().next() == Some(Token::Symbol(b';')) {
             tokens.next();
         }
         tokens
@@ -112,7 +113,8 @@ impl<'a> Tokens<'a> {
     fn end_of_quoted(&self, quote: u8) -> usize {
         let mut end = 0;
         while self.0.get(end) == Some(&quote) {
-            end = self.behind(self.end_of(end + 1, |byte| byte != quote), quote);
+            let rest = self.0.get(end + 1..).unwrap_or_default();
+            end = self.behind(end + 1 + crate::scan::until(rest, [0, quote]), quote);
         }
         end
     }

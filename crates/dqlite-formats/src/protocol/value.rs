@@ -349,7 +349,7 @@ impl ColumnClass {
 
 /// Appends a text up to its first NUL, which would end it for the reader anyway.
 pub(crate) fn append_text<'w>(out: &'w mut Writer, text: &[u8]) -> &'w mut Writer {
-    out.text(text.split(|&byte| byte == 0).next().unwrap_or_default())
+    out.text(text.part(..crate::scan::until(text, [0])))
 }
 
 fn append_blob<'w>(out: &'w mut Writer, blob: &[u8]) -> &'w mut Writer {

@@ -14,7 +14,6 @@ mod integrity;
 mod literal;
 mod output;
 mod reason;
-mod scan;
 mod script;
 mod session;
 mod shell;

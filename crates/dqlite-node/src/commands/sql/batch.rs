@@ -73,7 +73,7 @@ impl Batch {
 fn schema_rolls_back(session: &Session) -> bool {
     // A transaction that has written only temporary tables would begin to read the database here, and could not write
     // it after the next commit of another client. So a second session asks.
-    let found = session.another().select("SELECT sql FROM sqlite_master WHERE sql LIKE '%rollback%'");
+    let found = session.aside().select("SELECT sql FROM sqlite_master WHERE sql LIKE '%rollback%'");
     // Without an answer, the worst outcome is an error that names the lines of a batch.
     let mut texts = found.into_iter().flatten().flatten();
     texts.any(|sql| matches!(sql, Value::Text(sql) if has_rollback_clause(&sql)))

@@ -54,7 +54,7 @@ pub fn write_schema(session: &mut Session, patterns: &[String], out: &mut dyn Wr
 
 /// Writes the database as of one moment. If that fails, the text ends inside its transaction and loads nothing.
 pub fn write_dump(session: &mut Session, patterns: &[String], out: &mut dyn Write) -> anyhow::Result<()> {
-    let mut out = BufWriter::new(out);
+    let mut out = BufWriter::with_capacity(1 << 16, out);
     session.atomically("BEGIN", |session| write_objects(session, patterns, &mut out))?;
     writeln!(out, "COMMIT;")?;
     Ok(out.flush()?)
@@ -167,9 +167,12 @@ fn write_rows(
     let insert = sql!("INSERT INTO ", literal::short_name(table), " VALUES(");
     session.run(&sql!("SELECT ", columns, " FROM main.", literal::name(table)), &mut |rows| {
         while let Some(row) = rows.next_row()? {
-            let values =
-                row.iter().map(|value| untagged(value, encoding)).collect::<anyhow::Result<Vec<_>>>()?;
-            out.write_all(&sql!(insert, values.join(&b','), ");\n"))?;
+            let mut before = insert.as_slice();
+            for value in &row {
+                out.write_all(std::mem::replace(&mut before, b","))?;
+                out.write_all(&untagged(value, encoding)?)?;
+            }
+            out.write_all(b");\n")?;
         }
         Ok(())
     })
@@ -193,8 +196,7 @@ fn untagged(value: &Value, encoding: &'static encoding_rs::Encoding) -> anyhow::
         Value::Text(text) => match text.split_first() {
             Some((b't', text)) => literal::one_line_text(text),
             Some((b'h', digits)) => {
-                let bytes = digits.chunks(2).map(|pair| Ok(u8::from_str_radix(str::from_utf8(pair)?, 16)?));
-                let mut bytes = bytes.collect::<anyhow::Result<Vec<u8>>>()?;
+                let mut bytes = literal::from_hex(digits).context("expected a text in hexadecimal digits")?;
                 if encoding != encoding_rs::UTF_8 {
                     bytes = encoding.decode_without_bom_handling(&bytes).0.into_owned().into();
                 }

@@ -8,34 +8,21 @@ pub fn literal(number: f64) -> String {
     if number.is_infinite() {
         return if number < 0.0 { "-1e999" } else { "1e999" }.to_owned();
     }
-    // Adding zero turns negative zero into positive zero.
-    let number = number + 0.0;
-    let scientific = format!("{number:.*e}", DIGITS - 1);
+    let scientific = format!("{:.*e}", DIGITS - 1, number.abs());
+    let sign = if number < 0.0 { "-" } else { "" };
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
     match exponent.parse::<isize>().unwrap_or_default() {
         exponent @ -4..20 => {
-            without_zeros(&format!("{number:.*}", (DIGITS - 1).saturating_add_signed(-exponent).max(1)))
+            // Moving the point takes half the time of printing the number again.
+            let zeros = "0".repeat(exponent.min(0).unsigned_abs());
+            let digits =
+                [&zeros, mantissa.get(..1).unwrap_or_default(), mantissa.get(2..).unwrap_or_default()]
+                    .concat();
+            let (whole, fraction) = digits.split_at(exponent.max(0).unsigned_abs() + 1);
+            without_zeros(&[sign, whole, ".", fraction].concat())
         }
-        exponent => format!("{}e{exponent:+03}", without_zeros(mantissa)),
+        exponent => format!("{sign}{}e{exponent:+03}", without_zeros(mantissa)),
     }
-}
-
-/// An expression for a finite float that no release rounds: its mantissa, scaled by powers of two.
-pub fn binary_expression(number: f64) -> String {
-    const FRACTION_BITS: u64 = 52;
-    /// The stored exponent at which the mantissa's last bit is worth 1.
-    const UNSCALED: u64 = 1023 + FRACTION_BITS;
-    /// The largest power of two that is an SQL integer.
-    const STEP: u64 = 62;
-    let bits = number.abs().to_bits();
-    // Subnormal numbers have the scale of the exponent 1, without its implicit bit.
-    let exponent = (bits >> FRACTION_BITS).max(1);
-    let mantissa = bits - ((exponent - 1) << FRACTION_BITS);
-    let operator = if exponent < UNSCALED { '/' } else { '*' };
-    let distance = exponent.abs_diff(UNSCALED);
-    let steps = (0..distance / STEP).map(|_| STEP).chain([distance % STEP]);
-    let start = format!("{}1.0*{mantissa}", if number < 0.0 { "-" } else { "" });
-    steps.fold(start, |sql, step| format!("{sql}{operator}{}", 1_u64 << step))
 }
 
 /// A decimal fraction without its trailing zeros, except for one after the point.

@@ -3,6 +3,7 @@
 //! Most files are read once. After a value with two readings the import is rolled back, a `survey` finds each column's
 //! `notation`, and the import runs again.
 
+mod batch;
 mod column;
 mod convert;
 mod csv;
@@ -12,6 +13,7 @@ mod named;
 mod notation;
 mod number;
 mod outliers;
+mod stored;
 mod survey;
 
 use std::fs::File;
@@ -23,21 +25,16 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 
 use super::literal::{self, sql};
-use super::session::{RolledBack, Session, refusal};
+use super::session::{RolledBack, Session};
 use super::source::{Encoding, Source};
 use crate::terminal::warn;
+use batch::Batch;
 use column::{Column, is_number};
 use convert::Converter;
 use csv::{Reader, Row};
 use layout::{DroppedLabels, Layout};
 use notation::{Ambiguous, Evidence, Notation};
 use outliers::Outliers;
-
-/// One statement inserts rows up to this size, to save round trips.
-const BATCH_BYTES: usize = 1 << 16;
-
-/// The errors that a single row can cause: SQLITE_ERROR from a function, SQLITE_CONSTRAINT and SQLITE_MISMATCH.
-const ROW_FAILURES: [u64; 3] = [1, 19, 20];
 
 /// See `command::HELP`.
 #[derive(Args)]
@@ -155,7 +152,7 @@ fn import(
         && matches!(&second, Ok(Some(row)) if layout::starts_with_value(row));
     let layout = prepare(session, &first, has_labels, options, warnings)
         .with_context(|| format!("line {}", first.line))?;
-    let mut batch = Batch { insert: layout.insert(&options.table), rows: Vec::new(), bytes: 0 };
+    let mut batch = Batch::new(session, layout.insert(&options.table));
     let mut empty_line = None;
     let mut skipped = None;
     let mut ambiguous = None;
@@ -256,38 +253,4 @@ fn prepare(
 fn columns(session: &mut Session, options: &Options) -> anyhow::Result<Vec<Column>> {
     let rows = session.select(sql!("PRAGMA table_info(", literal::name(options.table.as_bytes()), ")"))?;
     rows.iter().map(|row| Column::of(row)).collect()
-}
-
-/// Rows that are buffered for the next INSERT, each with its line number.
-struct Batch {
-    insert: Vec<u8>,
-    rows: Vec<(u64, Vec<u8>)>,
-    bytes: usize,
-}
-
-impl Batch {
-    fn push(&mut self, session: &mut Session, line: u64, values: Vec<u8>) -> anyhow::Result<()> {
-        self.bytes += values.len();
-        self.rows.push((line, values));
-        if self.bytes < BATCH_BYTES { Ok(()) } else { self.flush(session) }
-    }
-
-    fn flush(&mut self, session: &mut Session) -> anyhow::Result<()> {
-        let rows = std::mem::take(&mut self.rows);
-        self.bytes = 0;
-        let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { return Ok(()) };
-        let values: Vec<&[u8]> = rows.iter().map(|(_, values)| values.as_slice()).collect();
-        let all = sql!(self.insert, values.join(&b','));
-        let Err(error) = session.atomically("BEGIN", |session| session.execute(all)) else { return Ok(()) };
-        let is_of_a_row = refusal(&error).is_some_and(|(code, _)| ROW_FAILURES.contains(&(code & 0xff)));
-        // Without the transaction, each row would commit by itself.
-        if !is_of_a_row || error.is::<RolledBack>() || !session.in_transaction() {
-            return Err(error.context(format!("lines {first} to {last}")));
-        }
-        // The error does not identify the row, so insert them one at a time to find it.
-        for (line, values) in &rows {
-            session.execute(sql!(self.insert, values)).with_context(|| format!("line {line}"))?;
-        }
-        Ok(())
-    }
 }

@@ -36,6 +36,9 @@ pub fn text(text: &[u8]) -> Vec<u8> {
 /// A single-line expression for text that contains no NUL, so that converting line endings cannot change the value.
 pub fn one_line_text(value: &[u8]) -> Vec<u8> {
     let mut sql = text(value);
+    if dqlite_formats::scan::until(value, *b"\r\n") == value.len() {
+        return sql;
+    }
     for (end, markers) in [(b'\r', ["\\r", "\\015"]), (b'\n', ["\\n", "\\012"])] {
         if value.contains(&end) {
             let marker = unused_marker(value, markers);
@@ -66,10 +69,16 @@ pub fn hex(bytes: &[u8]) -> String {
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
-/// Whether the text is a blob as the output formats print it.
-pub fn is_blob(text: &[u8]) -> bool {
-    let digits = text.strip_prefix(b"x'").and_then(|rest| rest.strip_suffix(b"'"));
-    digits.is_some_and(|digits| digits.len() % 2 == 0 && digits.iter().all(u8::is_ascii_hexdigit))
+/// The bytes for which these digits stand.
+pub fn from_hex(digits: &[u8]) -> Option<Vec<u8>> {
+    let (pairs, []) = digits.as_chunks() else { return None };
+    let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
+    pairs.iter().map(|&[high, low]| Some(digit(high)? << 4 | digit(low)?)).collect()
+}
+
+/// The bytes of a blob as the output formats print it.
+pub fn blob(text: &[u8]) -> Option<Vec<u8>> {
+    from_hex(text.strip_prefix(b"x'")?.strip_suffix(b"'")?)
 }
 
 /// Rewrites an INSERT with plain strings instead of `unistr('...')`, which dumps from SQLite 3.50 and later use for

@@ -147,7 +147,7 @@ fn loss(value: &Value, is_json: bool, columns: usize) -> Option<Loss> {
     match value {
         Value::Float(number) if is_json && !number.is_finite() => Some(Loss::Infinity),
         Value::Text(text) if is_json && str::from_utf8(text).is_err() => Some(Loss::NotUtf8),
-        Value::Text(text) if literal::is_blob(text) => Some(Loss::LikeBlob),
+        Value::Text(text) if literal::blob(text).is_some() => Some(Loss::LikeBlob),
         Value::Null if !is_json && columns == 1 => Some(Loss::LoneNull),
         _ => None,
     }
@@ -199,7 +199,7 @@ fn print_csv(
 }
 
 fn csv_field(text: &[u8]) -> Vec<u8> {
-    let needs_quotes = text.is_empty() || super::scan::until(text, *b",\"\r\n") < text.len();
+    let needs_quotes = text.is_empty() || dqlite_formats::scan::until(text, *b",\"\r\n") < text.len();
     if needs_quotes { literal::quoted(text, b'"') } else { text.to_vec() }
 }
 

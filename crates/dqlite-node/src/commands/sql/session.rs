@@ -3,9 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
+use dqlite_formats::protocol::Params;
 use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
@@ -19,6 +20,9 @@ const NOT_OPEN: u64 = 12;
 
 /// The code of "not authorized".
 const NOT_ALLOWED: u64 = 23;
+
+/// A connection counts as alive for this long after it has answered. Printing the answer may block for longer.
+const ALIVE_FOR: Duration = Duration::from_millis(100);
 
 /// A callback that consumes the rows of a statement.
 pub type Consumer<'a> = dyn FnMut(&mut Rows<'_>) -> anyhow::Result<()> + 'a;
@@ -38,8 +42,10 @@ pub struct Session {
     patience: Duration,
     database: String,
     connection: Option<Connection>,
-    /// No wait for input lies between the last statement and now.
-    has_just_answered: bool,
+    /// The last statement with parameters, as long as its connection lasts.
+    prepared: Option<(Vec<u8>, Statement)>,
+    /// When the answer to the last statement began, if that has succeeded.
+    last_success: Option<Instant>,
     state: ConnectionState,
     interrupt_flag: Option<Arc<AtomicBool>>,
 }
@@ -57,7 +63,8 @@ impl Session {
             patience,
             database: database.to_owned(),
             connection: None,
-            has_just_answered: false,
+            prepared: None,
+            last_success: None,
             state: ConnectionState::default(),
             interrupt_flag,
         }
@@ -79,7 +86,7 @@ impl Session {
 
     /// The next statement comes after a wait for input, during which the leader may be lost.
     pub fn note_pause(&mut self) {
-        self.has_just_answered = false;
+        self.last_success = None;
     }
 
     /// The name of the session's database.
@@ -90,6 +97,11 @@ impl Session {
     /// A new session on the same database.
     pub fn another(&self) -> Self {
         Self::new(self.cluster.clone(), self.patience, &self.database, self.interrupt_flag.clone())
+    }
+
+    /// A new session on the same database, which leaves the user's interrupts to this one.
+    pub fn aside(&self) -> Self {
+        Self::new(self.cluster.clone(), self.patience, &self.database, None)
     }
 
     /// A new connection to the leader, without a database.
@@ -155,8 +167,13 @@ impl Session {
     /// Runs one statement. If the leader changed before it could begin, it is retried on the new leader.
     pub fn run(&mut self, sql: &[u8], consumer: &mut Consumer<'_>) -> anyhow::Result<()> {
         let text = String::from_utf8_lossy(sql);
-        let ran = self.on_leader(&text, |session| session.attempt(sql, &text, consumer));
-        self.has_just_answered = ran.is_ok();
+        let mut answered = None;
+        let mut timed = |rows: &mut Rows<'_>| {
+            answered = Some(Instant::now());
+            consumer(rows)
+        };
+        let ran = self.on_leader(&text, |session| session.attempt(sql, &text, &mut timed));
+        self.last_success = answered.filter(|_| ran.is_ok());
         ran
     }
 
@@ -170,6 +187,38 @@ impl Session {
             session.state.handle_success(like);
             Ok(())
         })
+    }
+
+    /// Runs an INSERT of the open transaction. It stays prepared for a next call with the same text.
+    pub fn insert(&mut self, sql: &[u8], params: Params<'_>) -> anyhow::Result<()> {
+        self.on_leader("INSERT", |session| {
+            let connection =
+                session.connection.as_mut().ok_or_else(|| Failed::before(anyhow!(RolledBack)))?;
+            if let Some((_, other)) = session.prepared.take_if(|(text, _)| text != sql) {
+                connection.finalize(other).map_err(Failed::before)?;
+            }
+            let (_, statement) = match &mut session.prepared {
+                Some(known) => known,
+                none => none.insert((sql.to_vec(), connection.prepare_bytes(sql).map_err(Failed::before)?)),
+            };
+            if statement.tail.is_none() && params.len() > usize::from(u8::MAX) {
+                let text = "expected at most 255 columns, as C libraries before 1.15 do: upgrade the leader";
+                return Err(Failed::before(anyhow!(text)));
+            }
+            // `PRAGMA count_changes` adds a row.
+            run_prepared(connection, *statement, params, &mut |rows| {
+                while rows.next_row()?.is_some() {}
+                Ok(())
+            })?;
+            session.state.handle_success("INSERT");
+            Ok(())
+        })
+    }
+
+    /// Whether the connection leads to a server of this library.
+    pub fn has_extensions(&mut self) -> bool {
+        // The next request reports a broken connection.
+        self.connection.as_mut().is_some_and(|it| it.has_extensions().unwrap_or(false))
     }
 
     /// Calls `attempt` to run the statement `text`. If the connection is lost, retries once on the next leader,
@@ -189,6 +238,7 @@ impl Session {
                 return Err(name_refused_pragma(error, text));
             }
             self.connection = None;
+            self.prepared = None;
             let lost = self.state.handle_end();
             let in_doubt = begun && error.downcast_ref().is_some_and(Error::is_in_doubt);
             if lost.in_transaction() && !(may_commit(text) && in_doubt) {
@@ -223,7 +273,7 @@ impl Session {
         };
         // A query that was sent is not repeated, since it may have crashed the leader. So after a pause it is prepared
         // first, which finds a lost connection in time.
-        if self.has_just_answered
+        if self.last_success.is_some_and(|at| at.elapsed() < ALIVE_FOR)
             && text.as_bytes() == sql
             && is_one_select(text)
             && self.state.lost_function(text).is_none()
@@ -256,7 +306,9 @@ impl Session {
                 warn("PRAGMA optimize is skipped, since it can crash a leader of the C library: use ANALYZE");
                 Ok(())
             }
-            Some(Precaution::Refuse) | None => run_prepared(connection, statement, consumer),
+            Some(Precaution::Refuse) | None => {
+                run_prepared(connection, statement, Params::default(), consumer)
+            }
         };
         // Finalize a refused statement too, or the server keeps it until the connection closes.
         if ran.as_ref().err().is_none_or(Failed::is_refusal) {
@@ -325,9 +377,10 @@ impl Failed {
         Self { error: error.into(), begun: true }
     }
 
-    /// A server that does not lead has not begun the statement.
+    /// A server that does not lead, or has closed the database, has not begun the statement.
     fn of_request(error: Error) -> Self {
-        Self { begun: !error.is_not_leader(), error: error.into() }
+        let is_closed = matches!(error, Error::Refused { code: NOT_OPEN, .. });
+        Self { begun: !error.is_not_leader() && !is_closed, error: error.into() }
     }
 
     /// Whether the server responded with a refusal, so that the connection still works.
@@ -342,7 +395,7 @@ fn run_in_transaction(
     consumer: &mut Consumer<'_>,
 ) -> Result<(), Failed> {
     connection.execute("BEGIN").map_err(Failed::before)?;
-    let ran = run_prepared(connection, statement, consumer)
+    let ran = run_prepared(connection, statement, Params::default(), consumer)
         .and_then(|()| connection.execute("COMMIT").map(drop).map_err(Failed::within));
     if ran.is_err() {
         // It fails if the error has ended the transaction or the connection.
@@ -354,16 +407,17 @@ fn run_in_transaction(
 fn run_prepared(
     connection: &mut Connection,
     statement: Statement,
+    params: Params<'_>,
     consumer: &mut Consumer<'_>,
 ) -> Result<(), Failed> {
-    let refused = match connection.query_prepared(statement) {
+    let refused = match connection.query_bound(statement, params) {
         Ok(mut rows) => return consumer(&mut rows).map_err(Failed::within),
         Err(error) => error,
     };
     match refused {
         // Releases before 1.12 refuse statements without columns here, and have not run them.
         Error::Refused { text, .. } if Reason::classify(&text) == Reason::QueryWithoutColumns => {
-            connection.execute_prepared(statement).map(drop).map_err(Failed::within)
+            connection.execute_bound(statement, params).map(drop).map_err(Failed::within)
         }
         error => Err(Failed::of_request(error)),
     }

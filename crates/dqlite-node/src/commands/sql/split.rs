@@ -4,8 +4,8 @@
 //! quadratic time in a statement with many semicolons.
 
 use anyhow::ensure;
+use dqlite_formats::scan;
 
-use super::scan;
 use super::source::{HAS_NUL, append};
 
 /// SQLite's own limit.

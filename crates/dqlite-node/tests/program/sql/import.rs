@@ -99,6 +99,43 @@ fn a_conflict_that_rolls_back_lets_no_row_commit_by_itself() {
 }
 
 #[test]
+fn a_conflict_names_its_line_in_any_batch_even_if_earlier_rows_of_the_batch_stay() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE t(a INTEGER UNIQUE ON CONFLICT FAIL)");
+    let rows = (1..5000).map(|number| number.to_string()).collect::<Vec<_>>().join("\n");
+    assert!(refused(&import(&scene, "", format!("a\n{rows}\n7\n"))).contains("line 5001: UNIQUE"));
+    assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+}
+
+#[test]
+fn values_have_their_types_without_the_affinity_of_a_column() {
+    let scene = Scene::new();
+    scene.csv(
+        "CREATE TABLE typed(a REAL, b DATE); CREATE TABLE log(a, b); CREATE VIEW t AS SELECT * FROM typed; \
+         CREATE TRIGGER i INSTEAD OF INSERT ON t BEGIN INSERT INTO log VALUES(new.a, new.b); END",
+    );
+    scene.write(
+        "a.csv",
+        "a,b\n1.5,2460000.5\nx'00',2024-12-31\n,1700000000\n2.5,\n0.30000000000000004,2025-01-01\n",
+    );
+    assert_eq!(
+        scene.csv(
+            ".import a.csv t\nSELECT typeof(a) || ' ' || typeof(b) AS types, a = 0.1 + 0.2 AS exact FROM log"
+        ),
+        "types,exact\nreal real,0\nblob text,0\nnull integer,\nreal null,0\nreal text,1\n"
+    );
+}
+
+#[test]
+fn a_row_may_have_as_many_values_as_a_table_has_columns() {
+    let scene = Scene::new();
+    let row = |prefix| (0..2000).map(|number| format!("{prefix}{number}")).collect::<Vec<_>>().join(",");
+    let file = format!("{}\n{}\n{}\n", row("c"), row("a"), row("b"));
+    scene.write("a.csv", &file);
+    assert_eq!(scene.csv(".import a.csv t\nSELECT * FROM t"), file);
+}
+
+#[test]
 fn a_new_table_keeps_every_text_and_belongs_to_the_open_transaction() {
     let scene = Scene::new();
     let content = "a'b,\"c\"\"\"\n007,\" \r\n'); DROP\"\n\"\",\n";

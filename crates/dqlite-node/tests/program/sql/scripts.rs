@@ -171,6 +171,20 @@ fn a_query_that_ends_its_connection_is_not_sent_again() {
     assert_eq!(requests.load(Ordering::Relaxed) / CUT, 1);
 }
 
+#[test]
+fn a_query_finds_the_new_leader_after_the_output_has_blocked() {
+    let mut scene = Scene::new();
+    let script = scene.write("script", "SELECT printf('%200000d', 1) AS a;\nSELECT 'last' AS a;\n");
+    let mut command = scene.command("sql", &["--format", "csv", "app"]);
+    let mut child = command.stdin(File::open(script).unwrap()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdout.as_mut().unwrap().read_exact(&mut [0; 100]).unwrap();
+    // Longer than the shell trusts a connection.
+    thread::sleep(std::time::Duration::from_millis(200));
+    scene.node.stop();
+    scene.node = Node::start(&scene.place.path().join("data"), &[]);
+    assert!(quiet(&child.wait_with_output().unwrap()).ends_with("last\n"));
+}
+
 /// What a request with the text `'cut'` counts. The relay closes its connection, as a crash of the leader would.
 const CUT: usize = 1000;
 
@@ -182,7 +196,8 @@ fn count_requests(mut client: TcpStream, mut server: TcpStream, count: &AtomicUs
         count.fetch_add(1, Ordering::Relaxed);
         let mut body = vec![0; 8 * u32::from_le_bytes(*header.first_chunk().unwrap()) as usize];
         client.read_exact(&mut body)?;
-        if body.windows(5).any(|it| it == b"'cut'") {
+        if header[4] != dqlite_formats::protocol::request::PREPARE && body.windows(5).any(|it| it == b"'cut'")
+        {
             count.fetch_add(CUT, Ordering::Relaxed);
             client.shutdown(Shutdown::Both)?;
             break;

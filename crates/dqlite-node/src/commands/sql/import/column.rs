@@ -93,5 +93,29 @@ pub fn excerpt(text: &[u8]) -> String {
 /// Whether the field is a number as programs write them.
 pub fn is_number(text: &[u8]) -> bool {
     let text = text.trim_ascii();
-    text.iter().any(u8::is_ascii_digit) && str::from_utf8(text).is_ok_and(|text| text.parse::<f64>().is_ok())
+    let mut signs = text.iter().filter(|byte| !byte.is_ascii_digit());
+    match (signs.next(), signs.next()) {
+        (None, _) => !text.is_empty(),
+        (Some(b'.'), None) => text.len() > 1,
+        // Rust also reads words such as `inf`.
+        (Some(b'+' | b'-' | b'.' | b'e' | b'E'), None | Some(b'+' | b'-' | b'.' | b'e' | b'E')) => {
+            str::from_utf8(text).is_ok_and(|text| text.parse::<f64>().is_ok())
+        }
+        (Some(_), _) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_number_is_what_rust_reads_except_for_words() {
+        let signs = ["", "1", "+", "-", ".", "e", "E", "inf", "nan"];
+        let texts = (0..5).fold(vec![String::new()], |texts, _| {
+            texts.iter().flat_map(|text| signs.map(|sign| format!("{text}{sign}"))).collect()
+        });
+        for text in texts {
+            let expected = text.contains('1') && text.parse::<f64>().is_ok();
+            assert_eq!(super::is_number(text.as_bytes()), expected, "{text}");
+        }
+    }
 }

@@ -18,8 +18,11 @@ use super::layout::Layout;
 use super::named::Named;
 use super::notation::Evidence;
 use super::number::Numbers;
-use crate::commands::sql::float;
-use crate::commands::sql::literal::{self, sql};
+use super::stored::Stored;
+use crate::commands::sql::literal;
+
+/// A decimal fraction with at most this many digits survives its conversion to a float.
+const SHORT_DIGITS: usize = 15;
 
 /// What the exported value may have been instead of the stored one. CSV has no types.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,18 +83,18 @@ impl<'a> Converter<'a> {
         Ok(self.dates.warning().into_iter().chain(self.doubts.into_values()).collect())
     }
 
-    /// The field as SQL.
-    pub fn literal(
+    /// The value to store for the field, which may lose its text to it.
+    pub fn value(
         &mut self,
         column: &Column,
-        field: &Field,
+        field: &mut Field,
         evidence: &mut Evidence,
-    ) -> anyhow::Result<Vec<u8>> {
+    ) -> anyhow::Result<Stored> {
         let text = if column.kind.takes_any_text() { &field.text } else { field.text.trim_ascii() };
         let is_empty_text = field.is_quoted || (column.is_required && column.kind.takes_any_text());
         let is_null = self.options.null.as_ref().is_some_and(|null| null.as_bytes() == text);
         if is_null || (field.text.is_empty() && !is_empty_text) {
-            return Ok(sql!("NULL"));
+            return Ok(Stored::Null);
         }
         let name = || excerpt(column.name());
         let was_used = evidence.is_used();
@@ -99,10 +102,11 @@ impl<'a> Converter<'a> {
         let (value, doubt) = watched
             .and_then(|()| self.convert(column.kind, field, evidence))
             .with_context(|| format!("column {}, value {}", name(), excerpt(text)))?;
+        let shown = || value.as_ref().map_or_else(|| Stored::Text(field.text.clone()).shown(), Stored::shown);
         if !was_used && let Some(note) = evidence.note() {
-            let stored = String::from_utf8_lossy(&value);
+            let stored = shown();
             // `1.200` would be as ambiguous as the field, so print `1.2`.
-            let stored = stored.parse().map_or_else(|_| stored.to_string(), |number: f64| number.to_string());
+            let stored = stored.parse().map_or_else(|_| stored.clone(), |number: f64| number.to_string());
             let warning =
                 format!("column {}: {note}, so {} is stored as {stored:.60}", name(), excerpt(text));
             // It replaces the warning for a single rewritten value.
@@ -115,7 +119,7 @@ impl<'a> Converter<'a> {
                     Doubt::Number => "text, but may have been a number".to_owned(),
                     Doubt::LastBit => "SQLite reads it, which may differ in the last bit".to_owned(),
                     Doubt::Text if text.is_empty() => "NULL".to_owned(),
-                    Doubt::Text => format!("{:.60}", String::from_utf8_lossy(&value)),
+                    Doubt::Text => format!("{:.60}", shown()),
                 };
                 format!(
                     "line {}, column {}: {} is stored as {outcome}",
@@ -125,64 +129,75 @@ impl<'a> Converter<'a> {
                 )
             });
         }
-        Ok(value)
+        Ok(value.unwrap_or_else(|| Stored::Text(std::mem::take(&mut field.text))))
     }
 
+    /// There is no value if the field's text is stored as it is.
     fn convert(
         &mut self,
         kind: Kind,
         field: &Field,
         evidence: &mut Evidence,
-    ) -> anyhow::Result<(Vec<u8>, Option<Doubt>)> {
-        let unchanged = literal::text(&field.text);
-        if literal::is_blob(&field.text) {
+    ) -> anyhow::Result<(Option<Stored>, Option<Doubt>)> {
+        if let Some(bytes) = literal::blob(&field.text) {
             let stays_text = self.options.as_is || kind == Kind::Text;
-            return Ok(if stays_text { (unchanged, Some(Doubt::Blob)) } else { (field.text.clone(), None) });
+            return Ok(if stays_text {
+                (None, Some(Doubt::Blob))
+            } else {
+                (Some(Stored::Blob(bytes)), None)
+            });
         }
         // The first conversion is much faster, and fails only with `--encoding bytes`.
         let text =
-            str::from_utf8(&field.text).map_or_else(|_| String::from_utf8_lossy(&field.text), Cow::from);
-        let trimmed = text.trim_ascii();
-        let is_bare_number = || !field.is_quoted && is_printed_number(&text);
+            || str::from_utf8(&field.text).map_or_else(|_| String::from_utf8_lossy(&field.text), Cow::from);
+        let is_blank = field.text.trim_ascii().is_empty();
+        let is_bare_number = || !field.is_quoted && is_printed_number(&text());
         let (value, doubt) = match kind {
-            _ if trimmed.is_empty() && !kind.takes_any_text() => (sql!("NULL"), None),
-            _ if self.options.as_is => return Ok((unchanged, None)),
-            Kind::Text | Kind::TextOrBlob => return Ok((unchanged, None)),
-            Kind::Mixed if is_bare_number() => return self.exact(&text),
+            _ if is_blank && !kind.takes_any_text() => (Stored::Null, None),
+            _ if self.options.as_is => return Ok((None, None)),
+            Kind::Text | Kind::TextOrBlob => return Ok((None, None)),
+            Kind::Mixed if is_bare_number() => {
+                return self.exact(text().into_owned()).map(|(value, doubt)| (Some(value), doubt));
+            }
             Kind::Untyped | Kind::Mixed => {
                 let may_be_number =
-                    self.may_be_export && (is_bare_number() || matches!(&*text, "inf" | "-inf"));
-                return Ok((unchanged, may_be_number.then_some(Doubt::Number)));
+                    self.may_be_export && (is_bare_number() || matches!(&*field.text, b"inf" | b"-inf"));
+                return Ok((None, may_be_number.then_some(Doubt::Number)));
             }
-            Kind::Integer => (self.numbers.integer(trimmed, evidence)?.into(), None),
-            Kind::Number => self.numbers.real(trimmed, evidence).and_then(|number| self.exact(&number))?,
-            Kind::Date => match self.dates.check(trimmed, evidence)? {
-                number if is_number(number.as_bytes()) => self.exact(&number)?,
-                date => (literal::text(date.as_bytes()), None),
+            Kind::Integer => (Stored::Integer(self.numbers.integer(text().trim_ascii(), evidence)?), None),
+            Kind::Number => {
+                self.numbers.real(text().trim_ascii(), evidence).and_then(|number| self.exact(number))?
+            }
+            Kind::Date => match self.dates.check(text().trim_ascii(), evidence)? {
+                number if is_number(number.as_bytes()) => self.exact(number)?,
+                date => (Stored::Text(date.into()), None),
             },
-            Kind::Boolean => return Ok((boolean(trimmed)?, None)),
+            Kind::Boolean => return Ok((Some(Stored::Integer(boolean(text().trim_ascii())?)), None)),
         };
         // These columns have numeric affinity, so they cannot have held a number as text.
-        let is_rewritten = value != unchanged && !is_number(&field.text);
+        let is_rewritten =
+            !matches!(&value, Stored::Text(text) if *text == field.text) && !is_number(&field.text);
         // A user who names the notation expects the values to be rewritten.
         let named = if kind == Kind::Date { self.options.date_order } else { self.options.decimal };
-        let is_expected = named.is_some() && !trimmed.is_empty();
-        Ok((value, (is_rewritten && self.may_be_export && !is_expected).then_some(Doubt::Text).or(doubt)))
+        let is_expected = named.is_some() && !is_blank;
+        let is_surprising = is_rewritten && self.may_be_export && !is_expected;
+        Ok((Some(value), is_surprising.then_some(Doubt::Text).or(doubt)))
     }
 
-    /// The number as SQL. SQLite reads some decimal fractions with an error in the last bit. That is corrected only
-    /// for long ones, which a program has printed: a short one must equal the same literal in a query.
-    fn exact(&mut self, number: &str) -> anyhow::Result<(Vec<u8>, Option<Doubt>)> {
+    /// SQLite reads some decimal fractions with an error in the last bit. That is corrected only for long ones, which a
+    /// program has printed: a short one must equal the same literal in a query.
+    fn exact(&mut self, number: String) -> anyhow::Result<(Stored, Option<Doubt>)> {
+        if let Ok(integer) = number.parse() {
+            return Ok((Stored::Integer(integer), None));
+        }
         let real: f64 = number.parse()?;
-        let is_misread = number.parse::<i64>().is_err()
-            && real.is_finite()
-            && self.to_real.query_row([number], |row| row.get::<_, f64>(0))? != real;
-        let is_short = || !number.contains(['e', 'E']) && format!("{real:.14e}").parse() == Ok(real);
-        Ok(if is_misread && !is_short() {
-            (float::binary_expression(real).into(), None)
-        } else {
-            (number.into(), (is_misread && self.may_be_export).then_some(Doubt::LastBit))
-        })
+        let significant = number.trim_matches(['+', '-', '0', '.']).bytes().filter(u8::is_ascii_digit);
+        if number.contains(['e', 'E']) || significant.count() > SHORT_DIGITS {
+            return Ok((Stored::Float(real), None));
+        }
+        let is_misread =
+            self.may_be_export && self.to_real.query_row([&number], |row| row.get::<_, f64>(0))? != real;
+        Ok((Stored::Decimal(number), is_misread.then_some(Doubt::LastBit)))
     }
 }
 
@@ -192,10 +207,10 @@ fn is_printed_number(text: &str) -> bool {
         || text.parse().is_ok_and(|number: f64| number.is_finite() && format!("{number:?}") == text)
 }
 
-fn boolean(text: &str) -> anyhow::Result<Vec<u8>> {
+fn boolean(text: &str) -> anyhow::Result<i64> {
     match text.to_ascii_lowercase().as_str() {
-        "1" | "true" | "t" | "yes" | "y" => Ok(sql!("1")),
-        "0" | "false" | "f" | "no" | "n" => Ok(sql!("0")),
+        "1" | "true" | "t" | "yes" | "y" => Ok(1),
+        "0" | "false" | "f" | "no" | "n" => Ok(0),
         _ => bail!("expected 1, 0, true, false, yes or no: {CORRECT_IT}"),
     }
 }

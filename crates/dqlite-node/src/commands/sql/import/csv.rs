@@ -4,8 +4,8 @@
 //! for a row, and does not tell `""` from an empty field.
 
 use anyhow::{Context, bail, ensure};
+use dqlite_formats::scan;
 
-use crate::commands::sql::scan;
 use crate::commands::sql::source::{HAS_NUL, Source, append};
 
 /// The size limit for a row, far above any realistic one. Converting a row to SQL takes several times its size in
@@ -93,11 +93,16 @@ impl Reader {
         if self.source.peek()?.is_empty() {
             return Ok(None);
         }
-        let mut fields = Vec::new();
+        let mut fields = Vec::with_capacity(8);
         let mut field = Field::default();
         let mut separator = self.separator;
         let mut is_blank = true;
         loop {
+            let may_open_quote = is_blank && matches!(self.source.peek()?, [b' ' | b'"', ..]);
+            if let Some(separator) = self.separator.filter(|_| !may_open_quote && !field.is_quoted) {
+                self.copy_until(separator, &mut field.text)?;
+                is_blank = false;
+            }
             match self.next_byte()? {
                 // The line feed follows.
                 Some(b'\r') if self.source.peek()?.starts_with(b"\n") => {}
@@ -123,9 +128,6 @@ impl Reader {
                 Some(byte) => {
                     is_blank &= byte == b' ';
                     push(&mut field.text, byte)?;
-                    if let Some(separator) = self.separator.filter(|_| !is_blank) {
-                        self.copy_until(separator, &mut field.text)?;
-                    }
                 }
             }
         }

@@ -3,6 +3,8 @@
 
 mod spelling;
 
+use std::collections::HashSet;
+
 use anyhow::{Context, ensure};
 use rusqlite::{Connection, Statement};
 
@@ -12,15 +14,23 @@ pub use spelling::{clue, has_order};
 
 const EXPECTED: &str = "expected a date like 2024-12-31 or 2024-12-31 23:59";
 
-/// The second condition finds days such as 30 February, which SQLite moves to the next month.
-const IS_TEXT_DATE: &str =
-    "SELECT datetime(?1) NOT NULL AND date(julianday(substr(?1, 1, 10))) IS substr(?1, 1, 10)";
+const DAY_BYTES: usize = "2024-12-31".len();
+
+/// The comparison finds days such as 30 February, which SQLite moves to the next month.
+const IS_DAY: &str = "SELECT date(julianday(?1)) IS ?1";
+
+const IS_TEXT_DATE: &str = "SELECT julianday(?1) NOT NULL";
+
+/// So many valid days are remembered, which is over a century.
+const DAYS_MAX: usize = 50_000;
 
 /// Seven digits are a Julian day, and all other numbers a Unix time.
 const IS_NUMERIC_DATE: &str =
     "SELECT iif(?1 >= 1e6 AND ?1 < 1e7, datetime(?1), datetime(?1, 'unixepoch')) NOT NULL";
 
 pub struct Dates<'a> {
+    day: Statement<'a>,
+    valid_days: HashSet<String>,
     text: Statement<'a>,
     number: Statement<'a>,
     /// The order of day and month, if the user has named it.
@@ -34,6 +44,8 @@ pub struct Dates<'a> {
 impl<'a> Dates<'a> {
     pub fn new(sqlite: &'a Connection, order: Option<Notation>) -> rusqlite::Result<Self> {
         Ok(Self {
+            day: sqlite.prepare(IS_DAY)?,
+            valid_days: HashSet::new(),
             text: sqlite.prepare(IS_TEXT_DATE)?,
             number: sqlite.prepare(IS_NUMERIC_DATE)?,
             order,
@@ -84,7 +96,21 @@ impl<'a> Dates<'a> {
             return Ok(is_valid.then(|| field.to_owned()));
         }
         let Some(text) = with_known_zone(field) else { return Ok(None) };
-        Ok(self.text.query_row([&text], |row| row.get::<_, bool>(0))?.then_some(text))
+        let Some((day, time)) = text.split_at_checked(DAY_BYTES) else { return Ok(None) };
+        let is_valid =
+            self.is_day(day)? && (time.is_empty() || self.text.query_row([&text], |row| row.get(0))?);
+        Ok(is_valid.then_some(text))
+    }
+
+    fn is_day(&mut self, day: &str) -> rusqlite::Result<bool> {
+        if self.valid_days.contains(day) {
+            return Ok(true);
+        }
+        let is_valid = self.day.query_row([day], |row| row.get(0))?;
+        if is_valid && self.valid_days.len() < DAYS_MAX {
+            self.valid_days.insert(day.to_owned());
+        }
+        Ok(is_valid)
     }
 }
 
@@ -106,7 +132,7 @@ fn is_ambiguous(number: &str) -> bool {
 
 /// The text with `+01:00` for the time zones `+01` and `+0100`, and `Z` for `UTC`. `None` if it is too short for a date.
 fn with_known_zone(text: &str) -> Option<String> {
-    let (day, time) = text.split_at_checked("2024-12-31".len())?;
+    let (day, time) = text.split_at_checked(DAY_BYTES)?;
     if let Some(time) = time.strip_suffix("UTC").or(time.strip_suffix("GMT")) {
         return Some(format!("{day}{}Z", time.trim_end()));
     }

@@ -9,6 +9,7 @@ use super::column::{Column, Kind, excerpt, is_number};
 use super::convert::Converter;
 use super::csv::{Field, Row};
 use super::notation::Evidence;
+use super::stored::Stored;
 use crate::commands::sql::literal::{self, sql};
 
 pub struct Layout {
@@ -178,13 +179,13 @@ impl Layout {
         Some(first.text.trim_ascii()).filter(|label| !label.is_empty())
     }
 
-    /// The row as SQL. `evidence` has an element for each field.
+    /// The values to store for the row. `evidence` has an element for each field.
     pub fn values(
         &self,
         mut row: Row,
         converter: &mut Converter<'_>,
         evidence: &mut [Evidence],
-    ) -> anyhow::Result<Vec<u8>> {
+    ) -> anyhow::Result<Vec<Stored>> {
         let expected = self.columns.len();
         let found = row.fields.len();
         let first = self.first_line;
@@ -197,7 +198,7 @@ impl Layout {
             self.header.len() < 2 || !self.header.iter().zip(&row.fields).all(repeats),
             "expected values, found the header again: remove it"
         );
-        let mut values = Vec::new();
+        let mut values = Vec::with_capacity(expected);
         for (number, ((column, field), evidence)) in
             (1..).zip(self.columns.iter().zip(&mut row.fields).zip(evidence))
         {
@@ -205,14 +206,14 @@ impl Layout {
                 field.text = field.text.trim_ascii().to_vec();
             }
             match column {
-                Some(column) => values.push(converter.literal(column, field, evidence)?),
+                Some(column) => values.push(converter.value(column, field, evidence)?),
                 None => ensure!(
                     number == 1 || field.text.trim_ascii().is_empty(),
                     "field {number} has a value, but no name in line {first}: name it, or leave out a title with --skip"
                 ),
             }
         }
-        Ok(sql!("(", values.join(&b','), ")"))
+        Ok(values)
     }
 }
 

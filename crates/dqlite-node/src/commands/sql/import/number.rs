@@ -1,6 +1,8 @@
 //! Reads numbers as people and spreadsheets write them. A field is tried with each decimal mark, and must have one value,
 //! unless the user or the other values of its column decide the mark. A column has only one decimal mark.
 
+use std::borrow::Cow;
+
 use anyhow::{Context, bail, ensure};
 
 use super::column::{CORRECT_IT, excerpt, is_number};
@@ -85,7 +87,7 @@ impl Numbers {
         Ok(plain)
     }
 
-    pub fn integer(&mut self, field: &str, column: &mut Evidence) -> anyhow::Result<String> {
+    pub fn integer(&mut self, field: &str, column: &mut Evidence) -> anyhow::Result<i64> {
         let plain = self.plain(field, ',', column)?;
         let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
         let is_whole = fraction.bytes().all(|byte| byte == b'0');
@@ -100,7 +102,7 @@ impl Numbers {
         }
         // Reject exponents: spreadsheets write long integers that way, and drop digits when they do.
         match whole.parse::<i64>() {
-            Ok(integer) if is_whole => Ok(integer.to_string()),
+            Ok(integer) if is_whole => Ok(integer),
             _ => bail!(
                 "expected an integer of at most 64 bits, with all its digits: correct it, or give the column another type"
             ),
@@ -116,7 +118,7 @@ impl Numbers {
             && readings != (None, None)
         {
             let plain = if mark == Notation::DecimalPoint { readings.0 } else { readings.1 };
-            return plain
+            return (plain.map(Cow::into_owned))
                 .with_context(|| format!("expected {mark}, as --decimal says, found the other mark"));
         }
         let plain = match readings {
@@ -131,7 +133,7 @@ impl Numbers {
                         if mark == Notation::DecimalPoint { point } else { comma }
                     }
                     _ if is_usual => {
-                        self.assumed_point.get_or_insert(text);
+                        self.assumed_point.get_or_insert_with(|| text.to_string());
                         point
                     }
                     _ => bail!(self.refusal("the mark may separate thousands or decimals", column)),
@@ -155,7 +157,7 @@ impl Numbers {
             };
             bail!(self.refusal(&format!("{doubt}, since the file also has {comma}"), column));
         }
-        Ok(plain)
+        Ok(plain.into_owned())
     }
 
     /// Records a field that needs this decimal mark. Fails if its column has the other mark too.
@@ -226,8 +228,9 @@ pub fn needs_conversion(field: &str, mark: Notation) -> bool {
     field.contains(['.', ',']) && reading(&in_ascii(field), decimal).is_some_and(|plain| plain != field)
 }
 
-fn in_ascii(field: &str) -> String {
-    field.trim().chars().map(ascii_form).collect()
+fn in_ascii(field: &str) -> Cow<'_, str> {
+    let field = field.trim();
+    if field.is_ascii() { field.into() } else { field.chars().map(ascii_form).collect() }
 }
 
 /// Replaces typographic minus signs, and the full-width characters of East Asian keyboards.
@@ -241,22 +244,22 @@ fn ascii_form(sign: char) -> char {
 }
 
 /// The number without groups and with a decimal point, if it is valid with this decimal mark.
-fn reading(text: &str, decimal: char) -> Option<String> {
-    let (whole, fraction) = text.split_at(text.find(decimal).unwrap_or(text.len()));
-    if let Some(mark) = whole.chars().find(|it| GROUP_MARKS.contains(it))
-        && !is_grouped(whole.trim_start_matches(['+', '-']), mark)
+fn reading(text: &str, decimal: char) -> Option<Cow<'_, str>> {
+    let (whole, fraction) = text.split_at(text.find([decimal]).unwrap_or(text.len()));
+    let plain: Cow<'_, str> = match whole.chars().find(|it| !it.is_ascii_digit() && GROUP_MARKS.contains(it))
     {
-        return None;
-    }
-    let plain = whole.replace(GROUP_MARKS, "") + &fraction.replacen(decimal, ".", 1);
+        Some(mark) if !is_grouped(whole.trim_start_matches(['+', '-']), mark) => return None,
+        None if decimal == '.' || fraction.is_empty() => text.into(),
+        Some(_) | None => (whole.replace(GROUP_MARKS, "") + &fraction.replacen(decimal, ".", 1)).into(),
+    };
     is_number(plain.as_bytes()).then_some(plain)
 }
 
 /// Whether the digits are grouped in thousands, or in India's lakhs and crores.
 fn is_grouped(digits: &str, mark: char) -> bool {
-    let lengths: Vec<usize> = digits.split(mark).map(str::len).collect();
-    let [first, middle @ .., 3] = lengths.as_slice() else { return false };
-    let has_groups_of = |size| (1..=size).contains(first) && middle.iter().all(|length| *length == size);
+    let mut lengths = digits.split([mark]).map(str::len);
+    let (Some(3), Some(first)) = (lengths.next_back(), lengths.next()) else { return false };
+    let has_groups_of = |size| (1..=size).contains(&first) && lengths.clone().all(|length| length == size);
     !digits.starts_with('0')
         && digits.chars().all(|it| it == mark || it.is_ascii_digit())
         && (has_groups_of(3) || (mark == ',' && has_groups_of(2)))

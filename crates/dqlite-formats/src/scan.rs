@@ -4,6 +4,7 @@
 const BLOCK: usize = 16;
 
 /// The number of bytes before the first one of `stops`.
+#[inline]
 pub fn until<const N: usize>(bytes: &[u8], stops: [u8; N]) -> usize {
     // A fold has no early exit, so the compiler tests a whole block at once.
     let is_stop = |byte: &u8| stops.iter().fold(false, |found, stop| found | (stop == byte));

@@ -1,0 +1,87 @@
+//! Inserts many rows with one statement. Their values are parameters, so that the leader compiles the statement once.
+
+use anyhow::Context;
+use dqlite_formats::protocol::OwnedParams;
+
+use super::stored::Stored;
+use crate::commands::sql::session::{RolledBack, Session, refusal};
+
+/// A statement takes no further row once its texts and blobs have this size.
+const BYTES_MAX: usize = 256 << 10;
+
+/// The parameters of a statement for a leader of this library, and for one of the C library. A single row may have more.
+const VALUES_MAX: usize = 2000;
+const VALUES_MAX_IN_C: usize = 255;
+
+/// The errors that a single row can cause: SQLITE_ERROR from a function, SQLITE_CONSTRAINT and SQLITE_MISMATCH.
+const ROW_FAILURES: [u64; 3] = [1, 19, 20];
+
+/// The rows that wait for the next INSERT, each with its line number.
+pub struct Batch {
+    /// The statement up to its first row.
+    insert: Vec<u8>,
+    values_max: usize,
+    /// Whether the last parameter of each column was cast. Keeping that where possible lets statements repeat.
+    casts: Vec<bool>,
+    rows: Vec<(u64, Vec<Stored>)>,
+    bytes: usize,
+    has_savepoint: bool,
+}
+
+impl Batch {
+    pub fn new(session: &mut Session, insert: Vec<u8>) -> Self {
+        let values_max = if session.has_extensions() { VALUES_MAX } else { VALUES_MAX_IN_C };
+        Self { insert, values_max, casts: Vec::new(), rows: Vec::new(), bytes: 0, has_savepoint: false }
+    }
+
+    pub fn push(&mut self, session: &mut Session, line: u64, values: Vec<Stored>) -> anyhow::Result<()> {
+        self.casts.resize(values.len(), false);
+        self.bytes += values.iter().map(Stored::bytes).sum::<usize>();
+        self.rows.push((line, values));
+        let has_room = self.bytes < BYTES_MAX && (self.rows.len() + 1) * self.casts.len() <= self.values_max;
+        if has_room { Ok(()) } else { self.flush(session) }
+    }
+
+    pub fn flush(&mut self, session: &mut Session) -> anyhow::Result<()> {
+        let rows = std::mem::take(&mut self.rows);
+        self.bytes = 0;
+        let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { return Ok(()) };
+        // The end of the import releases the last savepoint.
+        let release =
+            if std::mem::replace(&mut self.has_savepoint, true) { "RELEASE dqlite_rows;" } else { "" };
+        let lines = || format!("lines {first} to {last}");
+        session.execute_all(format!("{release}SAVEPOINT dqlite_rows").as_bytes(), "").with_context(lines)?;
+        let Err(error) = self.send(session, &rows) else { return Ok(()) };
+        let is_of_a_row = refusal(&error).is_some_and(|(code, _)| ROW_FAILURES.contains(&(code & 0xff)));
+        // Without the transaction, each row would commit by itself.
+        if !is_of_a_row || !session.in_transaction() {
+            return Err(error.context(lines()));
+        }
+        if session.execute_all(b"ROLLBACK TO dqlite_rows", "").is_err() {
+            return Err(error.context(RolledBack).context(lines()));
+        }
+        // The error does not identify the row, so insert them one at a time to find it.
+        for row in &rows {
+            self.send(session, std::slice::from_ref(row)).with_context(|| format!("line {}", row.0))?;
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, session: &mut Session, rows: &[(u64, Vec<Stored>)]) -> anyhow::Result<()> {
+        let mut sql = self.insert.clone();
+        let mut params = Vec::with_capacity(rows.len() * self.casts.len());
+        for (_, values) in rows {
+            let mut opening = b'(';
+            for (value, is_cast) in values.iter().zip(&mut self.casts) {
+                // A column's affinity would do the same, but a view has none.
+                *is_cast = value.needs_cast().unwrap_or(*is_cast);
+                sql.push(std::mem::replace(&mut opening, b','));
+                sql.extend_from_slice(if *is_cast { b"CAST(? AS NUMERIC)" } else { b"?" });
+                params.push(value.param());
+            }
+            sql.extend_from_slice(b"),");
+        }
+        sql.pop();
+        session.insert(&sql, OwnedParams::new(&params).view())
+    }
+}
