@@ -9,7 +9,8 @@ pub struct LastWrites {
     /// instead.
     pub index: Index,
     /// The last applied write among those that the log had at the start. An earlier run may have acknowledged it.
-    pub earlier: Index,
+    /// `None` if the node has a leader, and is still applying those entries.
+    pub earlier: Option<Index>,
     /// The last write that was applied from the log. Unlike a snapshot, it proves a write at its index.
     pub newest_entry: Index,
     /// This node has acknowledged a write since its start.
@@ -55,14 +56,38 @@ impl WriteIndexes {
         self.earlier = index.min(self.loaded);
     }
 
-    pub fn last(&self, has_other_leader: bool, in_flight: usize, durable: Index) -> LastWrites {
+    /// `behind` is the last applied entry, if the node has a leader of a later term.
+    pub fn last(
+        &self,
+        has_other_leader: bool,
+        behind: Option<Index>,
+        in_flight: usize,
+        durable: Index,
+    ) -> LastWrites {
         LastWrites {
             index: if has_other_leader { self.acknowledged } else { self.applied },
-            earlier: self.earlier,
+            earlier: behind.is_none_or(|applied| applied >= self.loaded).then_some(self.earlier),
             newest_entry: self.newest_entry,
             has_acknowledged: self.acknowledged > Index(0),
             is_final: in_flight == 0,
             is_durable: self.applied <= durable,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Index, WriteIndexes};
+
+    #[test]
+    fn the_writes_of_an_earlier_run_are_known_once_the_loaded_log_is_applied() {
+        let mut writes = WriteIndexes::new(Index(5));
+        let earlier = |writes: &WriteIndexes, behind| writes.last(true, behind, 0, Index(9)).earlier;
+        writes.handle_applied(Index(2), false);
+        assert_eq!(earlier(&writes, Some(Index(2))), None);
+        writes.handle_applied(Index(4), false);
+        assert_eq!(earlier(&writes, Some(Index(5))), Some(Index(4)));
+        writes.handle_applied(Index(7), false);
+        assert_eq!(earlier(&writes, None), Some(Index(4)));
     }
 }

@@ -141,7 +141,14 @@ impl DataReplica {
 
     pub fn last_writes(&self, consensus: &Consensus) -> LastWrites {
         let has_other_leader = !self.is_leading() && consensus.leader().is_some();
-        self.writes.last(has_other_leader, self.proposer.in_flight(), consensus.durable_commit_index())
+        let (index, term) = self.applied;
+        let behind = (consensus.leader().is_some() && term < consensus.term()).then_some(index);
+        self.writes.last(
+            has_other_leader,
+            behind,
+            self.proposer.in_flight(),
+            consensus.durable_commit_index(),
+        )
     }
 
     pub fn poll_timeout(&self) -> Option<Time> {

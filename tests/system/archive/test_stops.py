@@ -103,7 +103,7 @@ def test_runs_without_a_leader_fail_until_a_stop_has_looked_after_the_archive(cl
     for node in nodes:
         cluster.start(node, wait=False)
     assert cluster.query("SELECT a FROM t") == [[1]]
-    cluster.wait_until_ready(first)
+    until("the node's log", lambda: cluster.run("verify").returncode == 0)
     first.stop()
     assert archive.export()[1] == [[1]]
     cluster.kill(*cluster.running())

@@ -248,12 +248,19 @@ pub struct HostedArchiver {
 }
 
 impl HostedArchiver {
+    /// Whether the commits that the archive may lack are not known yet.
+    pub fn awaits_replay(&self, last: LastWrites) -> bool {
+        self.may_lag && last.earlier.is_none()
+    }
+
     /// Succeeds once the archive has these writes. Even if the node does not answer, the archiver stores what it has
     /// received.
     pub fn finish(self, last: Option<LastWrites>, limit: Duration) -> anyhow::Result<()> {
         let index = last.map_or(0, |last| last.index.0);
         // Even a follower answers for the commits that it has acknowledged before a kill or a failed stop.
-        let index = last.filter(|_| self.may_lag).map_or(index, |last| last.earlier.0.max(index));
+        let earlier = last.and_then(|last| last.earlier).filter(|_| self.may_lag);
+        let index = earlier.map_or(index, |earlier| earlier.0.max(index));
+        let is_replaying = last.is_some_and(|last| self.awaits_replay(last));
         if let Destination::Withheld(store) = &self.destination {
             // Finishing cannot succeed, so this only stops the archiver. The marker stays, for a later takeover.
             let _ = self.archiver.finish(index, Duration::ZERO);
@@ -263,6 +270,7 @@ impl HostedArchiver {
         let is_unknown = self.may_lag && self.archiver.has_had_no_leader();
         self.archiver.finish(index, limit)?;
         ensure!(!is_unknown, "archiving could not begin without a leader: start a majority of the voters");
+        ensure!(!is_replaying, "the node has not applied its log yet: start it, and let it catch up");
         check_final(last)?;
         // A marker that stays only makes later stops more careful.
         let _ = fs::remove_file(self.marker);

@@ -95,7 +95,11 @@ fn finish_archive(archiver: HostedArchiver, gate: &WriteGate, begun: Instant) ->
     let left = |limit: Duration| limit.saturating_sub(begun.elapsed());
     let last = loop {
         match gate.close(left(COMMIT_TIMEOUT).max(POLL)) {
-            Some(last) if !last.is_final && !left(COMMIT_TIMEOUT).is_zero() => dqlite_wire::pause(POLL),
+            Some(last)
+                if (!last.is_final || archiver.awaits_replay(last)) && !left(COMMIT_TIMEOUT).is_zero() =>
+            {
+                dqlite_wire::pause(POLL)
+            }
             last => break last,
         }
     };

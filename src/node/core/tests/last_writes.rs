@@ -11,7 +11,7 @@ fn write(world: &mut World, conn: ConnectionId) -> Index {
 }
 
 fn acknowledged(index: Index) -> LastWrites {
-    let earlier = Index(0);
+    let earlier = Some(Index(0));
     LastWrites {
         index,
         earlier,
