@@ -1,4 +1,4 @@
-"""Statements that change a whole table, on three nodes with a memory budget and on plain SQLite with the same cache."""
+"""Statements that change a whole table, on nodes with a memory budget and on plain SQLite with the same cache."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ def longest(work: Callable[[], object], over: threading.Event) -> float:
     return found
 
 
-def measure(cluster: Cluster, rows: int, memory: int) -> Results:
+def measure(cluster: Cluster, rows: int, memory: int, nodes: int) -> Results:
     file, cluster.patience = cluster.folder / "load.db", 3600
     plain = on_plain_sqlite(file, rows, memory)
-    cluster.grow(3, "--memory", str(memory))
+    cluster.grow(nodes, "--memory", str(memory))
     began, source = time.monotonic(), file.with_suffix(".before")
     program = ["env", f"LD_LIBRARY_PATH={cluster.program.environment['LD_LIBRARY_PATH']}", *cluster.program.command]
     peak = probes.peak_of([*program, "load", "--servers", cluster.servers(), "load", str(source)])

@@ -2,7 +2,7 @@
 
 It needs four times the database on the disk. Rows have 100 bytes. "Cold": the system has forgotten the files just before. Plain SQLite
 runs in the process that asks, in WAL mode with a sync for each commit; the node's figures include a round trip over TCP.
-With --changes: load, CREATE INDEX, UPDATE and VACUUM of a whole table, on three nodes. That needs 25 times the table on the disk.
+With --changes: load, CREATE INDEX, UPDATE and VACUUM of a whole table, on three nodes. That needs 8 times the table on the disk for each node.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ def arguments(parser: Parser) -> None:
     parser.number("--operations", 10_000_000, "random updates and reads")
     parser.number("--pairs", 5, "turns in the comparisons of latencies")
     parser.flag("--changes", "measure large transactions instead")
+    parser.number("--nodes", 3, "with --changes")
 
 
 def forget(*paths: Path) -> None:
@@ -195,7 +196,7 @@ def run(bench: Bench) -> None:
     def measure(build: Build) -> Results:
         with bench.servers(build, LIBDQLITE_SERVER_REFRESH_MS="200") as cluster:
             if bench.options.changes:
-                yield from large_changes.measure(cluster, bench.options.mib * ROWS_PER_MIB, bench.options.memory)
+                yield from large_changes.measure(cluster, bench.options.mib * ROWS_PER_MIB, bench.options.memory, bench.options.nodes)
                 return
             it = Large(bench, cluster)
             for part in (it.bring_in, it.beside_memory, it.beside_plain, it.misses, it.endure, it.transfer, it.bulk_load):
