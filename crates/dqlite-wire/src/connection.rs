@@ -228,12 +228,8 @@ impl Connection {
 
     /// Runs a prepared statement that returns no rows.
     pub fn execute_prepared(&mut self, statement: Statement) -> Result<Changes, Error> {
-        self.execute_bound(statement, Params::default())
-    }
-
-    /// As [`Self::execute_prepared`], with parameters. More than 255 need a server that reports a [`Statement::tail`].
-    pub fn execute_bound(&mut self, statement: Statement, params: Params<'_>) -> Result<Changes, Error> {
         let schema = Schema::V0;
+        let params = Params::default();
         self.send(Request::Exec { schema, db: 0, stmt: statement.id, params }.encode())?;
         let answer = self.receive_or_interrupt(answer::RESULT)?;
         self.changes(&answer)
@@ -244,7 +240,7 @@ impl Connection {
         self.query_bound(statement, Params::default())
     }
 
-    /// As [`Self::query_prepared`], with parameters as for [`Self::execute_bound`].
+    /// As [`Self::query_prepared`], with parameters. More than 255 need a server that reports a [`Statement::tail`].
     pub fn query_bound(&mut self, statement: Statement, params: Params<'_>) -> Result<Rows<'_>, Error> {
         let schema = Schema::V0;
         self.send(Request::Query { schema, db: 0, stmt: statement.id, params }.encode())?;

@@ -25,6 +25,24 @@ pub fn literal(number: f64) -> String {
     }
 }
 
+/// An expression for a finite float that no release rounds: its mantissa, scaled by powers of two.
+pub fn binary_expression(number: f64) -> String {
+    const FRACTION_BITS: u64 = 52;
+    /// The stored exponent at which the mantissa's last bit is worth 1.
+    const UNSCALED: u64 = 1023 + FRACTION_BITS;
+    /// The largest power of two that is an SQL integer.
+    const STEP: u64 = 62;
+    let bits = number.abs().to_bits();
+    // Subnormal numbers have the scale of the exponent 1, without its implicit bit.
+    let exponent = (bits >> FRACTION_BITS).max(1);
+    let mantissa = bits - ((exponent - 1) << FRACTION_BITS);
+    let operator = if exponent < UNSCALED { '/' } else { '*' };
+    let distance = exponent.abs_diff(UNSCALED);
+    let steps = (0..distance / STEP).map(|_| STEP).chain([distance % STEP]);
+    let start = format!("{}1.0*{mantissa}", if number < 0.0 { "-" } else { "" });
+    steps.fold(start, |sql, step| format!("{sql}{operator}{}", 1_u64 << step))
+}
+
 /// A decimal fraction without its trailing zeros, except for one after the point.
 fn without_zeros(fraction: &str) -> String {
     let short = fraction.trim_end_matches('0');

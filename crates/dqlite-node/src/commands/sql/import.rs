@@ -202,7 +202,7 @@ fn import(
     if !options.as_is {
         warnings.extend(outliers.warning(layout.numeric_fields()));
     }
-    batch.flush(session)
+    batch.finish(session)
 }
 
 fn first_row(reader: &mut Reader, options: &Options) -> anyhow::Result<Option<Row>> {

@@ -189,7 +189,7 @@ impl Session {
         })
     }
 
-    /// Runs an INSERT of the open transaction. It stays prepared for a next call with the same text.
+    /// Runs an INSERT of the open transaction, on a leader of this library. It stays prepared for a next call with the same text.
     pub fn insert(&mut self, sql: &[u8], params: Params<'_>) -> anyhow::Result<()> {
         self.on_leader("INSERT", |session| {
             let connection =
@@ -201,15 +201,9 @@ impl Session {
                 Some(known) => known,
                 none => none.insert((sql.to_vec(), connection.prepare_bytes(sql).map_err(Failed::before)?)),
             };
-            if statement.tail.is_none() && params.len() > usize::from(u8::MAX) {
-                let text = "expected at most 255 columns, as C libraries before 1.15 do: upgrade the leader";
-                return Err(Failed::before(anyhow!(text)));
-            }
             // `PRAGMA count_changes` adds a row.
-            run_prepared(connection, *statement, params, &mut |rows| {
-                while rows.next_row()?.is_some() {}
-                Ok(())
-            })?;
+            let mut rows = connection.query_bound(*statement, params).map_err(Failed::of_request)?;
+            while rows.next_row().map_err(Failed::within)?.is_some() {}
             session.state.handle_success("INSERT");
             Ok(())
         })
@@ -306,9 +300,7 @@ impl Session {
                 warn("PRAGMA optimize is skipped, since it can crash a leader of the C library: use ANALYZE");
                 Ok(())
             }
-            Some(Precaution::Refuse) | None => {
-                run_prepared(connection, statement, Params::default(), consumer)
-            }
+            Some(Precaution::Refuse) | None => run_prepared(connection, statement, consumer),
         };
         // Finalize a refused statement too, or the server keeps it until the connection closes.
         if ran.as_ref().err().is_none_or(Failed::is_refusal) {
@@ -395,7 +387,7 @@ fn run_in_transaction(
     consumer: &mut Consumer<'_>,
 ) -> Result<(), Failed> {
     connection.execute("BEGIN").map_err(Failed::before)?;
-    let ran = run_prepared(connection, statement, Params::default(), consumer)
+    let ran = run_prepared(connection, statement, consumer)
         .and_then(|()| connection.execute("COMMIT").map(drop).map_err(Failed::within));
     if ran.is_err() {
         // It fails if the error has ended the transaction or the connection.
@@ -407,17 +399,16 @@ fn run_in_transaction(
 fn run_prepared(
     connection: &mut Connection,
     statement: Statement,
-    params: Params<'_>,
     consumer: &mut Consumer<'_>,
 ) -> Result<(), Failed> {
-    let refused = match connection.query_bound(statement, params) {
+    let refused = match connection.query_prepared(statement) {
         Ok(mut rows) => return consumer(&mut rows).map_err(Failed::within),
         Err(error) => error,
     };
     match refused {
         // Releases before 1.12 refuse statements without columns here, and have not run them.
         Error::Refused { text, .. } if Reason::classify(&text) == Reason::QueryWithoutColumns => {
-            connection.execute_bound(statement, params).map(drop).map_err(Failed::within)
+            connection.execute_prepared(statement).map(drop).map_err(Failed::within)
         }
         error => Err(Failed::of_request(error)),
     }

@@ -116,14 +116,25 @@ fn values_have_their_types_without_the_affinity_of_a_column() {
     );
     scene.write(
         "a.csv",
-        "a,b\n1.5,2460000.5\nx'00',2024-12-31\n,1700000000\n2.5,\n0.30000000000000004,2025-01-01\n",
+        "a,b\n1.5,2460000.5\nx'00',2024-12-31\n,1700000000\n2.5,2460000.0\n0.30000000000000004,2025-01-01\n",
     );
     assert_eq!(
         scene.csv(
             ".import a.csv t\nSELECT typeof(a) || ' ' || typeof(b) AS types, a = 0.1 + 0.2 AS exact FROM log"
         ),
-        "types,exact\nreal real,0\nblob text,0\nnull integer,\nreal null,0\nreal text,1\n"
+        "types,exact\nreal real,0\nblob text,0\nnull integer,\nreal real,0\nreal text,1\n"
     );
+}
+
+#[test]
+fn a_row_may_refer_to_a_much_later_one() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE t(id INTEGER PRIMARY KEY, boss INTEGER REFERENCES t(id), share REAL)");
+    let rows: Vec<_> = (1..=5000).map(|id| format!("{id},5000,-0.30000000000000004")).collect();
+    let file = format!("id,boss,share\n{}\n", rows.join("\n"));
+    assert_eq!(quiet(&import(&scene, "", &file)), file);
+    let broken = file.replace("\n5000,", "\n5001,");
+    assert!(refused(&import(&scene, "", broken)).contains("line 2: FOREIGN KEY"));
 }
 
 #[test]

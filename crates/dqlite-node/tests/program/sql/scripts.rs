@@ -172,6 +172,7 @@ fn a_query_that_ends_its_connection_is_not_sent_again() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a pause of the test")]
 fn a_query_finds_the_new_leader_after_the_output_has_blocked() {
     let mut scene = Scene::new();
     let script = scene.write("script", "SELECT printf('%200000d', 1) AS a;\nSELECT 'last' AS a;\n");

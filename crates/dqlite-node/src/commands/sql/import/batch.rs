@@ -6,12 +6,13 @@ use dqlite_formats::protocol::OwnedParams;
 use super::stored::Stored;
 use crate::commands::sql::session::{RolledBack, Session, refusal};
 
-/// A statement takes no further row once its texts and blobs have this size.
+/// A statement usually takes no further row once it has this size, or so many values.
 const BYTES_MAX: usize = 256 << 10;
-
-/// The parameters of a statement for a leader of this library, and for one of the C library. A single row may have more.
 const VALUES_MAX: usize = 2000;
-const VALUES_MAX_IN_C: usize = 255;
+
+/// SQLite checks foreign keys at the end of a statement. So one whose rows may refer to later ones grows up to this size.
+const GROWN_BYTES_MAX: usize = 1 << 20;
+const FOREIGN_KEY_FAILURE: u64 = 787;
 
 /// The errors that a single row can cause: SQLITE_ERROR from a function, SQLITE_CONSTRAINT and SQLITE_MISMATCH.
 const ROW_FAILURES: [u64; 3] = [1, 19, 20];
@@ -20,31 +21,51 @@ const ROW_FAILURES: [u64; 3] = [1, 19, 20];
 pub struct Batch {
     /// The statement up to its first row.
     insert: Vec<u8>,
-    values_max: usize,
+    /// Further values of a statement are literals. Old C libraries take too few parameters, so C gets none.
+    params_max: usize,
     /// Whether the last parameter of each column was cast. Keeping that where possible lets statements repeat.
     casts: Vec<bool>,
     rows: Vec<(u64, Vec<Stored>)>,
     bytes: usize,
+    /// The size at which these rows have violated a foreign key, or 0.
+    refused_bytes: usize,
     has_savepoint: bool,
 }
 
 impl Batch {
     pub fn new(session: &mut Session, insert: Vec<u8>) -> Self {
-        let values_max = if session.has_extensions() { VALUES_MAX } else { VALUES_MAX_IN_C };
-        Self { insert, values_max, casts: Vec::new(), rows: Vec::new(), bytes: 0, has_savepoint: false }
+        let params_max = if session.has_extensions() { VALUES_MAX } else { 0 };
+        Self {
+            insert,
+            params_max,
+            casts: Vec::new(),
+            rows: Vec::new(),
+            bytes: 0,
+            refused_bytes: 0,
+            has_savepoint: false,
+        }
     }
 
     pub fn push(&mut self, session: &mut Session, line: u64, values: Vec<Stored>) -> anyhow::Result<()> {
         self.casts.resize(values.len(), false);
         self.bytes += values.iter().map(Stored::bytes).sum::<usize>();
         self.rows.push((line, values));
-        let has_room = self.bytes < BYTES_MAX && (self.rows.len() + 1) * self.casts.len() <= self.values_max;
-        if has_room { Ok(()) } else { self.flush(session) }
+        let is_full = self.bytes >= BYTES_MAX || (self.rows.len() + 1) * self.casts.len() > VALUES_MAX;
+        if is_full && self.bytes >= 2 * self.refused_bytes {
+            self.flush(session, self.bytes < GROWN_BYTES_MAX)?;
+        }
+        Ok(())
     }
 
-    pub fn flush(&mut self, session: &mut Session) -> anyhow::Result<()> {
+    /// Inserts the last rows.
+    pub fn finish(mut self, session: &mut Session) -> anyhow::Result<()> {
+        self.flush(session, false)
+    }
+
+    fn flush(&mut self, session: &mut Session, may_grow: bool) -> anyhow::Result<()> {
         let rows = std::mem::take(&mut self.rows);
-        self.bytes = 0;
+        let bytes = std::mem::take(&mut self.bytes);
+        self.refused_bytes = 0;
         let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { return Ok(()) };
         // The end of the import releases the last savepoint.
         let release =
@@ -52,13 +73,17 @@ impl Batch {
         let lines = || format!("lines {first} to {last}");
         session.execute_all(format!("{release}SAVEPOINT dqlite_rows").as_bytes(), "").with_context(lines)?;
         let Err(error) = self.send(session, &rows) else { return Ok(()) };
-        let is_of_a_row = refusal(&error).is_some_and(|(code, _)| ROW_FAILURES.contains(&(code & 0xff)));
+        let code = refusal(&error).map(|(code, _)| code).filter(|code| ROW_FAILURES.contains(&(code & 0xff)));
         // Without the transaction, each row would commit by itself.
-        if !is_of_a_row || !session.in_transaction() {
+        if code.is_none() || !session.in_transaction() {
             return Err(error.context(lines()));
         }
         if session.execute_all(b"ROLLBACK TO dqlite_rows", "").is_err() {
             return Err(error.context(RolledBack).context(lines()));
+        }
+        if may_grow && code == Some(FOREIGN_KEY_FAILURE) {
+            (self.rows, self.bytes, self.refused_bytes) = (rows, bytes, bytes);
+            return Ok(());
         }
         // The error does not identify the row, so insert them one at a time to find it.
         for row in &rows {
@@ -69,19 +94,27 @@ impl Batch {
 
     fn send(&mut self, session: &mut Session, rows: &[(u64, Vec<Stored>)]) -> anyhow::Result<()> {
         let mut sql = self.insert.clone();
-        let mut params = Vec::with_capacity(rows.len() * self.casts.len());
+        let mut params = Vec::with_capacity(self.params_max);
         for (_, values) in rows {
             let mut opening = b'(';
             for (value, is_cast) in values.iter().zip(&mut self.casts) {
+                sql.push(std::mem::replace(&mut opening, b','));
+                if params.len() == self.params_max {
+                    sql.extend(value.literal());
+                    continue;
+                }
                 // A column's affinity would do the same, but a view has none.
                 *is_cast = value.needs_cast().unwrap_or(*is_cast);
-                sql.push(std::mem::replace(&mut opening, b','));
                 sql.extend_from_slice(if *is_cast { b"CAST(? AS NUMERIC)" } else { b"?" });
                 params.push(value.param());
             }
             sql.extend_from_slice(b"),");
         }
         sql.pop();
-        session.insert(&sql, OwnedParams::new(&params).view())
+        if params.is_empty() {
+            session.execute(sql)
+        } else {
+            session.insert(&sql, OwnedParams::new(&params).view())
+        }
     }
 }

@@ -192,7 +192,7 @@ impl<'a> Converter<'a> {
         }
         let real: f64 = number.parse()?;
         let significant = number.trim_matches(['+', '-', '0', '.']).bytes().filter(u8::is_ascii_digit);
-        if number.contains(['e', 'E']) || significant.count() > SHORT_DIGITS {
+        if number.contains(['e', 'E']) || significant.count() > SHORT_DIGITS || real.fract() == 0.0 {
             return Ok((Stored::Float(real), None));
         }
         let is_misread =

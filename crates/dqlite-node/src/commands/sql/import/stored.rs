@@ -2,7 +2,8 @@
 
 use dqlite_formats::protocol::Param;
 
-use crate::commands::sql::literal;
+use crate::commands::sql::float;
+use crate::commands::sql::literal::{self, sql};
 
 #[derive(Debug, PartialEq)]
 pub enum Stored {
@@ -10,7 +11,7 @@ pub enum Stored {
     Integer(i64),
     /// A number that must keep all its bits.
     Float(f64),
-    /// A number that the leader's SQLite reads, so that it equals the same literal in a query.
+    /// A fraction that the leader's SQLite reads, so that it equals the same literal in a query.
     Decimal(String),
     Text(Vec<u8>),
     Blob(Vec<u8>),
@@ -37,20 +38,29 @@ impl Stored {
         }
     }
 
-    /// The size of a text or a blob.
+    /// Roughly its size in a request.
     pub fn bytes(&self) -> usize {
-        if let Self::Text(bytes) | Self::Blob(bytes) = self { bytes.len() } else { 0 }
+        size_of::<u64>() + if let Self::Text(bytes) | Self::Blob(bytes) = self { bytes.len() } else { 0 }
     }
 
-    /// The value as SQL, for a message.
+    /// The value as SQL.
+    pub fn literal(&self) -> Vec<u8> {
+        match self {
+            Self::Null => sql!("NULL"),
+            Self::Integer(number) => number.to_string().into(),
+            Self::Float(number) if number.is_finite() => float::binary_expression(*number).into(),
+            Self::Float(number) => sql!(if *number < 0.0 { "-9e999" } else { "9e999" }),
+            Self::Decimal(number) => sql!(number),
+            Self::Text(text) => literal::text(text),
+            Self::Blob(bytes) => sql!("x'", literal::hex(bytes), "'"),
+        }
+    }
+
+    /// The value for a message.
     pub fn shown(&self) -> String {
         match self {
-            Self::Null => "NULL".to_owned(),
-            Self::Integer(number) => number.to_string(),
-            Self::Float(number) => format!("{number:?}"),
-            Self::Decimal(number) => number.clone(),
-            Self::Text(text) => String::from_utf8_lossy(&literal::text(text)).into_owned(),
-            Self::Blob(bytes) => format!("x'{}'", literal::hex(bytes)),
+            Self::Float(number) if number.is_finite() => format!("{number:?}"),
+            other => String::from_utf8_lossy(&other.literal()).into_owned(),
         }
     }
 }
