@@ -452,7 +452,7 @@ impl Connector for SlowDial {
 fn a_slow_dial_goes_on_while_other_servers_are_asked() {
     let welcome = || message(2, &[&number(0)]);
     let first = |id, address| [server(id, address), welcome()].concat();
-    let later = |id, address| [server(id, address), message(3, &[&number(0)]), welcome()].concat();
+    let later = |id, address| [server(id, address), message(3, &[&number(0)])].concat();
     // It ends, or another leader is elected meanwhile.
     for (waits, expected) in [(3, "slow"), (u32::MAX, "b")] {
         let member = [first(2, "slow"), later(2, "slow").repeat(3), later(3, "b")].concat();
