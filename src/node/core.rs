@@ -77,8 +77,10 @@ impl Core {
         consensus.set_snapshot_size(databases.size().bytes);
         let snapshots = Snapshotter::new(config.snapshots, config.settings.keep_log, restored.snapshot)
             .ignoring_transactions(consensus.has_bug(consensus::SeededBug::SnapshotBetweenParts));
+        let last =
+            (consensus.last_index(), consensus.term_at(consensus.last_index()).unwrap_or(consensus.term()));
         let mut core = Self {
-            replica: DataReplica::new(restored.snapshot, consensus.last_index(), config.settings.parts),
+            replica: DataReplica::new(restored.snapshot, last, config.settings.parts),
             consensus,
             databases,
             clients: Clients::new(&config.settings),

@@ -2,7 +2,7 @@
 //! and decides whether the databases take writes. The replica knows nothing of clients or peers.
 
 use super::effect::{Effect, Outbox};
-use super::last_writes::{LastWrites, WriteIndexes};
+use super::last_writes::{LastWrites, Leader, WriteIndexes};
 use super::quarantine::Quarantine;
 use super::shortage::Shortage;
 use super::verification::Verification;
@@ -54,7 +54,7 @@ pub(super) struct DataReplica {
 
 impl DataReplica {
     /// A follower whose databases are those of a snapshot at this entry, and whose log ends with the entry `last`.
-    pub fn new(applied: (Index, Term), last: Index, part_sizes: PartSizes) -> Self {
+    pub fn new(applied: (Index, Term), last: (Index, Term), part_sizes: PartSizes) -> Self {
         let mut replica = Self { part_sizes, writes: WriteIndexes::new(last), ..Self::default() };
         replica.handle_restored(applied);
         replica
@@ -140,15 +140,12 @@ impl DataReplica {
     }
 
     pub fn last_writes(&self, consensus: &Consensus) -> LastWrites {
-        let has_other_leader = !self.is_leading() && consensus.leader().is_some();
-        let (index, term) = self.applied;
-        let behind = (consensus.leader().is_some() && term < consensus.term()).then_some(index);
-        self.writes.last(
-            has_other_leader,
-            behind,
-            self.proposer.in_flight(),
-            consensus.durable_commit_index(),
-        )
+        let leader = match consensus.leader() {
+            _ if self.is_leading() => Leader::Own,
+            Some(_) => Leader::Other,
+            None => Leader::None,
+        };
+        self.writes.last(leader, self.applied, self.proposer.in_flight(), consensus.durable_commit_index())
     }
 
     pub fn poll_timeout(&self) -> Option<Time> {

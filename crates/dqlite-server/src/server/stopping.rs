@@ -96,7 +96,8 @@ fn finish_archive(archiver: HostedArchiver, gate: &WriteGate, begun: Instant) ->
     let last = loop {
         match gate.close(left(COMMIT_TIMEOUT).max(POLL)) {
             Some(last)
-                if (!last.is_final || archiver.awaits_replay(last)) && !left(COMMIT_TIMEOUT).is_zero() =>
+                if (!last.is_final || (last.has_leader && archiver.awaits_replay(last)))
+                    && !left(COMMIT_TIMEOUT).is_zero() =>
             {
                 dqlite_wire::pause(POLL)
             }

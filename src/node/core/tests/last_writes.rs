@@ -15,6 +15,7 @@ fn acknowledged(index: Index) -> LastWrites {
     LastWrites {
         index,
         earlier,
+        has_leader: true,
         newest_entry: index,
         has_acknowledged: true,
         is_final: true,
