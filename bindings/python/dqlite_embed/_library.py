@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import sqlite3
 import sys
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 PATH = os.path.join(os.path.dirname(os.path.abspath(__file__)), "libdqliteembed" + (".dylib" if sys.platform == "darwin" else ".so"))
 # Python runs signal handlers only between calls.
 WAIT_SECONDS = 0.05
+# The connections that no call is using, by process ID. Opening one takes longer than most calls.
+_idle: dict[int, list[sqlite3.Connection]] = {}
 
 
 class Error(Exception):
@@ -25,8 +29,8 @@ class Error(Exception):
 
 
 def call(function: str, *arguments: object) -> Any:
-    """Text comes back as bytes. Each call has its own connection, so threads and forked children share none."""
-    with closing(_connect()) as db:
+    """Text comes back as bytes. Threads and forked children share no connection."""
+    with _lend() as db:
         db.text_factory = bytes
         try:
             return db.execute(f"SELECT dqlite_{function}({','.join('?' * len(arguments))})", arguments).fetchone()[0]
@@ -52,11 +56,30 @@ def _result(number: int) -> Any:
     return result
 
 
+@contextmanager
+def _lend() -> Iterator[sqlite3.Connection]:
+    idle = _idle.setdefault(os.getpid(), [])
+    try:
+        db = idle.pop()
+    except IndexError:
+        db = _connect()
+    try:
+        yield db
+    finally:
+        idle.append(db)
+
+
+@atexit.register
+def _close_idle() -> None:
+    for db in _idle.pop(os.getpid(), []):
+        db.close()
+
+
 def _connect() -> sqlite3.Connection:
     if not hasattr(sqlite3.Connection, "load_extension"):
         _load_into_next_connection()
-        return sqlite3.connect(":memory:")
-    db = sqlite3.connect(":memory:")
+        return sqlite3.connect(":memory:", check_same_thread=False)
+    db = sqlite3.connect(":memory:", check_same_thread=False)
     try:
         db.enable_load_extension(True)
         db.load_extension(PATH)
