@@ -405,7 +405,13 @@ impl Connection {
     }
 
     fn failure(&self, message: &Message) -> Error {
-        match self.decode(message) {
+        // When a query without columns fails, the C library sends their count before the code. No text begins like a code.
+        let body = match message.body.as_chunks() {
+            ([[0, 0, 0, 0, 0, 0, 0, 0], [_, _, 0, 0, 0, 0, 0, 0], _, ..], _) => message.body.part(8..),
+            _ => &message.body,
+        };
+        let header = Header { words: 0, kind: message.kind, schema: message.schema, extra: 0 };
+        match self.decoded(Response::decode(Frame { header, body }, Context::default())) {
             Ok(Response::Failure { code, text }) => Error::Refused { code, text: string(text) },
             Ok(_) => self.unexpected_type(message),
             Err(error) => error,

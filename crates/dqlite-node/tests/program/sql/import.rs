@@ -138,6 +138,29 @@ fn a_row_may_refer_to_a_much_later_one() {
 }
 
 #[test]
+fn a_row_that_refers_to_a_later_one_is_not_blamed_for_another_error() {
+    let scene = Scene::new();
+    scene.csv("CREATE TABLE t(id INTEGER PRIMARY KEY, boss INTEGER REFERENCES t(id), CHECK(id < 9))");
+    assert!(refused(&import(&scene, "", "id,boss\n1,2\n2,2\n9,2\n")).contains("line 4: CHECK"));
+    assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n0\n");
+}
+
+#[test]
+fn each_row_may_refer_to_the_next_with_deferred_foreign_keys() {
+    let scene = Scene::new();
+    scene.csv(
+        "CREATE TABLE t(id INTEGER PRIMARY KEY, next INTEGER REFERENCES t(id)); CREATE INDEX i ON t(next)",
+    );
+    let rows: Vec<_> = (1..=20_000).map(|id| format!("{id},{}", id % 20_000 + 1)).collect();
+    let file = format!("id,next\n{}\n", rows.join("\n"));
+    assert!(refused(&import(&scene, "", &file)).contains("FOREIGN KEY"));
+    scene.write("a.csv", &file);
+    let script =
+        "BEGIN; PRAGMA defer_foreign_keys = ON;\n.import a.csv t\nCOMMIT; SELECT count(*) AS n FROM t";
+    assert_eq!(scene.csv(script), "n\n20000\n");
+}
+
+#[test]
 fn a_row_may_have_as_many_values_as_a_table_has_columns() {
     let scene = Scene::new();
     let row = |prefix| (0..2000).map(|number| format!("{prefix}{number}")).collect::<Vec<_>>().join(",");

@@ -10,8 +10,10 @@ use crate::commands::sql::session::{RolledBack, Session, refusal};
 const BYTES_MAX: usize = 256 << 10;
 const VALUES_MAX: usize = 2000;
 
-/// SQLite checks foreign keys at the end of a statement. So one whose rows may refer to later ones grows up to this size.
+/// SQLite checks foreign keys at the end of a statement. So one whose rows may refer to later ones doubles, until it has
+/// this size or would exceed SQLite's limit on parameters.
 const GROWN_BYTES_MAX: usize = 1 << 20;
+const PARAMS_MAX: usize = 32_766;
 const FOREIGN_KEY_FAILURE: u64 = 787;
 
 /// The errors that a single row can cause: SQLITE_ERROR from a function, SQLITE_CONSTRAINT and SQLITE_MISMATCH.
@@ -34,7 +36,7 @@ pub struct Batch {
 
 impl Batch {
     pub fn new(session: &mut Session, insert: Vec<u8>) -> Self {
-        let params_max = if session.has_extensions() { VALUES_MAX } else { 0 };
+        let params_max = if session.has_extensions() { PARAMS_MAX } else { 0 };
         Self {
             insert,
             params_max,
@@ -50,9 +52,10 @@ impl Batch {
         self.casts.resize(values.len(), false);
         self.bytes += values.iter().map(Stored::bytes).sum::<usize>();
         self.rows.push((line, values));
-        let is_full = self.bytes >= BYTES_MAX || (self.rows.len() + 1) * self.casts.len() > VALUES_MAX;
+        let count = self.rows.len() * self.casts.len();
+        let is_full = self.bytes >= BYTES_MAX || count + self.casts.len() > VALUES_MAX;
         if is_full && self.bytes >= 2 * self.refused_bytes {
-            self.flush(session, self.bytes < GROWN_BYTES_MAX)?;
+            self.flush(session, self.bytes < GROWN_BYTES_MAX && 2 * count <= PARAMS_MAX)?;
         }
         Ok(())
     }
@@ -86,15 +89,23 @@ impl Batch {
             return Ok(());
         }
         // The error does not identify the row, so insert them one at a time to find it.
+        let mut is_whole = true;
         for row in &rows {
-            self.send(session, std::slice::from_ref(row)).with_context(|| format!("line {}", row.0))?;
+            let Err(own) = self.send(session, std::slice::from_ref(row)) else { continue };
+            // Alone, a row also fails if it refers to a later one.
+            let is_other =
+                refusal(&own).is_some_and(|(own, _)| own == FOREIGN_KEY_FAILURE && Some(own) != code);
+            if !is_other {
+                return Err(own.context(format!("line {}", row.0)));
+            }
+            is_whole = false;
         }
-        Ok(())
+        if is_whole { Ok(()) } else { Err(error.context(lines())) }
     }
 
     fn send(&mut self, session: &mut Session, rows: &[(u64, Vec<Stored>)]) -> anyhow::Result<()> {
         let mut sql = self.insert.clone();
-        let mut params = Vec::with_capacity(self.params_max);
+        let mut params = Vec::with_capacity(self.params_max.min(rows.len() * self.casts.len()));
         for (_, values) in rows {
             let mut opening = b'(';
             for (value, is_cast) in values.iter().zip(&mut self.casts) {

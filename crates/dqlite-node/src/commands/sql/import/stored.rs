@@ -48,6 +48,10 @@ impl Stored {
         match self {
             Self::Null => sql!("NULL"),
             Self::Integer(number) => number.to_string().into(),
+            // Every SQLite reads these exactly. Its time for an expression grows with the others in the statement.
+            Self::Float(number) if number.fract() == 0.0 && number.abs() < 1e15 => {
+                format!("{number:.1}").into()
+            }
             Self::Float(number) if number.is_finite() => float::binary_expression(*number).into(),
             Self::Float(number) => sql!(if *number < 0.0 { "-9e999" } else { "9e999" }),
             Self::Decimal(number) => sql!(number),
