@@ -1,16 +1,20 @@
-//! A rollback journal: its start in memory, and the rest in a temporary file. SQLite needs it to roll back its own
+//! A rollback journal: its start and its end in memory, and the rest in a temporary file. SQLite needs it to roll back its own
 //! transactions; the cluster does not.
 
 use crate::base::error::{VfsError, code};
 use crate::base::memory;
 use crate::base::overflow::{self, Overflow};
 
+/// SQLite appends each page in three writes. The file gets them in pieces of this size.
+const END_BYTES: usize = if cfg!(test) { 10_000 } else { 256 << 10 };
+
 #[derive(Debug, Default)]
 pub struct Journal {
     /// It does not grow once there is a file.
     start: Vec<u8>,
-    /// Has the bytes after `start`, at their offsets in the journal.
+    /// Has the bytes between `start` and `end`, at their offsets in the journal.
     overflow: Overflow,
+    end: Vec<u8>,
     size: u64,
 }
 
@@ -20,9 +24,10 @@ impl Journal {
         let wanted = out.len();
         let (there, beyond) = out.split_at_mut(count_before(self.size, offset, wanted));
         beyond.fill(0);
+        let (there, last) = there.split_at_mut(count_before(self.end_offset(), offset, there.len()));
+        copy_from(&self.end, offset.saturating_sub(self.end_offset()), last);
         let (head, tail) = there.split_at_mut(count_before(self.start.len() as u64, offset, there.len()));
-        let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        head.iter_mut().zip(self.start.get(from..).unwrap_or_default()).for_each(|(to, from)| *to = *from);
+        copy_from(&self.start, offset, head);
         if let Some(file) = self.overflow.file().filter(|_| !tail.is_empty()) {
             file.read(offset + head.len() as u64, tail)?;
         }
@@ -31,6 +36,10 @@ impl Journal {
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), VfsError> {
         let end = offset.checked_add(bytes.len() as u64).ok_or_else(no_memory)?;
+        let is_appended = offset == self.size;
+        if !is_appended || self.end.len() >= END_BYTES {
+            self.store_end()?;
+        }
         if end > overflow::memory_max() as u64 {
             self.overflow.create();
         }
@@ -42,10 +51,26 @@ impl Journal {
         if let Some(place) = self.start.get_mut(from..).and_then(|rest| rest.get_mut(..head.len())) {
             place.copy_from_slice(head);
         }
-        if let Some(file) = self.overflow.file().filter(|_| !tail.is_empty()) {
+        if is_appended {
+            self.end.try_reserve(tail.len()).map_err(|_| no_memory())?;
+            self.end.extend_from_slice(tail);
+        } else if let Some(file) = self.overflow.file().filter(|_| !tail.is_empty()) {
             file.write(offset + head.len() as u64, tail)?;
         }
         self.size = self.size.max(end);
+        Ok(())
+    }
+
+    fn end_offset(&self) -> u64 {
+        self.size - self.end.len() as u64
+    }
+
+    /// After a failure the bytes stay in memory, so that SQLite can still roll back.
+    fn store_end(&mut self) -> Result<(), VfsError> {
+        if let Some(file) = self.overflow.file().filter(|_| !self.end.is_empty()) {
+            file.write(self.end_offset(), &self.end)?;
+            self.end.clear();
+        }
         Ok(())
     }
 
@@ -66,6 +91,7 @@ impl Journal {
         } else if size < self.size {
             self.overflow.file().map_or(Ok(()), |file| file.truncate(size))?;
             self.start.truncate(usize::try_from(size).unwrap_or(usize::MAX));
+            self.end.truncate(count_before(size, self.end_offset(), self.end.len()));
             self.size = size;
         }
         Ok(())
@@ -81,13 +107,18 @@ fn count_before(end: u64, offset: u64, count: usize) -> usize {
     usize::try_from(end.saturating_sub(offset)).map_or(count, |before| before.min(count))
 }
 
+fn copy_from(bytes: &[u8], offset: u64, out: &mut [u8]) {
+    let from = usize::try_from(offset).unwrap_or(usize::MAX);
+    out.iter_mut().zip(bytes.get(from..).unwrap_or_default()).for_each(|(to, from)| *to = *from);
+}
+
 fn no_memory() -> VfsError {
     VfsError::new(code::IOERR_NOMEM, "out of memory")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Journal, overflow};
+    use super::{END_BYTES, Journal, overflow};
 
     #[test]
     fn it_is_a_file() {
@@ -115,7 +146,12 @@ mod tests {
         };
         let mut largest = 0;
         for step in 0..2000_usize {
-            let offset = if step % 100 == 99 { 0 } else { below(expected.len() + 2000) };
+            let offset = match step % 100 {
+                99 => 0,
+                49 => expected.len().saturating_sub(below(12_000)),
+                _ if below(2) == 0 => expected.len(),
+                _ => below(expected.len() + 2000),
+            };
             if step % 50 == 49 {
                 journal.truncate(offset as u64).unwrap();
                 expected.truncate(offset);
@@ -129,7 +165,7 @@ mod tests {
             let mut found = vec![9; expected.len() - from];
             assert_eq!(journal.read(from as u64, &mut found), Ok(true));
             assert!(found == expected[from..] && journal.size() == expected.len() as u64, "{step}");
-            assert!(journal.start.len() <= overflow::memory_max());
+            assert!(journal.start.len() <= overflow::memory_max() && journal.end.len() < 2 * END_BYTES);
             largest = largest.max(expected.len());
         }
         assert!(largest > overflow::memory_max());
