@@ -114,7 +114,9 @@ fn replay(release: &str) {
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             // Our CONNECT has two more words with the ID that `hello` has given, and two about parts.
             let receiver = format!("to node {}", u64::from_le_bytes(hello[16..24].try_into().unwrap()));
-            let mut ours = [&opening[..], format!("{receiver:\0<16}parts if needed\0").as_bytes()].concat();
+            // A 32-bit node has a memory budget by default.
+            let parts = if cfg!(target_pointer_width = "32") { "parts if large" } else { "parts if needed" };
+            let mut ours = [&opening[..], format!("{receiver:\0<16}{parts:\0<16}").as_bytes()].concat();
             ours[8] += 4;
             assert_eq!(read(&mut stream, ours.len(), what), ours, "{release}");
             back = Some(stream);
