@@ -20,6 +20,7 @@ import shlex
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
@@ -90,9 +91,13 @@ class Site(ExitStack):
         output = subprocess.PIPE if until else subprocess.DEVNULL
         with tempfile.TemporaryFile() as errors:
             with subprocess.Popen(["sh", "-c", command], cwd=self.folder, env=self.program.environment, stdout=output, stderr=errors) as process:
+                # A wait with a timeout polls, which adds up to 50 ms.
+                limit = threading.Timer(TIMEOUT, process.kill)
+                limit.start()
                 try:
-                    is_done = any(until in line for line in process.stdout) if process.stdout else process.wait(TIMEOUT) == 0
+                    is_done = any(until in line for line in process.stdout) if process.stdout else process.wait() == 0
                 finally:
+                    limit.cancel()
                     process.kill()
             if not is_done:
                 errors.seek(0)
