@@ -55,7 +55,7 @@ LINK_DYNAMICALLY = $(if $(findstring -musl,$(RUST_TARGET)),$(if $(findstring crt
 
 # NAME, COMMAND: the recipe of a copy of Cargo's file. It always runs, since only Cargo knows what is stale.
 define from_cargo
-@command -v $(firstword $(CARGO)) >/dev/null || { echo "make: cargo not found: install Rust 1.89 or newer (https://rustup.rs)" >&2; exit 1; }
+@command -v $(firstword $(CARGO)) >/dev/null || { echo "make: cargo not found: install Rust 1.100 or newer (https://rustup.rs)" >&2; exit 1; }
 tools/cargo-file $(1) $@ $(LINK_DYNAMICALLY) $(2)
 endef
 

@@ -1,4 +1,4 @@
-/* The header by itself: this file is compiled as C99, C11 and C++11 with every warning on. It declares each function
+/* The header by itself: this file is compiled as C99, C11, C23 and C++11 with every warning on. It declares each function
  * once more, which the compiler refuses where the two differ, and looks at sizes, offsets and constants. */
 #include <dqlite.h>
 /* A second time, for the guard. */

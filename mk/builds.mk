@@ -3,7 +3,7 @@
 #   make builds             all of them; ONLY=EXPRESSION for some of the scenarios
 #   make build-NAME-test    one of BUILDS below, as CI runs them in rotation
 
-BUILDS := alpine arch_linux cargo_c cargo_install cargo_library cargo_workspace debian fedora gentoo recommended_compiler yocto
+BUILDS := alpine arch_linux cargo_c cargo_install cargo_library cargo_optimised cargo_workspace debian fedora gentoo yocto
 ROTATING_BUILDS := $(BUILDS:%=build-%-test)
 .PHONY: builds builds-test $(ROTATING_BUILDS)
 

@@ -5,7 +5,7 @@
 
 .PHONY: dist dist-programs dist-server soak-dist
 
-# That of Debian 10 and RHEL 8, and the oldest that Node.js 20 supports.
+# That of Debian 10 and RHEL 8, and the oldest that Node.js 26 supports.
 DIST_GLIBC   := 2.28
 DIST_RELEASE := dist$(if $(filter-out release,$(PROFILE)),/$(PROFILE))/release
 # Apart from other builds, which have the same Rust targets with other compilers.

@@ -17,7 +17,7 @@ License:        Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause AND ISC AND MIT AND
 Source0:        %{name}_%{version}.orig.tar.xz
 Source1:        %{name}_%{version}.orig-vendor.tar.xz
 
-BuildRequires:  cargo >= 1.89
+BuildRequires:  cargo >= 1.100
 BuildRequires:  diffutils findutils gcc make python3
 BuildRequires:  /usr/bin/protoc
 BuildRequires:  pkgconfig(sqlite3) >= 3.34

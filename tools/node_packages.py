@@ -12,9 +12,8 @@ from pathlib import Path
 
 from python_packages import TARGET
 
-# The first with `node:sqlite` and its extensions.
-OLDEST = (22, 13)
-INSTALLED = "22.22.3"
+OLDEST = (26, 0)
+INSTALLED = "26.10.0"
 
 
 def search_path() -> str | None:

@@ -63,7 +63,7 @@ def metadata() -> str:
 Name: dqlite-embed
 Version: {version()}
 Summary: SQLite, replicated with Raft, inside a Python program
-Requires-Python: >=3.10
+Requires-Python: >=3.15
 License: Apache-2.0
 License-File: LICENSE
 License-File: crates.txt

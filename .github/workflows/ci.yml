@@ -24,7 +24,7 @@ jobs:
     # The tests use Debian's packages, and as root make namespaces and mount file systems.
     container:
       # The stages deny warnings, and a newer compiler brings new ones. Raise this in the commit that fixes those.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
@@ -32,9 +32,16 @@ jobs:
           # Earlier releases are built from the history.
           fetch-depth: 0
           persist-credentials: false
-      # It installs Node.js and other releases of SQLite.
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.27"
+          cache: false
+      # It installs Python, Node.js and other releases of SQLite.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - run: |
+          micromamba create --yes --prefix /opt/tools --override-channels --channel conda-forge python=3.15 cmake=4.4
+          mkdir /opt/bin && ln -s /opt/tools/bin/python3 /opt/tools/bin/cmake /opt/bin && echo /opt/bin >> "$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && rustup component add clippy rustfmt
       - run: .ci/run ${{ matrix.stage }}

@@ -1,4 +1,4 @@
-cmake_minimum_required(VERSION 3.13)
+cmake_minimum_required(VERSION 4.4)
 project(node C)
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(dqlite REQUIRED IMPORTED_TARGET dqlite)

@@ -77,5 +77,5 @@ fn transact<T>(
 }
 
 fn outcome(error: &rusqlite::Error) -> Outcome {
-    error.sqlite_error().map_or(Outcome::Failed, |error| Outcome::of(error.extended_code))
+    error.sqlite_error().map_or(Outcome::Failed, |error| Outcome::of(error.extended_code.into()))
 }

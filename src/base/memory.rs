@@ -48,7 +48,7 @@ pub fn has_reserve() -> bool {
 /// Stores the address of a new reserve. Returns `false` if another thread has already created one.
 pub fn keep_reserve(address: usize) -> bool {
     let kept = |found| (found <= NONE_YET).then_some(address);
-    RESERVE.fetch_update(Ordering::AcqRel, Ordering::Acquire, kept).is_ok()
+    RESERVE.try_update(Ordering::AcqRel, Ordering::Acquire, kept).is_ok()
 }
 
 /// Spends the reserve; returns its address, so that the caller can release it.

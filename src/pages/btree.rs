@@ -32,7 +32,9 @@ pub(super) fn ends_within(page: &[u8]) -> bool {
     let local = Local::new(kind, page.len());
     places.is_some_and(|places| {
         places
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .all(|at| page.get(number(at)..).and_then(|cell| end(kind, &local, cell)).is_some())
     })
 }

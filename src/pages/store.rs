@@ -393,7 +393,7 @@ impl CacheShare {
         let limit = self.store.budget.writer_cache_bytes();
         used.fetch_sub(self.bytes, Ordering::Relaxed);
         let add = |others: usize| others.checked_add(bytes).filter(|sum| *sum <= limit);
-        let fits = used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
+        let fits = used.try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok();
         self.bytes = if fits { bytes } else { 0 };
         fits
     }

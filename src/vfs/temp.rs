@@ -74,7 +74,7 @@ impl Budget {
     fn take_disk(&self, file: &File, bytes: u64) -> Result<(), Code> {
         let free = (self.free)(file).map_err(|error| write_code(&error))?;
         let fits = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= free);
-        let taken = self.on_disk.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
+        let taken = self.on_disk.try_update(Ordering::Relaxed, Ordering::Relaxed, fits);
         taken.map(drop).map_err(|used| {
             log::warn!(
                 "temporary files take {used} bytes on disk, {free} are free: the limit is reached, a statement fails"
@@ -86,7 +86,7 @@ impl Budget {
     fn take(&self, bytes: usize) -> bool {
         let fits =
             |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.limit.load(Ordering::Relaxed));
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
     fn give_back(&self, bytes: usize) {

@@ -39,8 +39,8 @@ fn plain_value(value: ValueRef<'_>) -> Value {
 
 fn code(error: &rusqlite::Error) -> u64 {
     match error {
-        rusqlite::Error::SqliteFailure(failure, _) => failure.extended_code as u64,
-        rusqlite::Error::SqlInputError { error, .. } => error.extended_code as u64,
+        rusqlite::Error::SqliteFailure(failure, _) => failure.extended_code.get() as u64,
+        rusqlite::Error::SqlInputError { error, .. } => error.extended_code.get() as u64,
         other => panic!("plain SQLite: {other}"),
     }
 }

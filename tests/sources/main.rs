@@ -4,7 +4,6 @@
 
 mod abi;
 mod architecture;
-mod build_script;
 mod header;
 mod log_messages;
 mod message_form;

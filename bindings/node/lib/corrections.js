@@ -104,11 +104,8 @@ function renameColumn(statement) {
   statement.iterate = function* (/** @type {unknown[]} */ ...values) {
     for (const row of iterate.apply(statement, values)) yield renameKey(row);
   };
-  // Early releases of node:sqlite lack it.
-  if (columns) {
-    const rename = (/** @type {{ name: string }} */ it) => Object.assign(it, { name: PRAGMA_COLUMNS.get(it.name) ?? it.name });
-    statement.columns = () => columns.call(statement).map(rename);
-  }
+  const rename = (/** @type {{ name: string }} */ it) => Object.assign(it, { name: PRAGMA_COLUMNS.get(it.name) ?? it.name });
+  statement.columns = () => columns.call(statement).map(rename);
 }
 
 /** @param {any} row An object, an array or a value, depending on the statement's mode. */

@@ -117,7 +117,7 @@ function builtInBinding() {
   try {
     return require("node:sqlite").DatabaseSync;
   } catch (cause) {
-    const remedy = "use 22.13 or newer, or pass the class Database of better-sqlite3 as the option sqlite";
+    const remedy = "pass the class Database of better-sqlite3 as the option sqlite";
     throw new DqliteError("invalid-option", `Node.js ${process.version} has no node:sqlite: ${remedy}`, { cause });
   }
 }

@@ -1,4 +1,3 @@
-// @ts-ignore The types of Node.js 20 lack this module, and programs with better-sqlite3 do not need it.
 import type { DatabaseSync } from "node:sqlite";
 
 /** The class of a binding's connections: `DatabaseSync` of node:sqlite, or `Database` of better-sqlite3. */

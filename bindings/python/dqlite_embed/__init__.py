@@ -4,8 +4,6 @@
     db = node.connect("app")            # a sqlite3.Connection
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import math
@@ -16,16 +14,16 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Literal, Union
+from typing import Any, Literal
 
 from ._corrections import correct_connect
 from ._library import Error, call, call_interruptibly
 
 __all__ = ["Error", "Health", "Member", "Node"]
 
-_Path = Union[str, os.PathLike[str]]
-_Duration = Union[float, str, timedelta, None]
-_Mode = Literal["ro", "rw", None]
+type _Path = str | os.PathLike[str]
+type _Duration = float | str | timedelta | None
+type _Mode = Literal["ro", "rw", None]
 _running: set[int] = set()
 
 

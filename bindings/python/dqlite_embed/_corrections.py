@@ -4,8 +4,6 @@ Outside a transaction such a write commits after its last row, or when it is res
 reset. So the cursors here read all its rows in `execute`, and hand them out later.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

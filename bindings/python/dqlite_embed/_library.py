@@ -1,7 +1,5 @@
 """Calls the SQL functions of the loadable library."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import sqlite3

@@ -8,7 +8,7 @@
 
 use dqlite_formats::text::sql_name;
 use rusqlite::config::DbConfig;
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Result, Statement, params_from_iter};
 
 use crate::record::{Encoding, Value, unescape};
@@ -187,7 +187,7 @@ impl Writer<'_> {
             Value::Text(text) => ValueRef::Text(text),
             Value::Blob(blob) => ValueRef::Blob(blob),
         });
-        let values = rowid.map(ValueRef::Integer).into_iter().chain(fields).map(ToSqlOutput::Borrowed);
+        let values = rowid.map(ValueRef::Integer).into_iter().chain(fields);
         self.delete.execute([])?;
         self.insert.execute(params_from_iter(values)).map(drop)
     }

@@ -46,7 +46,7 @@
 //!     loop {
 //!         match db.transaction_with_behavior(Immediate).and_then(|tx| work(&tx).and_then(|()| tx.commit())) {
 //!             Err(rusqlite::Error::SqliteFailure(error, _))
-//!                 if Outcome::of(error.extended_code) == Outcome::Retry && retries.next().is_some() => {}
+//!                 if Outcome::of(error.extended_code.into()) == Outcome::Retry && retries.next().is_some() => {}
 //!             // After `Outcome::MayHaveCommitted`, look for the rows before writing them again.
 //!             result => return result,
 //!         }

@@ -64,7 +64,7 @@ impl Drop for Counted {
     fn drop(&mut self) {
         for (count, part) in [(&THREADS, 1), (&STACK_BYTES, self.stack_bytes)] {
             // A thread that was counted while another one reset the counts is missing from them.
-            let _always_ok = count.fetch_update(Relaxed, Relaxed, |count| Some(count.saturating_sub(part)));
+            let _always_ok = count.try_update(Relaxed, Relaxed, |count| Some(count.saturating_sub(part)));
         }
     }
 }

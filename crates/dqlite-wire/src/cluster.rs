@@ -458,7 +458,7 @@ impl Candidate {
                 Ok(WaitingStream::new(stream, connector, &self.address, until.max(allowed).min(deadline)))
             }
             Dialed::Pending(wait) => {
-                self.dial = Some((wait, begun)).filter(|_| begun.elapsed() < DIAL_TIME_MAX);
+                self.dial = (begun.elapsed() < DIAL_TIME_MAX).then_some((wait, begun));
                 Err(timed_out())
             }
         }

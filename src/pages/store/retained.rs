@@ -131,7 +131,7 @@ impl Import {
     /// slot's stays in memory.
     pub fn add(&self, page: Page) -> io::Result<StoredPage> {
         let less = |left: usize| left.checked_sub(1);
-        let is_held = || self.held_max.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
+        let is_held = || self.held_max.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
         if page.as_slice().len() != SLOT_BYTES || is_held() {
             return Ok(page.into());
         }

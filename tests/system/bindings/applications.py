@@ -14,7 +14,7 @@ class Django:
     """Under gunicorn with four workers. `packages` is the folder with the installed wheel."""
 
     def __init__(self, packages, options):
-        self.folder, self._options, self._programs = HERE / "django_site", options, install(["django==5.2.20", "gunicorn==27.0.1"])
+        self.folder, self._options, self._programs = HERE / "django_site", options, install(["django==6.1.4", "gunicorn==27.0.1"])
         if not (self._programs / "gunicorn").exists():
             raise Missing("Django and gunicorn cannot be installed")
         self.environment = {

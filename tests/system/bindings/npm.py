@@ -10,7 +10,7 @@ def install(folder, loadable, program, dependencies):
     """Installs it into a new folder, beside the packages that the project `dependencies` locks. Returns an environment for Node.js."""
     path, modules = node_packages.search_path(), node_packages.install(dependencies)
     if not path:
-        raise Missing("neither Node.js 22.13 with npm nor micromamba was found")
+        raise Missing("neither Node.js 26 with npm nor micromamba was found")
     if not modules.exists():
         raise Missing("the npm packages cannot be installed")
     environment = {"PATH": f"{folder}/node_modules/.bin:{path}", "HOME": str(folder)}

@@ -79,13 +79,8 @@ def test_cargo_library(checkout, folder):
     checkout.refuse("would end the host", aborting, CARGO_BUILD_BUILD_DIR=folder / "intermediate")
 
 
-def test_recommended_compiler(checkout, provide, try_c_and_go):
-    """Optimised, since the optimiser is the reason for the recommendation."""
-    version = re.search(r"use Rust (\S+) or newer\*\*", (ROOT / "docs/start/install.md").read_text())[1]
-    install = f"rustup run {version} true || rustup toolchain install {version} --profile minimal --no-self-update"
-    provide("sh", "-c", f"{install} || ! echo 'missing: Rust {version}, which rustup cannot fetch' >&2")
-    assert "warning" not in checkout.run(f"unset {' '.join(UNOPTIMISED)}; rustup run {version} cargo build --release -p dqlite")
-    assert f"rustc version {version} " in checkout.run("readelf -p .comment target/release/libdqlite.so")
+def test_cargo_optimised(checkout, try_c_and_go):
+    assert "warning" not in checkout.run(f"unset {' '.join(UNOPTIMISED)}; cargo build --release -p dqlite")
     try_c_and_go(checkout.path / "target/release")
 
 

@@ -11,7 +11,5 @@ from harness import Missing
 
 @pytest.mark.soak
 def test_closed_blobs_are_kept_when_leaders_are_killed(site, server, folder, size):
-    if not hasattr(sqlite3, "Blob"):
-        raise Missing("blobs need Python 3.11")
     server.environment["PYTHONPATH"] = str(site)
     check_acknowledged_rows([sys.executable, Path(__file__).parent / "programs/blob_writer.py"], server, folder, size("kills", 12))

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.soak
 SOURCES = Path(__file__).parent / "dependant"
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "dependants"
 LIBRARY = TARGET / "debug/libdependant.so"
-OLDEST_RUSQLITE = re.search(r'^rusqlite = \{ version = ">=([\d.]+)', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[1]
+OLDEST_RUSQLITE = re.search(r"^\| rusqlite \| ([\d.]+) to ", (ROOT / "docs/coding/rust.md").read_text(), re.MULTILINE)[1]
 
 
 def output(*command, **options):

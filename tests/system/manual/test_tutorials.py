@@ -155,12 +155,11 @@ def download():
     """Installs what the examples import, since a namespace has no network. Returns the variables with which they find it."""
     folder = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "tools/manual"
     folder.mkdir(parents=True, exist_ok=True)
-    python = folder / "python/bin/python3.13"
+    python = folder / "python/bin/python3.15"
     conda = ["micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
     if not python.exists():
-        create = [*conda, "python=3.13", "pip", "--prefix"]
-        subprocess.run([*(create if shutil.which("micromamba") else ["python3.13", "-m", "venv"]), folder / "python"], check=True)
-    packages = ["sqlalchemy-dqlite==0.8.0", "alembic==1.20.1", "django==5.2.20"]
+        subprocess.run(["python3", "-m", "venv", folder / "python"], check=True)
+    packages = ["sqlalchemy-dqlite==0.8.0", "alembic==1.21.0", "django==6.1.4"]
     subprocess.run([python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", *packages], check=True)
     if not (folder / "minio").exists() and not shutil.which("minio"):
         subprocess.run([*conda, "minio-server=2025.01.20", "minio-client", "--prefix", folder / "minio"], check=True)
@@ -169,7 +168,7 @@ def download():
         copy = ["org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy", f"-Dartifact=org.xerial:sqlite-jdbc:{JDBC}"]
         subprocess.run(["mvn", "--quiet", "--batch-mode", *copy, f"-DoutputDirectory={folder}"], cwd=folder, check=True)
     if not (folder / "node_modules/better-sqlite3").exists():
-        subprocess.run(["npm", "install", "--no-audit", "--no-fund", "--prefix", folder, "better-sqlite3@12.11.1"], check=True)
+        subprocess.run(["npm", "install", "--no-audit", "--no-fund", "--prefix", folder, "better-sqlite3@13.3.0"], check=True)
     shutil.copytree(EXAMPLES / "rust", folder / "rust", dirs_exist_ok=True, ignore=shutil.ignore_patterns("target"))
     subprocess.run(["cargo", "fetch", "--quiet"], cwd=folder / "rust", check=True)
     return python, {
@@ -187,8 +186,8 @@ def install(dist, program, folder, with_downloads):
     environment = {name: value for name, value in os.environ.items() if name not in ("CARGO_TARGET_DIR", "MAKEFLAGS")}
     if with_downloads:
         python, variables = download()
-        (prefix / "bin/python3.13").write_text(f'#!/bin/sh\nexec "{python}" "$@"\n')
-        (prefix / "bin/python3.13").chmod(0o755)
+        (prefix / "bin/python3.15").write_text(f'#!/bin/sh\nexec "{python}" "$@"\n')
+        (prefix / "bin/python3.15").chmod(0o755)
         environment.update(variables)
     return {
         **environment,

@@ -60,7 +60,7 @@ def old_system(files, build_folder):
     if os.geteuid() != 0 or not shutil.which("micromamba"):
         raise Missing("an old system needs root and micromamba")
     prefix, root = build_folder / "runtimes", build_folder / "old-system"
-    packages = [f"sysroot_linux-{MACHINE.removeprefix('x86_')}={GLIBC}", "python=3.10", "pip", f"nodejs={node_packages.INSTALLED}"]
+    packages = [f"sysroot_linux-{MACHINE.removeprefix('x86_')}={GLIBC}", "python=3.15", "pip", f"nodejs={node_packages.INSTALLED}"]
     output("micromamba", "create", "--quiet", "--yes", f"--prefix={prefix}", "--override-channels", "--channel=conda-forge", *packages)
     (prefix / f"{MACHINE}-conda-linux-gnu/sysroot").rename(root)
     for name in "dev", "proc", "tmp", prefix.parent.relative_to("/"):

@@ -110,7 +110,7 @@ def test_php_in_servers_that_fork(programs, folder):
 
 def test_django_migrates_there_and_back(programs, python_with):
     """SQLite's tables are made anew for most changes."""
-    manage = python_with("Django==5.2.*"), SOURCES / "project.py"
+    manage = python_with("Django==6.1.*"), SOURCES / "project.py"
     commands = ["migrate", "createsuperuser --noinput --username a --email a@example.org", "migrate auth 0005", "migrate"]
     commands += ["dumpdata contenttypes auth.permission", "check --database default"]
 

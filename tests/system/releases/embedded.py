@@ -42,7 +42,7 @@ def make(installation: Installation, scratch: Path) -> Iterator[Made]:
 def path_with_node() -> str:
     """The first call may install Node.js, so it needs the network."""
     if not (path := node_packages.search_path()):
-        raise Missing("neither Node.js 22.13 with npm nor micromamba was found")
+        raise Missing("neither Node.js 26 with npm nor micromamba was found")
     return path
 
 

@@ -25,8 +25,6 @@ pub enum Place {
 }
 
 impl Place {
-    // Inlined into a loop over a `Target::Time`, Rust 1.95 reads out of bounds here: rust-lang/rust#159035.
-    #[inline(never)]
     pub fn index(self) -> u64 {
         match self {
             Self::Index(index) | Self::Position(Position { index, .. }) => index,

@@ -67,7 +67,7 @@ fn a_leader_reads_without_requests_and_a_transaction_keeps_its_version() {
     assert!(count(&writer, "reads") == 0 && count(&writer, "KiB") <= 256, "{}", status(&writer));
 
     let refusal = reader.execute_batch("UPDATE wide SET n = n + 1").unwrap_err();
-    assert_eq!((refusal.sqlite_error().unwrap().extended_code, sum(&reader)), (517, Ok(0)));
+    assert_eq!((refusal.sqlite_extended_error_code().unwrap(), sum(&reader)), (517, Ok(0)));
     reader.execute_batch("ROLLBACK").unwrap();
     writer.execute_batch("BEGIN; SELECT 1 FROM wide WHERE n = 9; UPDATE wide SET n = n + 1; COMMIT").unwrap();
     assert_eq!(sum(&reader), Ok(2000));

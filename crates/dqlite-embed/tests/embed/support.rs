@@ -51,7 +51,7 @@ pub fn insert(db: &Connection, row: i64) {
 }
 
 pub fn outcome(error: &rusqlite::Error) -> Outcome {
-    Outcome::of(error.sqlite_error().unwrap().extended_code)
+    Outcome::of(error.sqlite_extended_error_code().unwrap())
 }
 
 pub fn rows(db: &Connection) -> Vec<i64> {

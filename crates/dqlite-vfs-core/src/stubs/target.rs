@@ -200,8 +200,7 @@ mod tests {
         let files = [target.certificate.cert, target.certificate.key, target.certificate.ca];
         assert_eq!(
             files,
-            ["/app/1.crt", "/etc/1.key", ""]
-                .map(|file| Some(PathBuf::from(file)).filter(|_| !file.is_empty()))
+            ["/app/1.crt", "/etc/1.key", ""].map(|file| (!file.is_empty()).then(|| PathBuf::from(file)))
         );
         let target = parse("DQLite://a:1, b:2/app ?mode=ro&connect=forever&ca=my%20ca # note").unwrap();
         assert_eq!((target.connect, target.is_read_only), (CONNECT_RANGE.1, true));

@@ -124,7 +124,7 @@ fn work(path: &Path, history: &File, run: i64, thread: i64) {
     // One write for each line. A kill may cut it short, so it begins with the line break.
     let mut record =
         |fields: String| file.write_all(format!("\n{{\"run\": {run}, {fields}}}").as_bytes()).unwrap();
-    for id in (run * THREADS + thread) * 1_000_000.. {
+    for id in (run * THREADS + thread) * 1_000_000..=i64::MAX {
         let first_key = i64::try_from(history.metadata().unwrap().len() / HISTORY_BYTES_PER_KEY).unwrap();
         let read = first_key + draw(id, "read", 3);
         let written = first_key + draw(id, "write", 3);
@@ -180,7 +180,7 @@ fn probe(
         None => db.execute(PROBE, (key, value)).unwrap_err(),
         Some(behavior) => db.transaction_with_behavior(behavior)?.execute(PROBE, (key, value)).unwrap_err(),
     };
-    let found = match error.sqlite_error().unwrap().extended_code {
+    let found = match error.sqlite_extended_error_code().unwrap() {
         ffi::SQLITE_CONSTRAINT_UNIQUE => "present",
         ffi::SQLITE_CONSTRAINT_NOTNULL => "absent",
         _ => return Err(error),
@@ -212,7 +212,7 @@ fn list(db: &Connection, key: i64) -> rusqlite::Result<String> {
 }
 
 fn describe(db: &Connection, error: &rusqlite::Error) -> String {
-    let code = error.sqlite_error().unwrap().extended_code;
+    let code = error.sqlite_extended_error_code().unwrap();
     let last: String = db.query_row("PRAGMA dqlite_last_code", [], |row| row.get(0)).unwrap();
     let outcome = Outcome::of(code);
     let by_pragma = Outcome::of(last.parse().unwrap());

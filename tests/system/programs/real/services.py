@@ -7,7 +7,7 @@ import secrets
 from harness import Failure, free_address
 from harness.waiting import TIMEOUT
 
-PACKAGES = ["matrix-synapse==1.163.2", "jupyterhub==6.1.1"]
+PACKAGES = ["matrix-synapse==1.167.1", "jupyterhub==6.3.0"]
 
 
 class Service:

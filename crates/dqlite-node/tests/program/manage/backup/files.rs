@@ -14,7 +14,7 @@ pub fn open(path: &Path) -> Connection {
     let database = Connection::open(path).unwrap();
     database.create_collation("backwards", |a, b| a.chars().rev().cmp(b.chars().rev())).unwrap();
     let flags = FunctionFlags::SQLITE_DETERMINISTIC | FunctionFlags::SQLITE_INNOCUOUS;
-    let kind = |call: &rusqlite::functions::Context<'_>| Ok(call.get_raw(0).data_type().to_string());
+    let kind = |call: &mut rusqlite::functions::Context<'_>| Ok(call.get_raw(0).data_type().to_string());
     database.create_scalar_function("kind", 1, flags, kind).unwrap();
     database.execute_batch("PRAGMA synchronous = OFF; PRAGMA ignore_check_constraints = ON").unwrap();
     database
