@@ -8,12 +8,10 @@ from _pytest.mark import KeywordMatcher
 
 
 def stale_filters(config, collected, selected):
-    """Each word of -k must match a collected scenario, each of -m must be a marker, and each path must have a selected scenario."""
-    markers = {re.match(r"\w+", line)[0] for line in config.getini("markers")}
+    """Each word of -k must match a collected scenario, and each path must have a selected scenario."""
     matchers = [KeywordMatcher.from_item(item) for item in collected] if config.option.keyword else []
     return [
         *(f"-k {word}" for word in words(config.option.keyword) if not any(matches(word) for matches in matchers)),
-        *(f"-m {word}" for word in words(config.option.markexpr) if word not in markers),
         *(argument for argument in config.args if not names_any(config, argument, selected)),
     ]
 

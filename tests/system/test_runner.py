@@ -62,7 +62,7 @@ def test_a_name_that_matches_nothing_fails(run):
     ("options", "stale"),
     [
         (["-k", "longest or misspelt", "--numprocesses=1"], "-k misspelt"),
-        (["-k", "longest and not misspelt", "-m", "check and not smok"], "-k misspelt, -m smok"),
+        (["-k", "longest and not misspelt"], "-k misspelt"),
         (["-k", "longest", "test_other.py"], "test_other.py"),
     ],
     ids=["one_of_two_names", "exclusions", "path"],

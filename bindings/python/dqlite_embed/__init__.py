@@ -107,7 +107,7 @@ class Node:
     def connect(
         self,
         name: str,
-        *arguments: Any,
+        *,
         provisional: bool = False,
         stale: _Duration = None,
         mode: _Mode = None,
@@ -115,12 +115,12 @@ class Node:
         connect: _Duration = None,
         **keywords: Any,
     ) -> sqlite3.Connection:
-        """Opens a database of the cluster, with the options of `database`. Further arguments go to `sqlite3.connect`."""
-        if wait is not None and not arguments:
+        """Opens a database of the cluster, with the options of `database`. Further keywords go to `sqlite3.connect`."""
+        if wait is not None:
             # The default busy handler would take precedence.
             keywords.setdefault("timeout", 0)
         path = self.database(name, provisional=provisional, stale=stale, mode=mode, wait=wait, connect=connect)
-        return sqlite3.connect(path, *arguments, **keywords)
+        return sqlite3.connect(path, **keywords)
 
     def databases(self) -> list[str]:
         """The names of the cluster's databases, sorted. A database exists from its first write."""

@@ -1,6 +1,6 @@
 """Makes `sqlite3` report the failed commit of a write with RETURNING.
 
-Outside a transaction such a write commits after its last row, or when it is reset, and `sqlite3` discards the result of a
+Outside a transaction such a write commits after its last row, or when it is reset, and `sqlite3` loses the error code of a
 reset. So the cursors here read all its rows in `execute`, and hand them out later.
 """
 
@@ -16,8 +16,6 @@ from typing import Any
 # Comments, strings and quoted names, which are skipped whole; then words and parameters.
 _TOKENS = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|([:@#]?[\w$\x80-\U0010ffff]+)""", re.DOTALL)
 _FETCHES = ("fetchone", "fetchmany", "fetchall", "__next__", "__iter__")
-# The arguments of `sqlite3.connect` between the database and `factory`.
-_BEFORE_FACTORY = 4
 
 
 class Cursor(sqlite3.Cursor):
@@ -103,7 +101,7 @@ def _is_replicated(database: Any) -> bool:
 def _with_factory(connect: Callable[..., Any]) -> Any:
     @functools.wraps(connect)
     def corrected(*arguments: Any, **keywords: Any) -> Any:
-        if len(arguments) <= 1 + _BEFORE_FACTORY and _is_replicated(arguments[0] if arguments else keywords.get("database")):
+        if _is_replicated(arguments[0] if arguments else keywords.get("database")):
             keywords.setdefault("factory", Connection)
         return connect(*arguments, **keywords)
 

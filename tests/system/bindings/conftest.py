@@ -38,6 +38,8 @@ def python(site, folder):
             shutil.copy(Path(__file__).with_name(name), folder)
         (folder / "program.py").write_text(f"from prelude import *\n{textwrap.dedent(code)}")
         environment = {"PYTHONPATH": str(site), "PATH": f"{site}/bin:/usr/bin:/bin", "PYTHONDONTWRITEBYTECODE": "1"}
+        # A node has threads, and many programs fork beside one.
+        environment["PYTHONWARNINGS"] = "ignore:This process:DeprecationWarning"
         command = [*wrapper, os.environ.get("DQLITE_TEST_PYTHON", sys.executable), "program.py", *arguments]
         done = subprocess.run(command, cwd=folder, env=environment | variables, capture_output=True, text=True, timeout=300, check=False)
         assert done.returncode == status, done.stdout + done.stderr

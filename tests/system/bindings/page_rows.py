@@ -21,14 +21,14 @@ def body(key, value):
 
 
 def write(path, value, keys=range(ROWS)):
-    with closing(sqlite3.connect(path, 120)) as db:
+    with closing(sqlite3.connect(path, timeout=120)) as db:
         db.execute("CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, body)")
         db.executemany("INSERT INTO t VALUES (?1, ?2) ON CONFLICT DO UPDATE SET body = ?2", [(key, body(key, value)) for key in keys])
         db.commit()
 
 
 def connect(path):
-    db = sqlite3.connect(path, 120, isolation_level=None)
+    db = sqlite3.connect(path, timeout=120, isolation_level=None)
     db.execute("PRAGMA cache_size = 10")
     return db
 

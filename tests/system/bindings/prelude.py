@@ -54,7 +54,7 @@ def retry(action):
 
 def run(path, *statements):
     """The first column of the last statement, on a new connection."""
-    with closing(sqlite3.connect(path, 120, isolation_level=None)) as db:
+    with closing(sqlite3.connect(path, timeout=120, isolation_level=None)) as db:
         return [[row[0] for row in db.execute(statement)] for statement in statements][-1]
 
 

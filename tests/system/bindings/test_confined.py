@@ -47,12 +47,16 @@ def confined(rules, user, folder, build_folder):
     return [*become, *words]
 
 
+PREADV2 = "ctypes.CDLL(None, use_errno=True).preadv2(file.fileno(), None, 0, ctypes.c_long(0), 8)"
+
+
 @pytest.mark.parametrize("user", ["user"])
 @pytest.mark.parametrize(
     ("rules", "code", "outcome"),
     [
         ("snap", r"socket.socket(socket.AF_UNIX).bind('\0dqlite-test')", "Permission denied"),
-        ("snap", "os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)", "Operation not permitted"),
+        # Some builds of Python lack preadv2. The flag is RWF_NOWAIT.
+        ("snap", f"import ctypes; {PREADV2}; raise SystemExit(os.strerror(ctypes.get_errno()))", "Operation not permitted"),
         ("systemd", "os.chown('d', -1, -1)", f"status {-signal.SIGSYS}"),
         ("nfs", "fcntl.flock(open('d/f'), fcntl.LOCK_EX)", "Bad file descriptor"),
         ("nfs", "os.unlink('d/f'); os.rmdir('d')", "Directory not empty"),

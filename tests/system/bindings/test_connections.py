@@ -16,7 +16,7 @@ AT_A_FOLLOWER = """
         db.close()
 
         def connect(path):
-            return sqlite3.connect(path, 120, isolation_level=None)
+            return sqlite3.connect(path, timeout=120, isolation_level=None)
 
         def value(db):
             return db.execute("SELECT n FROM t").fetchall()[0][0]
@@ -131,14 +131,14 @@ def test_idle_links_give_way_to_writers_when_descriptors_are_short(python):
         host = Agent("prlimit", "--nofile=256")
         host("run((node := Node('d')).database('app'), 'CREATE TABLE t AS SELECT 0 AS n')")
         path = Node("d", attach_only=True).database("app")
-        readers = [sqlite3.connect(path, 120, isolation_level=None) for _ in range(100)]
+        readers = [sqlite3.connect(path, timeout=120, isolation_level=None) for _ in range(100)]
         # Each open transaction has a link. The last 64 descriptors are the node's reserve.
         for db in readers:
             db.execute("BEGIN")
             db.execute("SELECT n FROM t").fetchall()
         assert links(host) == len(readers)
         [db.commit() for db in readers[1:]]
-        writers = [sqlite3.connect(path, 120, isolation_level=None) for _ in range(150)]
+        writers = [sqlite3.connect(path, timeout=120, isolation_level=None) for _ in range(150)]
         for db in writers:
             db.execute("UPDATE t SET n = n + 1")
         assert readers[0].execute("SELECT n FROM t").fetchall() == [(0,)]
@@ -154,7 +154,7 @@ def test_a_worker_reads_on_while_clients_have_all_descriptors_of_its_node(python
         host = Agent("prlimit", "--nofile=256")
         host(f"run((node := Node('d', address={sys.argv[1]!r})).database('app'), 'CREATE TABLE t AS SELECT 7 AS n')")
         path = Node("d", attach_only=True).database("app")
-        readers = [sqlite3.connect(path, 120, isolation_level=None) for _ in range(3)]
+        readers = [sqlite3.connect(path, timeout=120, isolation_level=None) for _ in range(3)]
         for db in readers:
             db.execute("BEGIN")
             db.execute("SELECT n FROM t").fetchall()

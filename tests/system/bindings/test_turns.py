@@ -106,7 +106,7 @@ def test_a_worker_keeps_pages_between_turns_until_they_change(scenario):
             check(total)
         at_leader("VACUUM INTO 'backup.db'", "DELETE FROM wide WHERE rowid <= 10", "VACUUM")
         check(60)
-        leader("sqlite3.connect('backup.db').backup(sqlite3.connect(node.database('app'), 120))")
+        leader("sqlite3.connect('backup.db').backup(sqlite3.connect(node.database('app'), timeout=120))")
         check(80)
         leader.kill()
         leader = successor

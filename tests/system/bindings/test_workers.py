@@ -114,7 +114,7 @@ AT_A_FOLLOWER = """
         leader(f"run((node := Node('a', address={sys.argv[1]!r}, voters=1, standbys=1)).database('app'), 'CREATE TABLE t AS SELECT 0 AS n')")
         follower(f"Node('b', address={sys.argv[2]!r}, join={sys.argv[1]!r}, voters=1, standbys=1).wait_until_ready(120)")
         path = Node("b", attach_only=True).database("app", stale="forever")
-        db = sqlite3.connect(path, 120, isolation_level=None)
+        db = sqlite3.connect(path, timeout=120, isolation_level=None)
         read_locally(db, "SELECT n FROM t")
 """
 
@@ -152,7 +152,7 @@ def test_a_writer_does_not_connect_to_its_node_while_it_holds_the_lock(python):
 def test_an_open_read_outlives_its_node_although_the_database_has_changed(python):
     program = """
         leader(f"run(node.database('app'), 'DROP TABLE t', {sys.argv[3]!r})")
-        db = sqlite3.connect(Node("b", attach_only=True).database("app"), 120, isolation_level=None)
+        db = sqlite3.connect(Node("b", attach_only=True).database("app"), timeout=120, isolation_level=None)
 
         def begins_locally():
             db.rollback()
@@ -200,7 +200,7 @@ def test_processes_of_this_release_and_the_last_share_a_directory_and_take_it_ov
         def start(release):
             agent = Agent(*["env", f"PYTHONPATH={sys.argv[1]}"] * (release == "last"))
             assert agent("dqlite_embed.__file__").startswith(sys.argv[1]) == (release == "last")
-            agent("(node := Node('d')).wait_until_ready(120), (db := sqlite3.connect(node.database('app'), 120, isolation_level=None))")
+            agent("(node := Node('d')).wait_until_ready(120), (db := sqlite3.connect(node.database('app'), timeout=120, isolation_level=None))")
             return agent
 
         processes, rows = [start("last")], 0

@@ -36,7 +36,7 @@ def connect(directory, **options):
     global node, db
     node = Node(directory, attach_only=True)
     path = node.database("app", **{"provisional": True, **options})
-    db = sqlite3.connect(path, 120, isolation_level=None, check_same_thread=False)
+    db = sqlite3.connect(path, timeout=120, isolation_level=None, check_same_thread=False)
 
 
 def sql(*statements):
@@ -70,7 +70,7 @@ def append_in_threads(count):
     barrier = threading.Barrier(count)
 
     def run():
-        own = sqlite3.connect(node.database("app", provisional=True), 120, isolation_level=None)
+        own = sqlite3.connect(node.database("app", provisional=True), timeout=120, isolation_level=None)
         own.execute(APPEND)
         barrier.wait()
         [own.execute(APPEND) for _ in range(4)]

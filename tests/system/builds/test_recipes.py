@@ -4,7 +4,6 @@ The distributions are represented by the variables and commands of their build t
 """
 
 import os
-import re
 import shlex
 import shutil
 import subprocess

@@ -1,12 +1,10 @@
 """Python's `Blob.close()` commits outside a transaction, and discards the result."""
 
-import sqlite3
 import sys
 from pathlib import Path
 
 import pytest
 from embedded.failovers import check_acknowledged_rows
-from harness import Missing
 
 
 @pytest.mark.soak

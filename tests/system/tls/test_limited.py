@@ -6,6 +6,7 @@ import socket
 import ssl
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from harness import ROOT, Failure, GoApp, free_address, until
@@ -84,8 +85,9 @@ def test_a_revoked_client_loses_its_connections_and_no_other_does(tls, debian):
     expect(tls.tool("certificate", "--revoke", "writer"), "./1.crt\n", "writer: revoked the certificate")
     node.wait_for("is closed: its certificate is revoked", count=2)
     for connection in (earlier, writer):
-        with suppress(OSError, EOFError):
-            raise Failure(f"a revoked client gets the answer {connection.call('leader')}")
+        # The failure stays in the thread's queue of OpenSSL errors, where Python would blame the next connection for it.
+        with suppress(OSError, EOFError), ThreadPoolExecutor() as pool:
+            raise Failure(f"a revoked client gets the answer {pool.submit(connection.call, 'leader').result()}")
     expect(tls.sql(node, files("1"), f"{WRITE}; {READ}"), "row")
     expect(reader.query(READ)["response"], "rows")
     expect(tls.sql(node, files("writer"), READ, ok=False), "on a revocation list")

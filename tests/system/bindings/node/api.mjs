@@ -1,7 +1,7 @@
 // The installed package, with the binding that the argument names. Four free addresses follow.
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 import { Worker } from "node:worker_threads";
@@ -86,8 +86,11 @@ test("the failure of a write with RETURNING that was thrown does not fail the ne
     const db = node.connect("app", { connect: 1000 });
     db.exec("CREATE TABLE IF NOT EXISTS t(a)");
     db.function("stop_node", () => {
+      // Until its loop has ended, a node may still commit.
+      const loops = () => spawnSync(`cat /proc/${process.pid}/task/*/comm`, { shell: true, encoding: "utf8" }).stdout.split("dqlite-loop").length;
+      const before = loops();
       node.stop();
-      while (existsSync("retried/dqlite-access")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+      while (loops() === before) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
       return 1;
     });
     assert.throws(() => call(db.prepare("INSERT INTO t VALUES(stop_node()) RETURNING a")), /disk I.O error/, `${call}`);

@@ -35,7 +35,8 @@ class LikeAFile(Case):
             resource.setrlimit(resource.RLIMIT_DATA, (used + (11 << 20),) * 2)
             try:
                 db.execute(sys.argv[2]).fetchall()
-            except MemoryError:
+            # Python reports SQLite's lack of memory after the first row as an internal error, also on a file.
+            except (MemoryError, sqlite3.InternalError):
                 print(one(db, "SELECT max(rowid) FROM t"))
         """
         # With a small cache, each request for pages is small, and dropping the cache frees little.

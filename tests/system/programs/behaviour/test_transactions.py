@@ -49,7 +49,7 @@ class LostCommits(Case):
                 work()
                 return 0
             except sqlite3.Error as error:
-                return error.sqlite_errorcode
+                return getattr(error, "sqlite_errorcode", None)
     """
 
     def setUp(self):
