@@ -7,7 +7,8 @@ use std::sync::Arc;
 use dqlite_formats::btree::{Pages, check, has_wrong_root, header, repack};
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let old: BTreeMap<u32, Arc<[u8]>> = (1..).zip(data.chunks_exact(512).map(Arc::from)).collect();
+    let old: BTreeMap<u32, Arc<[u8]>> =
+        (1..).zip(data.as_chunks::<512>().0.iter().map(|page| Arc::from(&page[..]))).collect();
     if old.get(&1).is_none_or(|first| header::check(first).is_err()) {
         return;
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import socket
+import subprocess
 import tempfile
 from collections import Counter
 from collections.abc import Sequence
@@ -41,7 +42,9 @@ NO_ANSWER = "no answer"
 class Subject:
     def __init__(self, dist: Path, program: Path | None, sqlite: Path | None, build: Path, folder: Path, timeout: float) -> None:
         self._folder, self._timeout = folder, timeout
-        self._sqlite = plain.load(str(sqlite or "libsqlite3.so.0"))
+        # By its path, since Python may have loaded a SQLite of its own under that name.
+        system = Path(subprocess.check_output(["pkg-config", "--variable=libdir", "sqlite3"], text=True).strip(), "libsqlite3.so.0")
+        self._sqlite = plain.load(str(sqlite or system))
         self._environment = COMMON | ({"LD_PRELOAD": str(sqlite)} if sqlite else {})
         self._host = NodeProgram([program], os.environ | {"LD_LIBRARY_PATH": str(dist)}) if program else Library(str(dist), build)
         self._nodes: dict[str, Node] = {}

@@ -87,10 +87,9 @@ test("the failure of a write with RETURNING that was thrown does not fail the ne
     db.exec("CREATE TABLE IF NOT EXISTS t(a)");
     db.function("stop_node", () => {
       // Until its loop has ended, a node may still commit.
-      const loops = () => spawnSync(`cat /proc/${process.pid}/task/*/comm`, { shell: true, encoding: "utf8" }).stdout.split("dqlite-loop").length;
-      const before = loops();
+      const threads = () => spawnSync(`cat /proc/${process.pid}/task/*/comm`, { shell: true, encoding: "utf8" }).stdout;
       node.stop();
-      while (loops() === before) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+      while (threads().includes("dqlite-loop")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
       return 1;
     });
     assert.throws(() => call(db.prepare("INSERT INTO t VALUES(stop_node()) RETURNING a")), /disk I.O error/, `${call}`);
