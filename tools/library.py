@@ -105,7 +105,7 @@ class Library:
     def compile(self, source, program, build):
         """Builds a C program on this library. What the library itself needs is found at run time."""
         cflags, libs = self.flags(build)
-        subprocess.run(["gcc", "-std=gnu23", "-O2", "-g", "-Wall", "-Wextra", "-Werror", *cflags.split(), "-o", program, source,
+        subprocess.run(["gcc", "-std=gnu2x", "-O2", "-g", "-Wall", "-Wextra", "-Werror", *cflags.split(), "-o", program, source,
                         *libs.split(), "-lpthread", "-Wl,--allow-shlib-undefined", "-Wl,-z,dynamic-undefined-weak"], check=True)
         return program
 

@@ -108,7 +108,7 @@ class Bench(ExitStack):
     @cached_property
     def sqlite_load(self) -> Path:
         program = self.work / "sqlite-load"
-        subprocess.run(["cc", "-std=gnu23", "-O2", "-Wall", "-Wextra", "-Werror", "-o", program, ROOT / "benches/sqlite-load.c", "-lsqlite3"], check=True)
+        subprocess.run(["cc", "-std=gnu2x", "-O2", "-Wall", "-Wextra", "-Werror", "-o", program, ROOT / "benches/sqlite-load.c", "-lsqlite3"], check=True)
         return program
 
     @contextmanager

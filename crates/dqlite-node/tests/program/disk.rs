@@ -57,7 +57,7 @@ int pthread_join(pthread_t thread, void **result)
 /// Makes a library that a program loads before all others.
 fn compile(source: &Path, library: &Path) {
     let mut compiler = Command::new("gcc");
-    compiler.args(["-std=gnu23", "-shared", "-fPIC", "-o"]).args([library, source]).arg("-ldl");
+    compiler.args(["-std=gnu2x", "-shared", "-fPIC", "-o"]).args([library, source]).arg("-ldl");
     assert!(compiler.status().unwrap().success());
 }
 

@@ -37,7 +37,8 @@ impl Journal {
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), VfsError> {
         let end = offset.checked_add(bytes.len() as u64).ok_or_else(no_memory)?;
         let is_appended = offset == self.size;
-        if !is_appended || self.end.len() >= END_BYTES {
+        // SQLite may clear the header after the cluster has committed, so that write must not depend on the disk.
+        if end > self.start.len() as u64 && (!is_appended || self.end.len() >= END_BYTES) {
             self.store_end()?;
         }
         if end > overflow::memory_max() as u64 {
@@ -133,6 +134,16 @@ mod tests {
         journal.write(u64::MAX, b"a").unwrap_err();
         journal.truncate(5).unwrap();
         assert_eq!(journal.size(), 5);
+    }
+
+    #[test]
+    fn a_write_to_the_header_stores_nothing() {
+        let mut journal = Journal::default();
+        for bytes in [vec![1; overflow::memory_max()], vec![2; 100]] {
+            journal.write(journal.size(), &bytes).unwrap();
+        }
+        journal.write(0, &[0; 28]).unwrap();
+        assert_eq!(journal.end, [2; 100]);
     }
 
     #[test]
