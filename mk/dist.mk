@@ -30,7 +30,7 @@ $(DIST)/dqlite-node $(LOADABLE_ARCHIVE): | $(LOADABLE_SQLITE)/libsqlite3.a
 
 # Cargo does not watch the archive, but builds a crate again if it is missing.
 $(LOADABLE_SQLITE)/libsqlite3.a: $(LOADABLE_SQLITE)/sqlite3.o
-	rm -f $@ '$(TARGET)'/$(CARGO_BUILD_TARGET)/*/deps/liblibsqlite3_sys-*
+	rm -f $@ '$(TARGET)'/$(CARGO_BUILD_TARGET)/*/build/libsqlite3-sys/*/out/liblibsqlite3_sys-*
 	$(AR) rcs $@ $<
 
 # The static server needs musl's licence, which Rust's copy of musl lacks.

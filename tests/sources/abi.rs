@@ -10,9 +10,9 @@ fn library() -> PathBuf {
     if let Some(path) = std::env::var_os("DQLITE_TEST_LIBRARY") {
         return path.into();
     }
-    // Tests run as target/PROFILE/deps/sources-*.
+    // Tests run as target/PROFILE/build/dqlite-lib/HASH/out/sources-*.
     let program = std::env::current_exe().unwrap();
-    program.parent().unwrap().with_file_name("examples/libtest_library.so")
+    program.ancestors().nth(5).unwrap().join("examples/libtest_library.so")
 }
 
 fn output(program: &str, arguments: &[&str]) -> String {

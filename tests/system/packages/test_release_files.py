@@ -116,7 +116,7 @@ def test_pip_builds_the_package_from_source(files, version, folder, online, sour
     output(sys.executable, "-m", "venv", programs.parent)
     # Both cases share the builds of dependencies. The project's own crates must not be taken from an earlier build.
     environment = os.environ | {"CARGO_TARGET_DIR": str(TARGET / "pip"), "CARGO_INCREMENTAL": "0"}
-    for fingerprint in TARGET.glob("pip/debug/.fingerprint/dqlite*"):
+    for fingerprint in TARGET.glob("pip/debug/build/dqlite*/*/fingerprint"):
         shutil.rmtree(fingerprint)
     with online():
         output(programs / "pip", "install", "--no-index", "--no-cache-dir", "--config-settings=profile=dev", place, env=environment)
