@@ -92,78 +92,89 @@ fn an_only_voter_loses_nothing_it_acknowledged() {
 
 #[test]
 fn three_servers_agree_on_everything_committed() {
-    Seeds::new(40).run(|seed| {
-        let mut prng = Prng::new(seed);
-        let mut checker = StateChecker::default();
-        let mut cluster = Cluster::new(&voters(&[1, 2, 3]), 3);
-        for number in 0..1500 {
-            let id = prng.below(3) + 1;
-            match prng.below(40) {
-                0..=4 => {
-                    let proposed = cluster.node(id).consensus.propose(EntryKind::Command, bytes(number));
-                    if let Ok((index, term)) = proposed {
-                        checker.name(seed, id, &entry(index.0, term.0, EntryKind::Command, bytes(number)));
-                    }
-                }
-                5..=14 => drop(cluster.node(id).persist_one()),
-                15 if prng.below(3) == 0 && !cluster.node(id).queue.is_empty() => cluster.node(id).run_full(),
-                16 if prng.below(3) == 0 => {
-                    let old = cluster.nodes.remove(usize::try_from(id - 1).unwrap());
-                    checker.forget_volatile(id, &old.stored);
-                    let new = old.crash(config(id));
-                    cluster.nodes.insert(usize::try_from(id - 1).unwrap(), new);
-                }
-                17 => {
-                    cluster.cut = if prng.below(3) == 0 { vec![id] } else { Vec::new() };
-                }
-                18 => {
-                    let role = [Role::Voter, Role::StandBy, Role::Spare][below(&mut prng, 3)];
-                    let change = Change::Assign { id: NodeId(prng.below(3) + 1), role };
-                    // Refused for many valid reasons.
-                    let _ = cluster.node(id).consensus.request_change(&change);
-                }
-                19 => drop(cluster.node(id).consensus.transfer(NodeId(0))),
-                20..=25 => cluster.node(id).wait(Duration::from_millis(100 * prng.below(8))),
-                _ => {
-                    cluster.collect();
-                    if let Some(packet) = (!cluster.wire.is_empty())
-                        .then(|| below(&mut prng, cluster.wire.len().min(4)))
-                        .and_then(|place| cluster.wire.remove(place))
-                        && prng.below(10) > 0
-                    {
-                        cluster.deliver(packet);
-                    }
+    Seeds::new(40).run(run_three_servers);
+}
+
+#[test]
+fn a_leader_that_commits_its_own_demotion_gets_a_successor() {
+    run_three_servers(826_096_570_149);
+}
+
+fn run_three_servers(seed: u64) {
+    let mut prng = Prng::new(seed);
+    let mut checker = StateChecker::default();
+    let mut cluster = Cluster::new(&voters(&[1, 2, 3]), 3);
+    for number in 0..1500 {
+        let id = prng.below(3) + 1;
+        match prng.below(40) {
+            0..=4 => {
+                let proposed = cluster.node(id).consensus.propose(EntryKind::Command, bytes(number));
+                if let Ok((index, term)) = proposed {
+                    checker.name(seed, id, &entry(index.0, term.0, EntryKind::Command, bytes(number)));
                 }
             }
-            cluster.node(id).poll();
-            for (id, node) in (1..).zip(&cluster.nodes) {
-                checker.watch(seed, id, node);
+            5..=14 => drop(cluster.node(id).persist_one()),
+            15 if prng.below(3) == 0 && !cluster.node(id).queue.is_empty() => cluster.node(id).run_full(),
+            16 if prng.below(3) == 0 => {
+                let old = cluster.nodes.remove(usize::try_from(id - 1).unwrap());
+                checker.forget_volatile(id, &old.stored);
+                let new = old.crash(config(id));
+                cluster.nodes.insert(usize::try_from(id - 1).unwrap(), new);
+            }
+            17 => {
+                cluster.cut = if prng.below(3) == 0 { vec![id] } else { Vec::new() };
+            }
+            18 => {
+                let role = [Role::Voter, Role::StandBy, Role::Spare][below(&mut prng, 3)];
+                let change = Change::Assign { id: NodeId(prng.below(3) + 1), role };
+                // Refused for many valid reasons.
+                let _ = cluster.node(id).consensus.request_change(&change);
+            }
+            19 => drop(cluster.node(id).consensus.transfer(NodeId(0))),
+            20..=25 => cluster.node(id).wait(Duration::from_millis(100 * prng.below(8))),
+            _ => {
+                cluster.collect();
+                if let Some(packet) = (!cluster.wire.is_empty())
+                    .then(|| below(&mut prng, cluster.wire.len().min(4)))
+                    .and_then(|place| cluster.wire.remove(place))
+                    && prng.below(10) > 0
+                {
+                    cluster.deliver(packet);
+                }
             }
         }
-        cluster.cut.clear();
-        // Timeouts are random, so two nodes may campaign at once. Only that excuses a later leader.
-        let is_split = |cluster: &Cluster| {
-            let term = cluster.nodes.iter().map(|node| node.stored.term).max();
-            let candidates = (1..)
-                .zip(&cluster.nodes)
-                .filter(|(id, node)| node.stored.vote == NodeId(*id) && Some(node.stored.term) == term);
-            cluster.leader().is_none() && candidates.count() > 1
-        };
-        for round in 0..12 {
-            if round >= 6 && !is_split(&cluster) {
-                break;
-            }
-            // These leaders take writes before their first commit, so a follower may want a copy of its log.
-            cluster.nodes.iter_mut().for_each(|node| node.consensus.handle_copied(Ok(()), node.now));
-            cluster.wait(ELECTION);
-        }
-        let leader = cluster.leader().unwrap_or_else(|| panic!("seed {seed}: no leader"));
-        cluster.node(leader).propose(1 << 40);
-        cluster.wait(ELECTION);
+        cluster.node(id).poll();
         for (id, node) in (1..).zip(&cluster.nodes) {
             checker.watch(seed, id, node);
         }
-        let (last, _) = checker.committed.last_key_value().unwrap();
-        assert_eq!(cluster.node(leader).applied.last().unwrap().index, *last, "seed {seed}");
-    });
+    }
+    cluster.cut.clear();
+    // Timeouts are random, so two nodes may campaign at once. Only that excuses a later leader, or a winner
+    // that has committed its own demotion.
+    let is_excused = |cluster: &Cluster| {
+        let term = cluster.nodes.iter().map(|node| node.stored.term).max();
+        let candidates = (1..)
+            .zip(&cluster.nodes)
+            .filter(|(id, node)| node.stored.vote == NodeId(*id) && Some(node.stored.term) == term);
+        let is_demoted = |(id, node): (u64, &Node)| {
+            !node.consensus.replica().raw().unwrap().raft.prs().conf().voters().contains(id)
+        };
+        cluster.leader().is_none() && (candidates.clone().any(is_demoted) || candidates.count() > 1)
+    };
+    for round in 0..12 {
+        if round >= 6 && !is_excused(&cluster) {
+            break;
+        }
+        // These leaders take writes before their first commit, so a follower may want a copy of its log.
+        cluster.nodes.iter_mut().for_each(|node| node.consensus.handle_copied(Ok(()), node.now));
+        cluster.wait(ELECTION);
+    }
+    let leader = cluster.leader().unwrap_or_else(|| panic!("seed {seed}: no leader"));
+    cluster.node(leader).propose(1 << 40);
+    cluster.wait(ELECTION);
+    for (id, node) in (1..).zip(&cluster.nodes) {
+        checker.watch(seed, id, node);
+    }
+    let (last, _) = checker.committed.last_key_value().unwrap();
+    assert_eq!(cluster.node(leader).applied.last().unwrap().index, *last, "seed {seed}");
 }
