@@ -244,6 +244,19 @@ def test_a_stopped_cluster_is_renumbered(cluster):
     assert not (one.directory / "moved-members").exists(), "the log has the addresses, so their file is obsolete"
 
 
+def test_a_renumbering_spares_the_address_of_a_member_that_only_the_log_has(cluster):
+    one = cluster.start(cluster.new(), "--new-cluster")
+    cluster.wait_until_healthy(one)
+    before_the_join = (one.directory / "node-store").read_bytes()
+    two = cluster.start(cluster.new(), "--join", one.address)
+    cluster.wait_until_healthy(one, two)
+    one.kill()
+    two.kill()
+    (one.directory / "node-store").write_bytes(before_the_join)
+    cluster.program.refuse("two members would have the address", "renumber", one.directory, f"{one.address}={two.address}")
+    cluster.program.require("renumber", one.directory, f"{one.address}={two.address}", f"{two.address}={one.address}")
+
+
 def test_a_node_of_go_dqlite_that_has_not_joined_is_told_so(cluster):
     node, seed = cluster.new(), free_address()
     node.directory.mkdir()

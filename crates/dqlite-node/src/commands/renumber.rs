@@ -59,7 +59,8 @@ fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<J
     let mut members = content.members(directory);
     let earlier = fs::read_to_string(directory.join(MOVED_MEMBERS)).unwrap_or_default();
     let earlier = if recovery.is_some_and(|name| moves::are_void(&earlier, name)) { "" } else { &earlier };
-    let known = Addresses::collect(&logged_members(&found), earlier, &members);
+    let logged = logged_members(&found);
+    let known = Addresses::collect(&logged, earlier, &members);
     let unknown: Vec<&str> =
         changes.keys().map(String::as_str).filter(|old| !known.has(old) && *old != address).collect();
     if unknown.len() == changes.len() {
@@ -67,10 +68,9 @@ fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<J
         bail!("no member has the address {}; the cluster has {}", unknown.join(" or "), all.join(", "));
     }
     members.iter_mut().for_each(|member| member.address = renumbered(&member.address));
-    let mut taken = BTreeSet::new();
-    if let Some(twice) = members.iter().find(|member| !taken.insert(with_port(&member.address))) {
-        bail!("two members would have the address {}; nothing was changed", twice.address);
-    }
+    // The member list may lag behind the log. They are checked apart, since an address may have passed to a new member.
+    check_distinct(members.iter().map(|member| member.address.clone()))?;
+    check_distinct(logged.iter().filter_map(|(id, _)| known.0.get(id)).map(|(now, _)| renumbered(now)))?;
 
     for old in unknown {
         print_error(format_args!("dqlite-node: this directory knows no member at {old}"));
@@ -91,6 +91,14 @@ fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<J
         }),
     };
     Ok(Journal { address: renumbered(address), unfinished: Some(files), changes })
+}
+
+fn check_distinct(mut addresses: impl Iterator<Item = String>) -> anyhow::Result<()> {
+    let mut taken = BTreeSet::new();
+    if let Some(twice) = addresses.find(|address| !taken.insert(with_port(address))) {
+        bail!("two members would have the address {twice}; nothing was changed");
+    }
+    Ok(())
 }
 
 /// The new address for each old one.
