@@ -98,11 +98,6 @@ STALE = re.compile("^no such|already exists|already another|has .* columns? but|
 LATE = Reason("C says the same when asked again", False)
 
 
-def has_random_id(answer):
-    """Whether this is the result of an INSERT whose id SQLite chose by chance, since the largest one is taken."""
-    return answer[4] == 6 and struct.unpack_from("<q", answer, 8)[0] > 1 << 32
-
-
 def reason(what, request, earlier, theirs, ours):
     """Why these answers to a request may differ, or None. `earlier`: all that was sent in this session before."""
     if theirs in ("died", "silent"):
@@ -139,8 +134,6 @@ def reason(what, request, earlier, theirs, ours):
         return Reason("PRAGMA journal_mode needs no lock here", False)
     if c in (LOCKED, (1, "nonempty statement tail")) and b"TEMP" in earlier:
         return Reason("who changes temporary tables only is in nobody's way", True)
-    if has_random_id(theirs) and has_random_id(ours):
-        return Reason("an id that SQLite chose by chance", True)
     if c and c[0] == 1 and not here and re.match("foreign key mismatch|(missing|unknown) datatype", c[1]):
         return Reason("C goes by the schema as it was when it compiles", True)
     if c == (517, "database is locked") and (not here or here[1].startswith("cannot start a transaction")):

@@ -6,6 +6,7 @@ if the databases may differ from then on. With another difference the session is
 
 import collections
 import itertools
+import re
 import socket
 import time
 from contextlib import suppress
@@ -18,6 +19,7 @@ from sessions import differences, generator
 SILENCE = 3.0
 PATIENCE = 30.0  # with us, where C has answered: a busy machine must not look like a fault
 RENEWED = 400  # sessions until the nodes are started anew, since their databases stay in memory
+REPEATS = 20  # of a session that differs: chance may decide as little as the order of two rows
 # Unlike a query, this begins no read in an open transaction.
 FORGET_SCHEMA = wire_client.encode_request("exec_sql", db=0, sql="PRAGMA writable_schema = RESET")
 
@@ -50,7 +52,9 @@ class Side:
                 header, body = conn.recv_raw()
                 whole.append(differences.without_padding(header, body))
                 if header[4] != 7 or body[-8:] != b"\xee" * 8:
-                    return b"".join(whole).replace(self.node.address.encode(), b"127.0.0.1:00000")
+                    # Each run of a session has another database.
+                    answer = re.sub(rb"session-\d{8}", generator.DATABASE.encode(), b"".join(whole))
+                    return answer.replace(self.node.address.encode(), b"127.0.0.1:00000")
         except socket.timeout:
             self.hung = True
             return "silent"
@@ -73,9 +77,17 @@ class Pair:
     def run(self, session):
         """The first difference without a reason: (number of the step, their answer, our answer)."""
         found = self.compare(session)
-        if found and self.compare(session[: found[0] + 1], has_current_schema=True) is None and self.last == (found[0], found[2], found[2]):
+        if not found or found[2] == "died":
+            return found
+        at, theirs, ours = found
+        if self.compare(session[: at + 1], has_current_schema=True) is None and self.last == (at, ours, ours):
             self.reasons["C gives our answer if its connections know the current schema"] += 1
             return None
+        for _ in range(REPEATS):
+            self.compare(session[: at + 1])
+            if self.last[0] == at and self.last[1] != theirs:
+                self.reasons["C differs from run to run, as when SQLite chooses a row's id by chance"] += 1
+                return None
         return found
 
     def compare(self, session, has_current_schema=False):
@@ -166,3 +178,16 @@ def test_random_sessions(cluster, c_library, dist, folder, seed, size):
         if time.monotonic() > end:
             break
     print(pair.count, "sessions; known differences:", pair.reasons)
+
+
+def test_an_id_that_sqlite_chooses_by_chance_is_no_difference(cluster, c_library, dist, folder):
+    pair = Pair(cluster, Library(str(dist), folder, runtime="sid"), c_library)
+    script = "CREATE TABLE t(a INTEGER PRIMARY KEY); INSERT INTO t VALUES(9223372036854775807), (NULL); SELEC"
+    requests = [
+        ("open", wire_client.encode_request("open", filename=generator.DATABASE, flags=0, vfs="")),
+        ("exec_sql", wire_client.encode_request("exec_sql", db=0, sql=script)),
+        ("query_sql", wire_client.encode_request("query_sql", db=0, sql="SELECT a FROM t")),
+    ]
+    session = [(0, *request) for request in requests]
+    assert pair.compare(session)[0] == 2
+    assert pair.run(session) is None
