@@ -58,6 +58,11 @@ def test_a_name_that_matches_nothing_fails(run):
     assert run("-k", "misspelt", "--numprocesses=1").returncode == pytest.ExitCode.NO_TESTS_COLLECTED
 
 
+def test_a_misspelt_marker_fails(run):
+    done = run("-m", "check and not smok")
+    assert done.returncode == pytest.ExitCode.USAGE_ERROR and "smok" in done.stderr
+
+
 @pytest.mark.parametrize(
     ("options", "stale"),
     [

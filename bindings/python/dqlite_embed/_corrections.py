@@ -100,10 +100,10 @@ def _is_replicated(database: Any) -> bool:
 
 def _with_factory(connect: Callable[..., Any]) -> Any:
     @functools.wraps(connect)
-    def corrected(*arguments: Any, **keywords: Any) -> Any:
-        if _is_replicated(arguments[0] if arguments else keywords.get("database")):
+    def corrected(database: Any, **keywords: Any) -> Any:
+        if _is_replicated(database):
             keywords.setdefault("factory", Connection)
-        return connect(*arguments, **keywords)
+        return connect(database, **keywords)
 
     return corrected
 

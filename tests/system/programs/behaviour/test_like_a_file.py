@@ -36,7 +36,8 @@ class LikeAFile(Case):
             try:
                 db.execute(sys.argv[2]).fetchall()
             # Python reports SQLite's lack of memory after the first row as an internal error, also on a file.
-            except (MemoryError, sqlite3.InternalError):
+            except (MemoryError, sqlite3.InternalError) as error:
+                assert isinstance(error, MemoryError) or "cannot reset statement" in str(error), error
                 print(one(db, "SELECT max(rowid) FROM t"))
         """
         # With a small cache, each request for pages is small, and dropping the cache frees little.
