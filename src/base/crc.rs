@@ -22,8 +22,7 @@ pub fn checksum(initial: u32, bytes: &[u8]) -> u32 {
         let mut reversed = [0; CHUNK];
         for chunk in bytes.chunks(CHUNK) {
             let reversed = reversed.part_mut(..chunk.len());
-            reversed.copy_from_slice(chunk);
-            reverse_bits_of_bytes(reversed);
+            reverse_bits_of_bytes(chunk, reversed);
             hasher.update(reversed);
         }
     }
@@ -35,17 +34,25 @@ pub fn page_checksum(image: &[u8]) -> u32 {
     crc32fast::hash(image)
 }
 
-/// Reverses the bits of each byte. It works on eight bytes at a time, so that the compiler vectorises it.
-fn reverse_bits_of_bytes(bytes: &mut [u8]) {
-    let (words, rest) = bytes.as_chunks_mut::<8>();
-    for word in words {
+/// The common CRC-32, continued from `initial`, for sums that are not stored. It takes half the time of [`checksum`].
+pub fn common_checksum(initial: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = Hasher::new_with_initial(initial);
+    hasher.update(bytes);
+    hasher.finalize()
+}
+
+/// Copies the bytes, each with its bits reversed. It works on eight at a time, which is quick also without optimisation.
+fn reverse_bits_of_bytes(bytes: &[u8], out: &mut [u8]) {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let (out_words, out_rest) = out.as_chunks_mut::<8>();
+    for (word, out) in words.iter().zip(out_words) {
         let mut bits = u64::from_ne_bytes(*word);
         bits = (bits >> 1) & 0x5555_5555_5555_5555 | (bits & 0x5555_5555_5555_5555) << 1;
         bits = (bits >> 2) & 0x3333_3333_3333_3333 | (bits & 0x3333_3333_3333_3333) << 2;
         bits = (bits >> 4) & 0x0f0f_0f0f_0f0f_0f0f | (bits & 0x0f0f_0f0f_0f0f_0f0f) << 4;
-        *word = bits.to_ne_bytes();
+        *out = bits.to_ne_bytes();
     }
-    rest.iter_mut().for_each(|byte| *byte = byte.reverse_bits());
+    rest.iter().zip(out_rest).for_each(|(byte, out)| *out = byte.reverse_bits());
 }
 
 #[cfg(test)]

@@ -2,10 +2,16 @@
 //! content size, content checksum (FLG `4C`, BD `40`). Any frame with a content size is read.
 //!
 //! Both directions are streamed. They need memory for a few blocks, whatever size a header claims.
+//!
+//! The frame is written here, since the crate's encoder cannot skip a block. No block refers to an earlier one,
+//! although the header allows that.
 
+use std::hash::Hasher;
 use std::io::{self, Cursor, Read, Write};
 
-use lz4_flex::frame::{BlockMode, BlockSize, Error as FrameError, FrameDecoder, FrameEncoder, FrameInfo};
+use lz4_flex::block::{compress_into, get_maximum_output_size};
+use lz4_flex::frame::{Error as FrameError, FrameDecoder};
+use twox_hash::XxHash32;
 
 use crate::base::Part;
 
@@ -15,25 +21,79 @@ pub const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// Magic, two bytes of flags, content size.
 const HEAD_BYTES: u64 = 14;
 const CONTENT_SIZE_FLAG: u8 = 8;
-const CHUNK_BYTES: usize = 64 << 10;
+const FLAGS: [u8; 2] = [0x4c, 0x40];
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// Marks the length of a block that is not compressed.
+const STORED: u32 = 1 << 31;
 
 /// Writes the `content_size` bytes of `reader` as one frame.
 ///
 /// # Errors
 /// Errors of reader and writer, and when the reader does not give exactly `content_size` bytes.
-pub fn compress(mut reader: impl Read, content_size: u64, writer: impl Write) -> io::Result<()> {
-    let info = FrameInfo::new()
-        .block_mode(BlockMode::Linked)
-        .block_size(BlockSize::Max64KB)
-        .content_checksum(true)
-        .content_size(Some(content_size));
-    let mut encoder = FrameEncoder::with_frame_info(info, writer);
-    let copied = copy(&mut reader, &mut encoder)?;
-    if copied != content_size {
-        let text = format!("expected {content_size} bytes to compress, found {copied}");
+pub fn compress(mut reader: impl Read, content_size: u64, mut writer: impl Write) -> io::Result<()> {
+    let descriptor = [&FLAGS[..], &content_size.to_le_bytes()].concat();
+    let [_, head_checksum, ..] = XxHash32::oneshot(0, &descriptor).to_le_bytes();
+    writer.write_all(&[&MAGIC[..], &descriptor, &[head_checksum]].concat())?;
+
+    let mut block = vec![0; BLOCK_BYTES];
+    let mut packed = vec![0; get_maximum_output_size(BLOCK_BYTES)];
+    let mut sampler = Sampler::default();
+    let mut checksum = XxHash32::with_seed(0);
+    while let block @ [_, ..] = fill(&mut reader, &mut block)? {
+        checksum.write(block);
+        let len =
+            sampler.measure(block.len(), || compress_into(block, &mut packed).map_err(io::Error::other))?;
+        let (bytes, mark) = if len < block.len() { (packed.try_part(..len)?, 0) } else { (block, STORED) };
+        writer.write_all(&(u32::try_from(bytes.len()).map_err(io::Error::other)? | mark).to_le_bytes())?;
+        writer.write_all(bytes)?;
+    }
+    if checksum.total_len() != content_size {
+        let text = format!("expected {content_size} bytes to compress, found {}", checksum.total_len());
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
-    encoder.finish()?.flush()
+    writer.write_all([0, checksum.finish_32()].map(u32::to_le_bytes).as_flattened())?;
+    writer.flush()
+}
+
+/// Chooses the blocks to compress. Hashes, random IDs and packed files hardly shrink, and LZ4 is slowest on some of
+/// them. So in a long run of such blocks, only samples are compressed.
+#[derive(Default)]
+struct Sampler {
+    /// The blocks since the last one that shrank by an eighth.
+    poor: usize,
+    to_skip: usize,
+}
+
+impl Sampler {
+    const SKIPPED_MAX: usize = 31;
+
+    /// The size of the next block, which has `len` bytes unless `compress` is called.
+    fn measure(&mut self, len: usize, compress: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
+        self.poor = self.poor.saturating_add(1);
+        if self.to_skip > 0 {
+            self.to_skip -= 1;
+            return Ok(len);
+        }
+        let packed = compress()?;
+        if packed <= len - len / 8 {
+            self.poor = 0;
+        }
+        // If the run ends here, the skipped blocks add at most an eighth of its size.
+        self.to_skip = (self.poor / 8).min(Self::SKIPPED_MAX);
+        Ok(packed)
+    }
+}
+
+/// Reads until the buffer is full or the reader has ended, and returns those bytes.
+fn fill<'a>(reader: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    let mut len = 0;
+    while len < buffer.len()
+        && let read @ 1.. = reader.read(buffer.try_part_mut(len..)?)?
+    {
+        len += read;
+    }
+    Ok(buffer.try_part(..len)?)
 }
 
 /// Decompresses the frame in `reader`; bytes after the frame are not read.
@@ -41,18 +101,12 @@ pub fn compress(mut reader: impl Read, content_size: u64, writer: impl Write) ->
 /// # Errors
 /// Errors of reader and writer, and when the frame is damaged or cut: the C library's message first.
 pub fn decompress(reader: impl Read, mut writer: impl Write) -> io::Result<()> {
-    copy(&mut Lz4Reader::open(reader)?, &mut writer).map(drop)
-}
-
-/// [`io::copy`] with a chunk of the frame's block size.
-fn copy(reader: &mut impl Read, writer: &mut impl Write) -> io::Result<u64> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    let mut total = 0;
+    let mut content = Lz4Reader::open(reader)?;
+    let mut block = vec![0; BLOCK_BYTES];
     loop {
-        let len = reader.read(&mut chunk)?;
-        let Some(read) = chunk.get(..len).filter(|read| !read.is_empty()) else { return Ok(total) };
+        let len = content.read(&mut block)?;
+        let Some(read @ [_, ..]) = block.get(..len) else { return Ok(()) };
         writer.write_all(read)?;
-        total += len as u64;
     }
 }
 
@@ -179,7 +233,11 @@ impl<R: Read> Read for Tail<R> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAGIC, compress, decompress};
+    use std::io::{Read, Write};
+
+    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+
+    use super::{BLOCK_BYTES, MAGIC, Sampler, compress, decompress};
     use crate::base::Prng;
 
     /// Blocks that compress, blocks that do not, and more than one window of history.
@@ -216,6 +274,47 @@ mod tests {
             assert_eq!(frame[4..6], [0x4c, 0x40]);
             assert_eq!(frame[6..14], (len as u64).to_le_bytes());
             assert_eq!(unframe(&frame).unwrap(), content);
+        }
+    }
+
+    #[test]
+    fn a_frame_of_one_block_is_that_of_the_crates_encoder() {
+        let mut prng = Prng::for_commit(3);
+        for content in [vec![], vec![7], (0..9000).map(|_| prng.next_u64().to_le_bytes()[0]).collect()] {
+            let info = FrameInfo::new()
+                .block_mode(BlockMode::Linked)
+                .block_size(BlockSize::Max64KB)
+                .content_checksum(true)
+                .content_size(Some(content.len() as u64));
+            let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+            encoder.write_all(&content).unwrap();
+            assert_eq!(frame(&content), encoder.finish().unwrap());
+        }
+    }
+
+    #[test]
+    fn content_after_a_random_run_is_compressed_again_however_it_is_read() {
+        let mut prng = Prng::for_commit(5);
+        let random: Vec<u8> = (0..40 * BLOCK_BYTES / 8).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
+        let content = [random.clone(), vec![1; 40 * BLOCK_BYTES]].concat();
+        let frame = frame(&content);
+        assert!(unframe(&frame).unwrap() == content);
+        assert!(frame.len() < random.len() / 8 * 9 + BLOCK_BYTES, "{}", frame.len());
+        let mut from_pieces = Vec::new();
+        compress(content[..99].chain(&content[99..]), content.len() as u64, &mut from_pieces).unwrap();
+        assert!(from_pieces == frame);
+    }
+
+    #[test]
+    fn few_blocks_of_a_poor_run_are_compressed_and_few_good_ones_are_skipped() {
+        for poor in [0, 7, 8, 100, 5000] {
+            let mut sampler = Sampler::default();
+            let mut compressed = |count: usize, packed: usize| {
+                (0..count).filter(|_| sampler.measure(800, || Ok(packed)).unwrap() == packed).count()
+            };
+            assert!(compressed(poor, 701) <= 40 + poor / 32, "{poor}");
+            assert!(compressed(100, 700) >= 100 - (poor / 8).min(31), "{poor}");
+            assert_eq!(compressed(100, 700), 100, "{poor}");
         }
     }
 

@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use super::io::{Io, StorageError};
 use crate::base::Part;
-use crate::base::crc::checksum;
+use crate::base::crc::{checksum, common_checksum};
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
 use crate::format::names::{self, FileName, SnapshotName};
@@ -219,8 +219,16 @@ fn write_data<D: Disk, T>(
     check: impl FnOnce(&mut dyn Read, u64) -> io::Result<T>,
 ) -> Result<((u64, T), Option<u32>), StorageError> {
     let mut file = io.create(name)?;
-    let mut writer =
-        DataWriter { io, name, file: &mut file, chunk: Vec::new(), len: 0, synced: 0, sum: 0, failed: None };
+    let mut writer = DataWriter {
+        io,
+        name,
+        file: &mut file,
+        chunk: Vec::new(),
+        len: 0,
+        synced: 0,
+        sum: Sum::default(),
+        failed: None,
+    };
     let streamed = stream(&mut writer).and_then(|()| writer.flush());
     let len = writer.len;
     let sum = writer.sum;
@@ -231,10 +239,28 @@ fn write_data<D: Disk, T>(
     streamed.map_err(|error| StorageError::Refused { text: format!("{name}: {error}") })?;
     // Sync before it takes its final name. Otherwise a crash can leave that name with old or no bytes.
     io.sync_disposable(name, &mut file)?;
-    let form = data_form(io.disk(), &file)
-        .map_err(|error| StorageError::Refused { text: format!("read back {name}: {error}") })?;
-    let is_raw = form == DataForm::Uncompressed;
-    read_back(io, name, &file, (len, sum), check).map(|found| ((len, found), is_raw.then_some(sum)))
+    read_back(io, name, &file, (len, sum), check).map(|found| ((len, found), sum.to_store()))
+}
+
+/// The checksum of a data file, for reading it back. Only that of an uncompressed file is also stored.
+#[derive(Clone, Copy, Default)]
+struct Sum {
+    /// Known from the first bytes on.
+    form: Option<DataForm>,
+    value: u32,
+}
+
+impl Sum {
+    fn add(&mut self, bytes: &[u8]) {
+        self.value = match self.form.get_or_insert_with(|| DataForm::of(bytes)) {
+            DataForm::Uncompressed => checksum(self.value, bytes),
+            DataForm::Compressed | DataForm::Table => common_checksum(self.value, bytes),
+        };
+    }
+
+    fn to_store(self) -> Option<u32> {
+        (self.form == Some(DataForm::Uncompressed)).then_some(self.value)
+    }
 }
 
 /// Reads the whole file again: its bytes are those that were written, and `check` accepts them.
@@ -242,15 +268,16 @@ fn read_back<D: Disk, T>(
     io: &mut Io<D>,
     name: &str,
     file: &D::File,
-    (len, sum): (u64, u32),
+    (len, written): (u64, Sum),
     check: impl FnOnce(&mut dyn Read, u64) -> io::Result<T>,
 ) -> Result<T, StorageError> {
-    let mut reader = DataReader { disk: io.disk(), file, at: 0, sum: 0 };
+    let mut reader = DataReader { disk: io.disk(), file, at: 0, sum: Sum { value: 0, ..written } };
     let found = check(&mut reader, len);
     // `check` may not have read all of it.
     let found = found.and_then(|found| copy(&mut reader, io::sink()).map(|()| found));
     let found_len = reader.at;
-    let found_sum = reader.sum;
+    let found_sum = reader.sum.value;
+    let sum = written.value;
     match found {
         Ok(found) if (found_len, found_sum) == (len, sum) => Ok(found),
         Ok(_) => Err(io.fail(format!(
@@ -274,7 +301,7 @@ struct DataWriter<'a, D: Disk> {
     chunk: Vec<u8>,
     len: u64,
     synced: u64,
-    sum: u32,
+    sum: Sum,
     failed: Option<StorageError>,
 }
 
@@ -286,7 +313,7 @@ impl<D: Disk> DataWriter<'_, D> {
             done = done.and_then(|()| self.io.sync_disposable(self.name, self.file));
             self.synced = self.len;
         }
-        self.sum = checksum(self.sum, &self.chunk);
+        self.sum.add(&self.chunk);
         self.chunk.clear();
         done.map_err(|error| {
             let text = error.to_string();
@@ -314,14 +341,14 @@ struct DataReader<'a, D: Disk> {
     disk: &'a mut D,
     file: &'a D::File,
     at: u64,
-    sum: u32,
+    sum: Sum,
 }
 
 impl<D: Disk> Read for DataReader<'_, D> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let len = self.disk.read_at(self.file, self.at, buf)?;
         self.at += len as u64;
-        self.sum = checksum(self.sum, buf.try_part(..len)?);
+        self.sum.add(buf.try_part(..len)?);
         Ok(len)
     }
 }
