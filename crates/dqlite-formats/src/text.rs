@@ -66,16 +66,21 @@ pub fn sql_name(name: &[u8]) -> Vec<u8> {
 /// The text between these quotes, which are doubled within it.
 pub fn quoted(text: &[u8], quote: u8) -> Vec<u8> {
     let mut quoted = Vec::with_capacity(text.len() + 2);
-    quoted.push(quote);
+    append_quoted(&mut quoted, text, quote);
+    quoted
+}
+
+/// Appends the [`quoted`] text.
+pub fn append_quoted(out: &mut Vec<u8>, text: &[u8], quote: u8) {
+    out.push(quote);
     let mut rest = text;
     while let Some((part, after)) = rest.split_at_checked(crate::scan::until(rest, [quote]) + 1) {
-        quoted.extend_from_slice(part);
-        quoted.push(quote);
+        out.extend_from_slice(part);
+        out.push(quote);
         rest = after;
     }
-    quoted.extend_from_slice(rest);
-    quoted.push(quote);
-    quoted
+    out.extend_from_slice(rest);
+    out.push(quote);
 }
 
 /// The error is the number of the first invalid line.

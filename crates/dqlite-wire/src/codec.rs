@@ -25,15 +25,24 @@ pub enum Value {
     Blob(Vec<u8>),
 }
 
-impl From<Cell<'_>> for Value {
-    fn from(cell: Cell<'_>) -> Self {
-        match cell {
+impl Value {
+    /// Becomes the value of the cell, in the memory of the old one.
+    pub(crate) fn assign(&mut self, cell: Cell<'_>) {
+        let mut copy = |bytes: &[u8]| {
+            let mut buffer = match self {
+                Self::Text(old) | Self::Blob(old) => std::mem::take(old),
+                Self::Null | Self::Integer(_) | Self::Float(_) => Vec::new(),
+            };
+            bytes.clone_into(&mut buffer);
+            buffer
+        };
+        *self = match cell {
             Cell::Null => Self::Null,
             Cell::Integer(number) | Cell::Unixtime(number) | Cell::Boolean(number) => Self::Integer(number),
             Cell::Float(number) => Self::Float(number),
-            Cell::Text(text) | Cell::Iso8601(text) => Self::Text(text.to_vec()),
-            Cell::Blob(blob) => Self::Blob(blob.to_vec()),
-        }
+            Cell::Text(text) | Cell::Iso8601(text) => Self::Text(copy(text)),
+            Cell::Blob(blob) => Self::Blob(copy(blob)),
+        };
     }
 }
 

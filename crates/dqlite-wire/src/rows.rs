@@ -51,32 +51,45 @@ impl<'a> Rows<'a> {
         self.has_guessed
     }
 
-    /// The first column of the latest row whose text the protocol truncated at an embedded NUL. The C library and
-    /// earlier releases do not report this.
+    /// The first column of the latest row whose text the protocol truncated at an embedded NUL. The C library does
+    /// not report this.
     pub fn cut_column(&self) -> Option<usize> {
         self.cut_column
     }
 
     /// The next row.
     pub fn next_row(&mut self) -> Result<Option<Vec<Value>>, Error> {
+        let mut row = Vec::new();
+        Ok(self.read_row(&mut row)?.then_some(row))
+    }
+
+    /// Replaces `row` with the next one, and reuses its memory. Returns false after the last.
+    pub fn read_row(&mut self, row: &mut Vec<Value>) -> Result<bool, Error> {
         while !self.done {
+            row.resize(self.columns.len(), Value::Null);
             let mut reader = Reader::new(self.body.part(self.at..));
             let guesses = !self.connection.has_exact_nulls();
             let mut column = 0;
             let mut cut_column = None;
-            let value = |code: u8, cell: Cell<'_>| {
+            let take = |code: u8, cell: Cell<'_>| {
                 if code == CUT_TEXT && cut_column.is_none() {
                     cut_column = Some(column);
                 }
-                column += 1;
                 self.has_guessed |= guesses && matches!(cell, Cell::Iso8601([]) | Cell::Boolean(0));
-                if guesses && matches!(cell, Cell::Iso8601([])) { Value::Null } else { cell.into() }
+                if let Some(value) = row.get_mut(column) {
+                    value.assign(if guesses && matches!(cell, Cell::Iso8601([])) {
+                        Cell::Null
+                    } else {
+                        cell
+                    });
+                }
+                column += 1;
             };
-            match decode_row(&mut reader, self.columns.len(), value) {
-                Ok(ControlFlow::Continue(row)) => {
+            match decode_row(&mut reader, self.columns.len(), take) {
+                Ok(ControlFlow::Continue(())) => {
                     self.cut_column = cut_column;
                     self.at = self.body.len() - reader.rest().len();
-                    return Ok(Some(row));
+                    return Ok(true);
                 }
                 Ok(ControlFlow::Break(RowsEnd::Part)) => {
                     let message = self.connection.receive_or_interrupt(answer::ROWS);
@@ -87,13 +100,16 @@ impl<'a> Rows<'a> {
                 Err(error) => return Err(self.fail(&error)),
             }
         }
-        Ok(None)
+        Ok(false)
     }
 
     fn load(&mut self, message: Message) -> Result<(), Error> {
         let mut reader = Reader::new(&message.body);
         let columns = decode_columns(&mut reader, COLUMNS_MAX).map_err(|error| self.fail(&error))?;
-        self.columns = columns.into_iter().map(string).collect();
+        // Each message repeats the names.
+        if !self.columns.iter().map(String::as_bytes).eq(columns.iter().copied()) {
+            self.columns = columns.into_iter().map(string).collect();
+        }
         self.at = message.body.len() - reader.rest().len();
         self.body = message.body;
         Ok(())

@@ -194,13 +194,14 @@ impl SqlConn {
         for (column, class) in rows.classes.iter().enumerate() {
             let value = row.value(column).map_err(failure_of)?;
             let stored = cell(value);
-            let as_it_is = self.detail.nulls && stored == Cell::Null;
-            let cell = if as_it_is { stored } else { class.cell(stored.whole()) };
+            let whole = stored.whole();
+            let as_it_is = self.detail.nulls && matches!(stored, Cell::Null);
+            let cell = if as_it_is { stored } else { class.cell(whole) };
             if !rows.writer.has_room(&cell) {
                 return Err(failure::NO_MEMORY);
             }
-            match stored {
-                Cell::Text(text) if self.detail.cuts && text.contains(&0) => rows.writer.push_cut_text(text),
+            match (stored, whole) {
+                (Cell::Text(text), Cell::Blob(_)) if self.detail.cuts => rows.writer.push_cut_text(text),
                 _ => rows.writer.push(cell),
             }
             if let Some(reads) = &mut reads {

@@ -2,7 +2,6 @@
 //!
 //! A [`Reader`] cannot panic, and a count that it returns never sizes an allocation beyond the bytes present.
 
-use std::ffi::CStr;
 use std::fmt;
 
 use crate::protocol::Part;
@@ -81,6 +80,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`DecodeError::Short`] when fewer are left; nothing is consumed then.
+    #[inline]
     pub fn take(&mut self, field: &'static str, len: usize) -> Result<&'a [u8], DecodeError> {
         match self.rest.split_at_checked(len) {
             Some((head, rest)) => {
@@ -92,6 +92,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next `N` bytes.
+    #[inline]
     pub fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {
         let mut out = [0; N];
         out.copy_from_slice(self.take(field, N)?);
@@ -114,6 +115,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next 64 bits.
+    #[inline]
     pub fn u64(&mut self, field: &'static str) -> Result<u64, DecodeError> {
         Ok(u64::from_le_bytes(self.array(field)?))
     }
@@ -147,9 +149,12 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`DecodeError::Unterminated`], or [`DecodeError::Short`] when the padding is cut.
+    #[inline]
     pub fn text(&mut self, field: &'static str) -> Result<&'a [u8], DecodeError> {
-        let text = CStr::from_bytes_until_nul(self.rest).map_err(|_| DecodeError::Unterminated { field })?;
-        let end = text.count_bytes();
+        let end = crate::scan::until(self.rest, [0]);
+        if end == self.rest.len() {
+            return Err(DecodeError::Unterminated { field });
+        }
         let whole = self.take(field, pad8(end.saturating_add(1)))?;
         Ok(whole.part(..end))
     }

@@ -70,7 +70,7 @@ impl RowsWriter {
         }
         columns.set_u64(0, column_count as u64);
         let columns = columns.into_bytes();
-        let out = begin_message(&columns);
+        let out = begin_message(&columns, 256);
         Self { out, columns, column_count, row_count: 0, row_at: 0, cell: 0 }
     }
 
@@ -141,7 +141,7 @@ impl RowsWriter {
     /// Ends the message with the part marker and begins the next one.
     #[must_use]
     pub fn take_part(&mut self) -> Vec<u8> {
-        let next = begin_message(&self.columns);
+        let next = begin_message(&self.columns, 2 * ROWS_MESSAGE_BYTES);
         self.row_count = 0;
         finish_message(std::mem::replace(&mut self.out, next), RowsEnd::Part)
     }
@@ -152,8 +152,8 @@ impl RowsWriter {
     }
 }
 
-fn begin_message(columns: &[u8]) -> Writer {
-    let mut out = Writer::with_capacity(columns.len() + 256);
+fn begin_message(columns: &[u8], expected_row_bytes: usize) -> Writer {
+    let mut out = Writer::with_capacity(columns.len() + expected_row_bytes);
     out.u64(0).bytes(columns);
     out
 }
@@ -177,8 +177,9 @@ impl<'a> Rows<'a> {
         let columns = decode_columns(r, u64::MAX)?;
         let mut rows = Vec::new();
         loop {
-            match decode_row(r, columns.len(), |_, cell| cell)? {
-                ControlFlow::Continue(row) => rows.push(row),
+            let mut row = Vec::new();
+            match decode_row(r, columns.len(), |_, cell| row.push(cell))? {
+                ControlFlow::Continue(()) => rows.push(row),
                 ControlFlow::Break(end) => return Ok(Self { columns, rows, end }),
             }
         }
@@ -199,12 +200,12 @@ pub fn decode_columns<'a>(r: &mut Reader<'a>, columns_max: u64) -> Result<Vec<&'
     (0..r.count("columns", columns_max, 8)?).map(|_| r.text("column")).collect()
 }
 
-/// Reads the next row, or the marker at the end of the message. `convert` gets each cell with its type code.
-pub fn decode_row<'a, T>(
+/// Reads the next row, or the marker at the end of the message. `take` gets each cell with its type code.
+pub fn decode_row<'a>(
     r: &mut Reader<'a>,
     column_count: usize,
-    mut convert: impl FnMut(u8, Cell<'a>) -> T,
-) -> Result<ControlFlow<RowsEnd, Vec<T>>, DecodeError> {
+    mut take: impl FnMut(u8, Cell<'a>),
+) -> Result<ControlFlow<RowsEnd>, DecodeError> {
     // A row cannot be taken for a marker: no type code is 14 or 15.
     let found = r.clone().u64("types of a row")?;
     if let Some(end) = [RowsEnd::Done, RowsEnd::Part].into_iter().find(|end| end.mark() == found) {
@@ -214,9 +215,11 @@ pub fn decode_row<'a, T>(
         return Err(DecodeError::Value { field: "rows marker", expected: "done or part", found });
     }
     let head = r.take("types of a row", column_count.div_ceil(CELLS_PER_WORD) * 8)?;
-    let codes = head.iter().flat_map(|byte| [byte & 15, byte >> 4]).take(column_count);
-    let cell = |code| Ok(convert(code, decode_cell(r, if code == CUT_TEXT { TEXT } else { code })?));
-    codes.map(cell).collect::<Result<_, _>>().map(ControlFlow::Continue)
+    for column in 0..column_count {
+        let code = head.get(column / 2).map_or(0, |byte| (byte >> (column % 2 * 4)) & 15);
+        take(code, decode_cell(r, if code == CUT_TEXT { TEXT } else { code })?);
+    }
+    Ok(ControlFlow::Continue(()))
 }
 
 #[cfg(test)]

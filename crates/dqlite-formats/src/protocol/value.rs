@@ -251,10 +251,11 @@ pub enum Cell<'a> {
 
 impl Cell<'_> {
     /// The cell that keeps all bytes of this value: a text with a NUL becomes a blob.
+    #[inline]
     #[must_use]
     pub fn whole(self) -> Self {
         match self {
-            Self::Text(text) if text.contains(&0) => Self::Blob(text),
+            Self::Text(text) if crate::scan::until(text, [0]) < text.len() => Self::Blob(text),
             other => other,
         }
     }
@@ -288,6 +289,7 @@ impl Cell<'_> {
 }
 
 /// The value with this type code.
+#[inline]
 pub(crate) fn decode_cell<'a>(reader: &mut Reader<'a>, code: u8) -> Result<Cell<'a>, DecodeError> {
     Ok(match code {
         INTEGER => Cell::Integer(reader.u64("value")?.cast_signed()),

@@ -160,22 +160,67 @@ fn write_rows(
     // `table_info` omits generated columns.
     let columns = session.select(sql!("PRAGMA main.table_info(", literal::name(table), ")"))?;
     let columns = columns.iter().map(|column| match column.get(1) {
-        Some(Value::Text(name)) => Ok(tagged(&literal::name(name))),
+        Some(Value::Text(name)) => Ok(literal::name(name)),
         other => bail!("expected the name of a column, found {other:?}"),
     });
-    let columns = columns.collect::<anyhow::Result<Vec<_>>>()?.join(&b',');
-    let insert = sql!("INSERT INTO ", literal::short_name(table), " VALUES(");
-    session.run(&sql!("SELECT ", columns, " FROM main.", literal::name(table)), &mut |rows| {
-        while let Some(row) = rows.next_row()? {
-            let mut before = insert.as_slice();
-            for value in &row {
-                out.write_all(std::mem::replace(&mut before, b","))?;
-                out.write_all(&untagged(value, encoding)?)?;
+    let columns = columns.collect::<anyhow::Result<Vec<_>>>()?;
+    let select =
+        |values: &[Vec<u8>]| sql!("SELECT ", values.join(&b','), " FROM main.", literal::name(table));
+    let start = sql!("INSERT INTO ", literal::short_name(table), " VALUES(");
+    let mut inserts = Inserts { start, written: 0, out };
+    // Tags double the leader's work. This library needs them only from the first text with a NUL on.
+    if session.has_extensions() && inserts.write(session, &select(&columns), &append_literal)? {
+        return Ok(());
+    }
+    let columns: Vec<_> = columns.iter().map(|column| tagged(column)).collect();
+    let is_whole =
+        inserts.write(session, &select(&columns), &|line, value| append_untagged(line, value, encoding))?;
+    ensure!(is_whole, "expected a tagged text, found one with a NUL");
+    Ok(())
+}
+
+/// Appends the literal for a value of a result.
+type Append<'a> = dyn Fn(&mut Vec<u8>, &Value) -> anyhow::Result<()> + 'a;
+
+/// The INSERTs for one table. All its queries read the same columns in one transaction, and so find the same rows in
+/// the same order.
+struct Inserts<'a> {
+    /// The statement up to its first value.
+    start: Vec<u8>,
+    written: u64,
+    out: &'a mut dyn Write,
+}
+
+impl Inserts<'_> {
+    /// Writes the rows that are not written yet, up to the first one with a truncated text. Returns whether it has
+    /// written all.
+    fn write(&mut self, session: &mut Session, query: &[u8], append: &Append<'_>) -> anyhow::Result<bool> {
+        let mut is_whole = true;
+        let mut seen = 0;
+        let mut row = Vec::new();
+        let mut line = Vec::new();
+        session.run(query, &mut |rows| {
+            // The result is read to its end, since an interrupt may roll back the user's transaction.
+            while rows.read_row(&mut row)? {
+                seen += 1;
+                is_whole &= rows.cut_column().is_none();
+                if !is_whole || seen <= self.written {
+                    continue;
+                }
+                line.clone_from(&self.start);
+                for value in &row {
+                    append(&mut line, value)?;
+                    line.push(b',');
+                }
+                line.pop();
+                line.extend_from_slice(b");\n");
+                self.out.write_all(&line)?;
+                self.written += 1;
             }
-            out.write_all(b");\n")?;
-        }
-        Ok(())
-    })
+            Ok(())
+        })?;
+        Ok(is_whole)
+    }
 }
 
 /// An SQL expression that fetches a column without loss. The protocol truncates text at a NUL, and may be unable to
@@ -186,25 +231,37 @@ fn tagged(column: &[u8]) -> Vec<u8> {
     expression.split('?').map(str::as_bytes).collect::<Vec<_>>().join(column)
 }
 
-/// The literal for a value of [`tagged`].
-fn untagged(value: &Value, encoding: &'static encoding_rs::Encoding) -> anyhow::Result<Vec<u8>> {
-    Ok(match value {
-        Value::Null => sql!("NULL"),
-        Value::Integer(number) => number.to_string().into(),
-        Value::Float(number) => float::literal(*number).into(),
-        Value::Blob(bytes) => sql!("X'", literal::hex(bytes), "'"),
-        Value::Text(text) => match text.split_first() {
-            Some((b't', text)) => literal::one_line_text(text),
-            Some((b'h', digits)) => {
-                let mut bytes = literal::from_hex(digits).context("expected a text in hexadecimal digits")?;
-                if encoding != encoding_rs::UTF_8 {
-                    bytes = encoding.decode_without_bom_handling(&bytes).0.into_owned().into();
-                }
-                sql!("CAST(X'", literal::hex(&bytes), "' AS TEXT)")
+/// Appends the literal for a value of [`tagged`].
+fn append_untagged(
+    line: &mut Vec<u8>,
+    value: &Value,
+    encoding: &'static encoding_rs::Encoding,
+) -> anyhow::Result<()> {
+    let Value::Text(text) = value else { return append_literal(line, value) };
+    match text.split_first() {
+        Some((b't', text)) => literal::append_one_line_text(line, text),
+        Some((b'h', digits)) => {
+            let mut bytes = literal::from_hex(digits).context("expected a text in hexadecimal digits")?;
+            if encoding != encoding_rs::UTF_8 {
+                bytes = encoding.decode_without_bom_handling(&bytes).0.into_owned().into();
             }
-            _ => bail!("expected a tagged text"),
-        },
-    })
+            write!(line, "CAST(X'{}' AS TEXT)", literal::hex(&bytes))?;
+        }
+        _ => bail!("expected a tagged text"),
+    }
+    Ok(())
+}
+
+/// Appends the literal for a value that is no text with a NUL.
+fn append_literal(line: &mut Vec<u8>, value: &Value) -> anyhow::Result<()> {
+    match value {
+        Value::Null => line.extend_from_slice(b"NULL"),
+        Value::Integer(number) => write!(line, "{number}")?,
+        Value::Float(number) => line.extend_from_slice(float::literal(*number).as_bytes()),
+        Value::Blob(bytes) => write!(line, "X'{}'", literal::hex(bytes))?,
+        Value::Text(text) => literal::append_one_line_text(line, text),
+    }
+    Ok(())
 }
 
 /// The text that terminates a stored statement, even one that ends inside a comment.

@@ -1,6 +1,6 @@
 //! Names and values as SQL, spelled as SQLite's shell spells them. They are bytes: SQLite does not enforce UTF-8.
 
-pub use dqlite_formats::text::{quoted, sql_name as name};
+pub use dqlite_formats::text::{append_quoted, quoted, sql_name as name};
 
 /// SQLite's keywords.
 const KEYWORDS: &str = "\
@@ -33,12 +33,13 @@ pub fn text(text: &[u8]) -> Vec<u8> {
     quoted(text, b'\'')
 }
 
-/// A single-line expression for text that contains no NUL, so that converting line endings cannot change the value.
-pub fn one_line_text(value: &[u8]) -> Vec<u8> {
-    let mut sql = text(value);
+/// Appends a single-line expression for text that contains no NUL, so that converting line endings cannot change the
+/// value.
+pub fn append_one_line_text(out: &mut Vec<u8>, value: &[u8]) {
     if dqlite_formats::scan::until(value, *b"\r\n") == value.len() {
-        return sql;
+        return append_quoted(out, value, b'\'');
     }
+    let mut sql = text(value);
     for (end, markers) in [(b'\r', ["\\r", "\\015"]), (b'\n', ["\\n", "\\012"])] {
         if value.contains(&end) {
             let marker = unused_marker(value, markers);
@@ -47,7 +48,7 @@ pub fn one_line_text(value: &[u8]) -> Vec<u8> {
             sql = sql!("replace(", parts.join(marker.as_bytes()), format!(",'{marker}',char({end}))"));
         }
     }
-    sql
+    out.append(&mut sql);
 }
 
 /// One of `markers` that the text does not have, or else a numbered one.
@@ -135,13 +136,15 @@ fn unescape(mut string: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{one_line_text, without_unistr};
+    use super::{append_one_line_text, without_unistr};
 
     #[test]
     fn line_ends_get_markers_that_the_text_does_not_have() {
         let sqlite = rusqlite::Connection::open_in_memory().unwrap();
         for text in ["", "'", "a\r\n'b'", "\\n\n", "\\\n", "\\n\\012(\\n0)(\\n1)\n\\r\\015\r"] {
-            let literal = String::from_utf8(one_line_text(text.as_bytes())).unwrap();
+            let mut literal = Vec::new();
+            append_one_line_text(&mut literal, text.as_bytes());
+            let literal = String::from_utf8(literal).unwrap();
             assert!(!literal.contains(['\r', '\n']));
             let value: String = sqlite.query_row(&format!("SELECT {literal}"), [], |row| row.get(0)).unwrap();
             assert_eq!(value, text, "{literal}");

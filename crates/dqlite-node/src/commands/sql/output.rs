@@ -3,8 +3,9 @@
 //! Programs parse these formats, so they stay fixed. A statement fails if its output lacks a part of a value. Where only
 //! the type is lost, as is usual in CSV, there is a warning.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 
 use clap::ValueEnum;
 use dqlite_wire::{Rows, Value};
@@ -27,8 +28,8 @@ pub enum Format {
     Json,
 }
 
-/// Returns the next row.
-type Next<'a> = dyn FnMut() -> anyhow::Result<Option<Vec<Value>>> + 'a;
+/// Reads the next row, as [`Rows::read_row`] does.
+type Next<'a> = dyn FnMut(&mut Vec<Value>) -> anyhow::Result<bool> + 'a;
 
 /// Prints a result; nothing if the statement has no columns. Returns what the output lacks. That is no error here, since
 /// the statement must run to its end either way.
@@ -39,9 +40,15 @@ pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow
     }
     let mut losses =
         Losses { format, names: &names, rows: 0, found: Vec::new(), like_blobs: BTreeSet::new() };
-    let mut next = || Ok(rows.next_row()?.inspect(|row| losses.handle_row(row, rows.cut_column())));
+    let mut next = |row: &mut Vec<Value>| {
+        let is_read = rows.read_row(row)?;
+        if is_read {
+            losses.handle_row(row, rows.cut_column());
+        }
+        Ok(is_read)
+    };
     // The standard output alone would make a system call for each row.
-    let mut out = BufWriter::new(out);
+    let mut out = BufWriter::with_capacity(1 << 16, out);
     print_rows(&names, &mut next, format, &mut out)?;
     out.flush()?;
     // Warn after the rows, so that the two do not interleave on a terminal.
@@ -63,7 +70,12 @@ pub fn print(rows: &mut Rows<'_>, format: Format, out: &mut dyn Write) -> anyhow
 /// Prints a result with one column, `name`.
 pub fn print_names(names: &[String], format: Format, out: &mut dyn Write) -> anyhow::Result<()> {
     let mut rows = names.iter().map(|name| vec![Value::Text(name.clone().into())]);
-    print_rows(&["name".to_owned()], &mut || Ok(rows.next()), format, out)
+    print_rows(
+        &["name".to_owned()],
+        &mut |row| Ok(rows.next().map(|next| *row = next).is_some()),
+        format,
+        out,
+    )
 }
 
 fn print_rows(
@@ -154,20 +166,19 @@ fn loss(value: &Value, is_json: bool, columns: usize) -> Option<Loss> {
 }
 
 fn print_table(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
-    let cells = |row: Vec<Value>| row.iter().map(|value| visible(text(value))).collect::<Vec<_>>();
+    let cells = |row: &[Value]| row.iter().map(|value| visible(text(value))).collect::<Vec<_>>();
+    let mut row = Vec::new();
     let mut measured = vec![names.iter().map(visible).collect()];
-    while measured.len() <= MEASURED_ROWS
-        && let Some(row) = next()?
-    {
-        measured.push(cells(row));
+    while measured.len() <= MEASURED_ROWS && next(&mut row)? {
+        measured.push(cells(&row));
     }
     let widths = table::widths(&measured);
     measured.insert(1, widths.iter().map(|width| "-".repeat(*width)).collect());
     for row in &measured {
         writeln!(out, "{}", table::line(row, &widths, 0))?;
     }
-    while let Some(row) = next()? {
-        writeln!(out, "{}", table::line(&cells(row), &widths, 0))?;
+    while next(&mut row)? {
+        writeln!(out, "{}", table::line(&cells(&row), &widths, 0))?;
     }
     Ok(())
 }
@@ -175,83 +186,112 @@ fn print_table(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> an
 fn print_csv(
     names: &[String],
     next: &mut Next<'_>,
-    text_field: fn(&[u8]) -> Vec<u8>,
+    append_field: fn(&mut Vec<u8>, &[u8]),
     out: &mut dyn Write,
 ) -> anyhow::Result<()> {
-    let field = |value: &Value| match value {
-        // Parsers skip a line that is empty or blank.
-        Value::Null if names.len() == 1 => text_field(b""),
-        Value::Null => Vec::new(),
-        Value::Text(text) if names.len() == 1 && text.trim_ascii().is_empty() => literal::quoted(text, b'"'),
-        Value::Text(text) => text_field(text),
-        // A spreadsheet would interpret `-inf` as a formula.
-        Value::Float(number) if number.is_infinite() => text_field(&text(value)),
-        Value::Integer(_) | Value::Float(_) | Value::Blob(_) => text(value),
-    };
-    let mut row = Some(names.iter().map(|name| Value::Text(name.clone().into())).collect::<Vec<_>>());
-    while let Some(values) = row {
-        let mut line = values.iter().map(field).collect::<Vec<_>>().join(&b',');
+    let mut row: Vec<_> = names.iter().map(|name| Value::Text(name.clone().into())).collect();
+    let mut line = Vec::new();
+    loop {
+        for value in &row {
+            match value {
+                // Parsers skip a line that is empty or blank.
+                Value::Null if names.len() == 1 => append_field(&mut line, b""),
+                Value::Null => {}
+                Value::Text(text) if names.len() == 1 && text.trim_ascii().is_empty() => {
+                    literal::append_quoted(&mut line, text, b'"');
+                }
+                Value::Text(text) => append_field(&mut line, text),
+                // A spreadsheet would interpret `-inf` as a formula.
+                Value::Float(number) if number.is_infinite() => append_field(&mut line, &text(value)),
+                Value::Integer(_) | Value::Float(_) | Value::Blob(_) => line.extend_from_slice(&text(value)),
+            }
+            line.push(b',');
+        }
+        line.pop();
         line.push(b'\n');
-        out.write_all(&line)?;
-        row = next()?;
+        write_and_clear(&mut line, out)?;
+        if !next(&mut row)? {
+            return Ok(());
+        }
     }
-    Ok(())
 }
 
-fn csv_field(text: &[u8]) -> Vec<u8> {
-    let needs_quotes = text.is_empty() || dqlite_formats::scan::until(text, *b",\"\r\n") < text.len();
-    if needs_quotes { literal::quoted(text, b'"') } else { text.to_vec() }
+/// Writes a row at once, since a terminal's output takes only whole characters.
+fn write_and_clear(line: &mut Vec<u8>, out: &mut dyn Write) -> io::Result<()> {
+    out.write_all(line).map(|()| line.clear())
+}
+
+fn csv_field(line: &mut Vec<u8>, text: &[u8]) {
+    if text.is_empty() || dqlite_formats::scan::until(text, *b",\"\r\n") < text.len() {
+        literal::append_quoted(line, text, b'"');
+    } else {
+        line.extend_from_slice(text);
+    }
 }
 
 /// Text that may be a formula gets an apostrophe before it. Spreadsheets may trim it first, or begin a cell at a
 /// semicolon or tab that is not in quotes.
-fn spreadsheet_field(text: &[u8]) -> Vec<u8> {
+fn spreadsheet_field(line: &mut Vec<u8>, text: &[u8]) {
     let lossy = String::from_utf8_lossy(text);
     // Skip leading apostrophes too, so that `'=x` gets another one and stays distinct from an escaped `=x`.
     let start =
         lossy.trim_start_matches(|found: char| found.is_whitespace() || found.is_control() || found == '\'');
     if start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) {
-        csv_or_quoted(&[b"'", text].concat())
+        csv_or_quoted(line, &[b"'", text].concat());
     } else {
-        csv_or_quoted(text)
+        csv_or_quoted(line, text);
     }
 }
 
-fn csv_or_quoted(text: &[u8]) -> Vec<u8> {
-    if text.iter().any(|byte| b";\t".contains(byte)) { literal::quoted(text, b'"') } else { csv_field(text) }
+fn csv_or_quoted(line: &mut Vec<u8>, text: &[u8]) {
+    if text.iter().any(|byte| b";\t".contains(byte)) {
+        literal::append_quoted(line, text, b'"');
+    } else {
+        csv_field(line, text);
+    }
 }
 
 fn print_json(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> anyhow::Result<()> {
-    let names: Vec<String> =
-        names.iter().map(|name| serde_json::Value::from(name.as_str()).to_string()).collect();
-    let mut before = "[";
-    while let Some(row) = next()? {
-        let fields: Vec<String> =
-            names.iter().zip(&row).map(|(name, value)| format!("{name}:{}", json(value))).collect();
-        write!(out, "{before}{{{}}}", fields.join(","))?;
-        before = ",\n";
+    let keys: Vec<String> =
+        names.iter().map(|name| format!("{}:", serde_json::Value::from(name.as_str()))).collect();
+    let mut row = Vec::new();
+    let mut line = Vec::new();
+    let mut before = "[{";
+    while next(&mut row)? {
+        line.extend_from_slice(std::mem::replace(&mut before, ",\n{").as_bytes());
+        for (key, value) in keys.iter().zip(&row) {
+            line.extend_from_slice(key.as_bytes());
+            append_json(&mut line, value)?;
+            line.push(b',');
+        }
+        line.pop();
+        line.push(b'}');
+        write_and_clear(&mut line, out)?;
     }
-    writeln!(out, "{}]", if before == "[" { "[" } else { "" })?;
+    writeln!(out, "{}]", if before == "[{" { "[" } else { "" })?;
     Ok(())
 }
 
-fn json(value: &Value) -> serde_json::Value {
+fn append_json(line: &mut Vec<u8>, value: &Value) -> serde_json::Result<()> {
     match value {
-        Value::Null => serde_json::Value::Null,
-        Value::Integer(number) => (*number).into(),
+        Value::Null => serde_json::to_writer(line, &()),
+        Value::Integer(number) => serde_json::to_writer(line, number),
         // Infinity becomes null. Parsers in Go and Rust would refuse a whole result with 9e999.
-        Value::Float(number) => (*number).into(),
-        Value::Text(_) | Value::Blob(_) => String::from_utf8_lossy(&text(value)).into(),
+        Value::Float(number) => serde_json::to_writer(line, number),
+        Value::Text(_) | Value::Blob(_) => {
+            serde_json::to_writer(line, &*String::from_utf8_lossy(&text(value)))
+        }
     }
 }
 
 /// The value as SQL shows it; text without quotes.
-fn text(value: &Value) -> Vec<u8> {
-    match value {
-        Value::Null => "NULL".into(),
-        Value::Integer(number) => number.to_string().into(),
-        Value::Float(number) => format!("{number:?}").into(),
-        Value::Text(bytes) => bytes.clone(),
-        Value::Blob(bytes) => format!("x'{}'", literal::hex(bytes).to_ascii_uppercase()).into(),
-    }
+fn text(value: &Value) -> Cow<'_, [u8]> {
+    let printed = match value {
+        Value::Text(bytes) => return bytes.into(),
+        Value::Null => "NULL".to_owned(),
+        Value::Integer(number) => number.to_string(),
+        Value::Float(number) => format!("{number:?}"),
+        Value::Blob(bytes) => format!("x'{}'", literal::hex(bytes).to_ascii_uppercase()),
+    };
+    printed.into_bytes().into()
 }

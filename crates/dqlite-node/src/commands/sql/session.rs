@@ -11,7 +11,7 @@ use dqlite_formats::protocol::report::item;
 use dqlite_wire::{Cluster, Connection, Error, Rows, Statement, Value};
 
 use super::reason::Reason;
-use super::state::{ConnectionState, is_one_select, may_commit, pragma_name, tokens};
+use super::state::{ConnectionState, is_one_row_change, is_one_select, may_commit, pragma_name, tokens};
 use crate::connect;
 use crate::terminal::warn;
 
@@ -265,15 +265,18 @@ impl Session {
                 none.insert(connection)
             }
         };
-        // A query that was sent is not repeated, since it may have crashed the leader. So after a pause it is prepared
-        // first, which finds a lost connection in time.
+        // A statement that was sent is not repeated, since it may have committed, or crashed the leader. So after a pause
+        // it is prepared first, which finds a lost connection in time. Writes to the C library need precautions.
         if self.last_success.is_some_and(|at| at.elapsed() < ALIVE_FOR)
             && text.as_bytes() == sql
-            && is_one_select(text)
             && self.state.lost_function(text).is_none()
+            && (is_one_select(text)
+                || is_one_row_change(text) && connection.has_extensions().map_err(Failed::before)?)
         {
             let mut rows = connection.query(text).map_err(Failed::of_request)?;
-            return consumer(&mut rows).map_err(Failed::within);
+            consumer(&mut rows).map_err(Failed::within)?;
+            self.state.handle_success(text);
+            return Ok(());
         }
         let precaution = match c_leader_precaution(text, &self.state) {
             Some(needed) if !connection.has_extensions().map_err(Failed::before)? => Some(needed),

@@ -155,6 +155,9 @@ impl ConnectionState {
 
     /// This statement has succeeded.
     pub fn handle_success(&mut self, sql: &str) {
+        if Tokens::new(sql.as_bytes()).accept(&["SELECT"]) {
+            return;
+        }
         let has_prefix = tokens(sql).next().as_deref() == Some("WITH");
         for ((_, verbs), counter) in COUNTERS.iter().zip(&mut self.counters) {
             if tokens(sql)
@@ -230,11 +233,20 @@ pub fn has_rollback_clause(sql: &[u8]) -> bool {
 
 /// Whether the text is a single SELECT.
 pub fn is_one_select(sql: &str) -> bool {
+    is_one_statement(sql, &["SELECT"])
+}
+
+/// Whether the text is a single INSERT, UPDATE or DELETE.
+pub fn is_one_row_change(sql: &str) -> bool {
+    is_one_statement(sql, &["INSERT", "REPLACE", "UPDATE", "DELETE"])
+}
+
+fn is_one_statement(sql: &str, verbs: &[&str]) -> bool {
     let mut all = Tokens::new(sql.as_bytes());
+    let has_verb = all.accept(verbs);
     let lexemes = std::iter::from_fn(|| all.next_lexeme()).map(|(lexeme, _)| lexeme);
     let mut rest = lexemes.skip_while(|it| !matches!(it, Lexeme::Symbol(b';')));
-    rest.all(|it| matches!(it, Lexeme::Blank | Lexeme::Symbol(b';')))
-        && tokens(sql).next().as_deref() == Some("SELECT")
+    has_verb && rest.all(|it| matches!(it, Lexeme::Blank | Lexeme::Symbol(b';')))
 }
 
 /// The name of the PRAGMA that the statement is, in lower case.

@@ -125,6 +125,22 @@ fn a_dump_keeps_what_the_one_of_sqlite_loses() {
 }
 
 #[test]
+fn the_rows_around_a_text_with_a_nul_are_dumped_once_and_in_order() {
+    let scene = Scene::new();
+    let row = |key| {
+        let text = if key % 700 == 0 { "CAST(X'610062' AS TEXT)" } else { "'h61'" };
+        format!("INSERT INTO t VALUES({key},{text},NULL,7,'',X'7400');\n")
+    };
+    let table = "CREATE TABLE t(k, a, b BOOLEAN, c BOOLEAN, d DATE, e);\n";
+    let rows: String = (1..2000).rev().map(row).collect();
+    let dump = format!("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n{table}{rows}COMMIT;\n");
+    assert!(quiet(&scene.script("app", format!("{dump}.dump"))) == dump);
+    let within = "BEGIN; CREATE INDEX i ON t(k); DROP INDEX i; DELETE FROM t WHERE k = 1;\n.dump\nCOMMIT;";
+    assert!(quiet(&scene.script("app", within)) == dump.replace(&row(1), ""));
+    assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n1998\n");
+}
+
+#[test]
 fn extreme_floats_are_dumped_exactly() {
     let scene = Scene::new();
     let file = rusqlite::Connection::open(scene.place.path().join("own.db")).unwrap();

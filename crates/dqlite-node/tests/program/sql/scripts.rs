@@ -153,6 +153,23 @@ fn a_query_takes_one_request() {
 }
 
 #[test]
+fn a_write_outside_a_transaction_takes_one_request_and_is_never_sent_again() {
+    let (scene, requests) = counted_scene();
+    scene.csv("CREATE TABLE t(a UNIQUE)");
+    requests.store(0, Ordering::Relaxed);
+    let inserts: String = (1..=100).map(|key| format!("INSERT INTO t VALUES({key});\n")).collect();
+    let script = format!("{inserts}DELETE FROM t WHERE a = last_insert_rowid() RETURNING a;");
+    assert_eq!(quiet(&scene.script("app", script)), "a\n100\n");
+    assert!(requests.load(Ordering::Relaxed) < 200, "{requests:?}");
+    let twice = "INSERT INTO t VALUES(0);\nINSERT INTO t VALUES(0);\nDELETE FROM t;";
+    assert!(refused(&scene.script("app", twice)).contains("line 2: UNIQUE"));
+    let error = refused(&scene.script("app", "DELETE FROM t WHERE a = 0;\nINSERT INTO t VALUES('cut');\n"));
+    assert!(error.contains("line 2: check whether the statement was executed"), "{error}");
+    assert_eq!(requests.load(Ordering::Relaxed) / CUT, 1);
+    assert_eq!(scene.csv("SELECT count(*) AS n FROM t"), "n\n99\n");
+}
+
+#[test]
 fn piped_writes_run_before_more_input_comes() {
     let scene = Scene::new();
     let mut command = scene.command("sql", &["app"]);
