@@ -5,7 +5,7 @@
 //! recovers the copy.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -22,6 +22,9 @@ const IN_USE: &str = "a program is writing to it: try again when it has finished
 
 /// Pages that SQLite copies between two updates of the progress.
 const STEP_PAGES: u16 = 256;
+
+/// The same for a copy of the files. Between two files the system copies, or shares their blocks.
+const STEP_BYTES: u64 = 8 << 20;
 
 /// The endings of the files with a database's content.
 const PARTS: [&str; 3] = ["", "-wal", "-journal"];
@@ -88,7 +91,10 @@ fn copy_files(from: &Path, to: &Path, progress: &Progress) -> anyhow::Result<()>
             ending != "-journal" || !names_super_journal(&file)?,
             "it is part of an unfinished transaction over several databases: open it with SQLite once"
         );
-        io::copy(&mut progress.reading(file), &mut File::create(beside(to, ending))?)?;
+        let mut copy = File::create(beside(to, ending))?;
+        while let bytes @ 1.. = io::copy(&mut (&file).take(STEP_BYTES), &mut copy)? {
+            progress.add(bytes);
+        }
         needs_recovery |= !ending.is_empty();
     }
     ensure!(state() == before, IN_USE);
