@@ -53,6 +53,24 @@ fn pair(place: &Path) -> (Node, Node) {
 }
 
 #[test]
+fn the_last_page_of_a_writers_scan_is_not_kept_beyond_its_version() {
+    let place = tempdir().unwrap();
+    let node = start(Node::builder(place.path()));
+    let scanner = open(&node);
+    scanner.execute_batch(FILL).unwrap();
+    let other = open(&node);
+    for (n, writer) in (1..).zip([&other, &scanner, &other]) {
+        scanner.execute_batch("BEGIN IMMEDIATE").unwrap();
+        assert_eq!(sum(&scanner), Ok(n - 1));
+        scanner.execute_batch("COMMIT").unwrap();
+        writer.execute_batch("UPDATE wide SET n = n + 1 WHERE rowid = 1000").unwrap();
+        scanner.execute_batch("BEGIN IMMEDIATE").unwrap();
+        assert_eq!(scanner.query_row("SELECT n FROM wide WHERE rowid = 1000", [], |row| row.get(0)), Ok(n));
+        scanner.execute_batch("COMMIT").unwrap();
+    }
+}
+
+#[test]
 fn a_leader_reads_without_requests_and_a_transaction_keeps_its_version() {
     let place = tempdir().unwrap();
     let node = start(Node::builder(place.path()));

@@ -51,18 +51,15 @@ impl LocalPages {
         self.node.attach_at_once(target).is_some_and(|(node, _)| is_usable(node))
     }
 
-    /// A page of the session's version, if the node has it.
-    pub fn read(&mut self, page: u32, page_size: u32) -> Option<Box<[u8]>> {
-        let (_, reader) = self.node.get()?;
+    /// Copies a page of the session's version into `image`. Returns whether the node has that page.
+    pub fn read(&mut self, page: u32, image: &mut [u8]) -> bool {
+        let Some((_, reader)) = self.node.get() else { return false };
         if let Some(local) = reader.pin_at_once() {
             self.history.move_anchor(&local.into());
         }
-        let image = self.history.source_of(page).and_then(|id| {
-            let mut image = vec![0; page_size as usize];
-            reader.read_unchanged(id, page, &mut image).then(|| image.into())
-        });
+        let is_read = self.history.source_of(page).is_some_and(|id| reader.read_unchanged(id, page, image));
         reader.release();
-        image
+        is_read
     }
 
     /// Records a successful commit, which this process's stale reads must include. Returns whether the node

@@ -5,13 +5,17 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use crate::base::error::VfsError;
+use crate::base::error::{VfsError, code};
 use crate::base::memory;
 use crate::base::overflow::{self, Overflow};
 use crate::pages::Pages;
 
 const WORD_BITS: u32 = u64::BITS;
+
+/// Consecutive pages go to the file in pieces of this size.
+const RUN_BYTES: usize = if cfg!(test) { 2048 } else { 256 << 10 };
 
 #[derive(Debug, Default)]
 pub struct ChangedPages {
@@ -19,6 +23,9 @@ pub struct ChangedPages {
     overflow: Overflow,
     /// The pages in the file: bit `b` of word `w` stands for page `64 * w + b`.
     in_file: BTreeMap<u32, u64>,
+    /// The last pages for the file, which begin at `run_offset` and are not written yet.
+    run: Vec<u8>,
+    run_offset: u64,
     page_size: usize,
 }
 
@@ -91,6 +98,9 @@ impl ChangedPages {
         let Some(file) = self.overflow.file().filter(|_| self.is_in_file(page)) else {
             return Ok(self.memory.get(&page).map(|image| Cow::Borrowed(&**image)));
         };
+        if let Some(image) = self.place_in_run(page).and_then(|place| self.run.get(place)) {
+            return Ok(Some(image.into()));
+        }
         let mut image = vec![0; self.page_size];
         file.read(self.offset(page), &mut image)?;
         Ok(Some(image.into()))
@@ -104,7 +114,16 @@ impl ChangedPages {
         if (self.is_in_file(page) || (is_full && page != 1 && !self.memory.contains_key(&page)))
             && let Some(file) = self.overflow.create()
         {
-            file.write(offset, image)?;
+            if self.run.len() >= RUN_BYTES || offset != self.run_offset + self.run.len() as u64 {
+                // After a failure the run stays in memory, so that no other page is lost.
+                file.write(self.run_offset, &self.run)?;
+                self.run.clear();
+                self.run_offset = offset;
+            }
+            self.run
+                .try_reserve(image.len())
+                .map_err(|_| VfsError::new(code::IOERR_NOMEM, "out of memory"))?;
+            self.run.extend_from_slice(image);
             *self.in_file.entry(page / WORD_BITS).or_default() |= 1 << (page % WORD_BITS);
             return Ok(());
         }
@@ -122,11 +141,18 @@ impl ChangedPages {
             self.in_file.split_off(&word).get(&word).map_or(0, |bits| bits & ((1 << (end % WORD_BITS)) - 1));
         self.in_file.extend((kept != 0).then_some((word, kept)));
         let size = self.last().map_or(0, |last| self.offset(last) + self.page_size as u64);
+        self.run.truncate(usize::try_from(size.saturating_sub(self.run_offset)).unwrap_or(usize::MAX));
         let _only_frees_space = file.truncate(size);
     }
 
     fn is_in_file(&self, page: u32) -> bool {
         self.in_file.get(&(page / WORD_BITS)).is_some_and(|bits| (bits >> (page % WORD_BITS)) & 1 == 1)
+    }
+
+    /// Where the page would be in the run, unless it comes before that.
+    fn place_in_run(&self, page: u32) -> Option<Range<usize>> {
+        let start = usize::try_from(self.offset(page).checked_sub(self.run_offset)?).ok()?;
+        Some(start..start.checked_add(self.page_size)?)
     }
 
     fn offset(&self, page: u32) -> u64 {
@@ -151,9 +177,14 @@ mod tests {
             let mut expected = Pages::new();
             let mut random = 1_u64;
             let mut large_steps = 0;
+            let mut page = 0;
             for step in 0..3000_u32 {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                let page = u32::try_from(random >> 33).unwrap() % 200;
+                let choice = u32::try_from(random >> 33).unwrap();
+                // Runs of pages, returns into a run, and jumps.
+                page = [page + 1, page + 1, page + 1, page + 198, choice / 7, choice / 7, choice / 7]
+                    [choice as usize % 7]
+                    % 200;
                 if step % 50 == 49 {
                     changed.truncate(page);
                     expected.retain(|other, _| *other <= page);

@@ -41,6 +41,15 @@ impl Asked {
     }
 }
 
+/// What the local node has supplied of the current version.
+#[derive(Default)]
+struct FromNode {
+    bytes: usize,
+    /// The page that is in `image`, unless that went into the cache.
+    page: Option<u32>,
+    image: Vec<u8>,
+}
+
 pub struct CurrentVersion {
     version: Option<Version>,
     /// When the version was last known to be the newest committed one.
@@ -48,6 +57,7 @@ pub struct CurrentVersion {
     cache: Cache,
     read_ahead: ReadAhead,
     local: LocalPages,
+    from_node: FromNode,
     /// The session serves groups of workers, and the local node supplies pages.
     is_for_workers: bool,
     /// Leads to `version`. Only a session that has served groups of workers has one.
@@ -62,6 +72,7 @@ impl CurrentVersion {
             cache,
             read_ahead: ReadAhead::default(),
             local: LocalPages::default(),
+            from_node: FromNode::default(),
             is_for_workers: false,
             change_log: None,
         }
@@ -96,7 +107,7 @@ impl CurrentVersion {
     }
 
     pub fn page(&mut self, page: u32) -> Option<&[u8]> {
-        self.cache.get(page)
+        if self.from_node.page == Some(page) { Some(&self.from_node.image) } else { self.cache.get(page) }
     }
 
     /// Checks that there is memory to receive and cache these pages. If not, empties all caches and reduces
@@ -130,6 +141,7 @@ impl CurrentVersion {
 
     /// Moves on to the version of a response from `leader`. `written` has the pages of the commit that made it.
     pub fn advance(&mut self, target: &Target, leader: &str, set: &PageSet, written: Pages) {
+        self.from_node = FromNode::default();
         self.local.note_written(written.keys().copied());
         match &set.changed {
             Some(changed) => {
@@ -159,17 +171,29 @@ impl CurrentVersion {
         }
     }
 
-    /// Tries to load the page from the local node unless it is cached. Returns whether it is cached now.
+    /// Tries to load the page from the local node unless it is cached. Returns whether [`Self::page`] has it now.
     pub fn load(&mut self, page: u32) -> bool {
-        if self.cache.get(page).is_some() {
+        if self.page(page).is_some() {
             return true;
         }
-        let Some(image) = self.version.and_then(|it| self.local.read(page, it.page_size)) else {
+        let Some(version) = self.version else { return false };
+        let cache_bytes = self.local_cache_bytes();
+        let from_node = &mut self.from_node;
+        from_node.page = None;
+        from_node.image.resize(version.page_size as usize, 0);
+        if !self.local.read(page, &mut from_node.image) {
             return false;
-        };
-        self.cache.insert(page, image);
-        if self.local.replaces_cache() {
-            self.cache.shrink_to(self.local_cache_bytes());
+        }
+        from_node.bytes = from_node.bytes.saturating_add(from_node.image.len());
+        let replaces_cache = self.local.replaces_cache();
+        // The pages of a scan would only push each other out of the cache.
+        if replaces_cache && from_node.bytes > cache_bytes && page != 1 {
+            from_node.page = Some(page);
+        } else {
+            self.cache.insert(page, std::mem::take(&mut from_node.image).into());
+        }
+        if replaces_cache {
+            self.cache.shrink_to(cache_bytes);
             // The few misses that remain would add up to requests for whole regions.
             self.read_ahead = ReadAhead::default();
         }
@@ -227,6 +251,7 @@ impl CurrentVersion {
 
     fn clear_cache(&mut self) {
         self.cache.clear();
+        self.from_node = FromNode::default();
         self.local.clear();
         if let Some(log) = &mut self.change_log {
             *log = ChangeLog::new(None);
