@@ -3,14 +3,12 @@
 //!
 //! Both directions are streamed. They need memory for a few blocks, whatever size a header claims.
 //!
-//! The frame is written here, since the crate's encoder cannot skip a block. No block refers to an earlier one,
-//! although the header allows that.
+//! The crate's encoder cannot skip a block. So it makes only the compressed blocks, and the frame is written here.
 
 use std::hash::Hasher;
 use std::io::{self, Cursor, Read, Write};
 
-use lz4_flex::block::{compress_into, get_maximum_output_size};
-use lz4_flex::frame::{Error as FrameError, FrameDecoder};
+use lz4_flex::frame::{BlockMode, BlockSize, Error as FrameError, FrameDecoder, FrameEncoder, FrameInfo};
 use twox_hash::XxHash32;
 
 use crate::base::Part;
@@ -37,16 +35,22 @@ pub fn compress(mut reader: impl Read, content_size: u64, mut writer: impl Write
     writer.write_all(&[&MAGIC[..], &descriptor, &[head_checksum]].concat())?;
 
     let mut block = vec![0; BLOCK_BYTES];
-    let mut packed = vec![0; get_maximum_output_size(BLOCK_BYTES)];
+    let mut encoder = None;
     let mut sampler = Sampler::default();
     let mut checksum = XxHash32::with_seed(0);
     while let block @ [_, ..] = fill(&mut reader, &mut block)? {
         checksum.write(block);
-        let len =
-            sampler.measure(block.len(), || compress_into(block, &mut packed).map_err(io::Error::other))?;
-        let (bytes, mark) = if len < block.len() { (packed.try_part(..len)?, 0) } else { (block, STORED) };
-        writer.write_all(&(u32::try_from(bytes.len()).map_err(io::Error::other)? | mark).to_le_bytes())?;
-        writer.write_all(bytes)?;
+        if sampler.skips_next() {
+            // Its offsets into earlier blocks would be wrong from here on.
+            encoder = None;
+            writer
+                .write_all(&(u32::try_from(block.len()).map_err(io::Error::other)? | STORED).to_le_bytes())?;
+            writer.write_all(block)?;
+        } else {
+            let has_history = encoder.is_some();
+            let written = write_block(&mut encoder, block, &mut writer)?;
+            sampler.handle_compressed(block.len(), written, has_history);
+        }
     }
     if checksum.total_len() != content_size {
         let text = format!("expected {content_size} bytes to compress, found {}", checksum.total_len());
@@ -54,6 +58,24 @@ pub fn compress(mut reader: impl Read, content_size: u64, mut writer: impl Write
     }
     writer.write_all([0, checksum.finish_32()].map(u32::to_le_bytes).as_flattened())?;
     writer.flush()
+}
+
+/// Writes a compressed block, which may refer to the earlier ones of this encoder. Returns the bytes that it takes.
+fn write_block(
+    encoder: &mut Option<FrameEncoder<Vec<u8>>>,
+    block: &[u8],
+    writer: &mut impl Write,
+) -> io::Result<usize> {
+    /// The header of a frame without a content size.
+    const OWN_HEADER_BYTES: usize = 7;
+    let start = if encoder.is_none() { OWN_HEADER_BYTES } else { 0 };
+    let info = FrameInfo::new().block_mode(BlockMode::Linked).block_size(BlockSize::Max64KB);
+    let encoder = encoder.get_or_insert_with(|| FrameEncoder::with_frame_info(info, Vec::new()));
+    encoder.get_mut().clear();
+    encoder.write_all(block)?;
+    encoder.flush()?;
+    let bytes = encoder.get_ref().try_part(start..)?;
+    writer.write_all(bytes).map(|()| bytes.len())
 }
 
 /// Chooses the blocks to compress. Hashes, random IDs and packed files hardly shrink, and LZ4 is slowest on some of
@@ -66,22 +88,24 @@ struct Sampler {
 }
 
 impl Sampler {
-    const SKIPPED_MAX: usize = 31;
+    const SKIPPED_MAX: usize = 64;
 
-    /// The size of the next block, which has `len` bytes unless `compress` is called.
-    fn measure(&mut self, len: usize, compress: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
+    fn skips_next(&mut self) -> bool {
         self.poor = self.poor.saturating_add(1);
-        if self.to_skip > 0 {
-            self.to_skip -= 1;
-            return Ok(len);
-        }
-        let packed = compress()?;
-        if packed <= len - len / 8 {
+        let skips = self.to_skip > 0;
+        self.to_skip -= usize::from(skips);
+        skips
+    }
+
+    /// A block of `len` bytes took `written`. Without a history it could not shrink by repeating the one before, so
+    /// the next is compressed too.
+    fn handle_compressed(&mut self, len: usize, written: usize, has_history: bool) {
+        if written <= len - len / 8 {
             self.poor = 0;
+        } else if has_history {
+            // If the run ends here, the skipped blocks add at most an eighth of its size.
+            self.to_skip = (self.poor / 8).min(Self::SKIPPED_MAX);
         }
-        // If the run ends here, the skipped blocks add at most an eighth of its size.
-        self.to_skip = (self.poor / 8).min(Self::SKIPPED_MAX);
-        Ok(packed)
     }
 }
 
@@ -93,7 +117,7 @@ fn fill<'a>(reader: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<&'a [u8]
     {
         len += read;
     }
-    Ok(buffer.try_part(..len)?)
+    buffer.try_part(..len)
 }
 
 /// Decompresses the frame in `reader`; bytes after the frame are not read.
@@ -277,29 +301,35 @@ mod tests {
         }
     }
 
+    fn random(len: usize, prng: &mut Prng) -> Vec<u8> {
+        (0..len / 8).flat_map(|_| prng.next_u64().to_le_bytes()).collect()
+    }
+
     #[test]
-    fn a_frame_of_one_block_is_that_of_the_crates_encoder() {
+    fn without_a_long_random_run_the_frame_is_that_of_the_crates_encoder() {
         let mut prng = Prng::for_commit(3);
-        for content in [vec![], vec![7], (0..9000).map(|_| prng.next_u64().to_le_bytes()[0]).collect()] {
+        for content in
+            [vec![], content(500_000), random(200_000, &mut prng), random(40_000, &mut prng).repeat(20)]
+        {
             let info = FrameInfo::new()
                 .block_mode(BlockMode::Linked)
                 .block_size(BlockSize::Max64KB)
                 .content_checksum(true)
                 .content_size(Some(content.len() as u64));
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
-            encoder.write_all(&content).unwrap();
-            assert_eq!(frame(&content), encoder.finish().unwrap());
+            content.chunks(BLOCK_BYTES).for_each(|block| encoder.write_all(block).unwrap());
+            assert!(frame(&content) == encoder.finish().unwrap(), "{}", content.len());
         }
     }
 
     #[test]
     fn content_after_a_random_run_is_compressed_again_however_it_is_read() {
         let mut prng = Prng::for_commit(5);
-        let random: Vec<u8> = (0..40 * BLOCK_BYTES / 8).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
-        let content = [random.clone(), vec![1; 40 * BLOCK_BYTES]].concat();
+        let run = random(40 * BLOCK_BYTES, &mut prng);
+        let content = [run.clone(), b"repeats".repeat(400_000)].concat();
         let frame = frame(&content);
         assert!(unframe(&frame).unwrap() == content);
-        assert!(frame.len() < random.len() / 8 * 9 + BLOCK_BYTES, "{}", frame.len());
+        assert!(frame.len() < run.len() / 8 * 9 + BLOCK_BYTES, "{}", frame.len());
         let mut from_pieces = Vec::new();
         compress(content[..99].chain(&content[99..]), content.len() as u64, &mut from_pieces).unwrap();
         assert!(from_pieces == frame);
@@ -309,11 +339,20 @@ mod tests {
     fn few_blocks_of_a_poor_run_are_compressed_and_few_good_ones_are_skipped() {
         for poor in [0, 7, 8, 100, 5000] {
             let mut sampler = Sampler::default();
-            let mut compressed = |count: usize, packed: usize| {
-                (0..count).filter(|_| sampler.measure(800, || Ok(packed)).unwrap() == packed).count()
+            let mut has_history = false;
+            // No block shrinks without the one before.
+            let mut is_compressed = |written: usize| {
+                let skips = sampler.skips_next();
+                if !skips {
+                    sampler.handle_compressed(800, if has_history { written } else { 800 }, has_history);
+                }
+                has_history = !skips;
+                !skips
             };
-            assert!(compressed(poor, 701) <= 40 + poor / 32, "{poor}");
-            assert!(compressed(100, 700) >= 100 - (poor / 8).min(31), "{poor}");
+            let mut compressed =
+                |count: usize, written| (0..count).filter(|_| is_compressed(written)).count();
+            assert!(compressed(poor, 701) <= 64 + poor / 32, "{poor}");
+            assert!(compressed(100, 700) >= 100 - (poor / 8).min(64), "{poor}");
             assert_eq!(compressed(100, 700), 100, "{poor}");
         }
     }

@@ -168,7 +168,7 @@ fn write_rows(
         |values: &[Vec<u8>]| sql!("SELECT ", values.join(&b','), " FROM main.", literal::name(table));
     let start = sql!("INSERT INTO ", literal::short_name(table), " VALUES(");
     let mut inserts = Inserts { start, written: 0, out };
-    // Tags double the leader's work. This library needs them only from the first text with a NUL on.
+    // Tags double the leader's work. With a leader of this library, they are needed only once a text has a NUL.
     if session.has_extensions() && inserts.write(session, &select(&columns), &append_literal)? {
         return Ok(());
     }
