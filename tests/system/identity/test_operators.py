@@ -254,7 +254,12 @@ def test_a_renumbering_spares_the_address_of_a_member_that_only_the_log_has(clus
     two.kill()
     (one.directory / "node-store").write_bytes(before_the_join)
     cluster.program.refuse("two members would have the address", "renumber", one.directory, f"{one.address}={two.address}")
-    cluster.program.require("renumber", one.directory, f"{one.address}={two.address}", f"{two.address}={one.address}")
+    spare = cluster.folder / "spare"
+    subprocess.run(["cp", "-a", one.directory, spare], check=True)
+    cluster.program.require("renumber", one.directory, f"{one.address}={two.address}", f"{two.address}={free_address()}")
+    # A spare gets no entries, so its log can have a member that is gone.
+    (spare / "node-store").write_bytes(before_the_join.replace(b"voter", b"spare"))
+    cluster.program.require("renumber", spare, f"{one.address}={two.address}")
 
 
 def test_a_node_of_go_dqlite_that_has_not_joined_is_told_so(cluster):

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use dqlite_formats::cluster::NodeId;
 use dqlite_formats::cluster::moves::{self, Move};
 use dqlite_formats::cluster::names::MOVED_MEMBERS;
+use dqlite_formats::cluster::{NodeId, Role};
 use dqlite_wire::with_port;
 
 use crate::directory::journal::{Journal, NewFiles};
@@ -68,9 +68,11 @@ fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<J
         bail!("no member has the address {}; the cluster has {}", unknown.join(" or "), all.join(", "));
     }
     members.iter_mut().for_each(|member| member.address = renumbered(&member.address));
-    // The member list may lag behind the log. They are checked apart, since an address may have passed to a new member.
     check_distinct(members.iter().map(|member| member.address.clone()))?;
-    check_distinct(logged.iter().filter_map(|(id, _)| known.0.get(id)).map(|(now, _)| renumbered(now)))?;
+    // The member list is refreshed only periodically. But the log of a spare is older still.
+    if !members.iter().any(|member| member.id == id && member.stored().role == Role::Spare) {
+        check_distinct(logged.iter().filter_map(|(id, _)| known.0.get(id)).map(|(now, _)| renumbered(now)))?;
+    }
 
     for old in unknown {
         print_error(format_args!("dqlite-node: this directory knows no member at {old}"));
@@ -96,7 +98,10 @@ fn plan(directory: &Path, changes: BTreeMap<String, String>) -> anyhow::Result<J
 fn check_distinct(mut addresses: impl Iterator<Item = String>) -> anyhow::Result<()> {
     let mut taken = BTreeSet::new();
     if let Some(twice) = addresses.find(|address| !taken.insert(with_port(address))) {
-        bail!("two members would have the address {twice}; nothing was changed");
+        bail!(
+            "two members would have the address {twice}; nothing was changed. If the one that has it now has left the \
+             cluster, add {twice}=NEW with an unused address"
+        );
     }
     Ok(())
 }
