@@ -66,6 +66,10 @@ class Side:
                 return "closed"
 
 
+def kind(answer):
+    return answer if isinstance(answer, str) else answer[4]
+
+
 class Pair:
     def __init__(self, cluster, ours, theirs):
         # The C library's rule for who finds a transaction on the database.
@@ -85,7 +89,8 @@ class Pair:
             return None
         for _ in range(REPEATS):
             self.compare(session[: at + 1])
-            if self.last[0] == at and self.last[1] != theirs:
+            step, again, _ = self.last
+            if step == at and again != theirs and kind(ours) in (kind(theirs), kind(again)):
                 self.reasons["C differs from run to run, as when SQLite chooses a row's id by chance"] += 1
                 return None
         return found
