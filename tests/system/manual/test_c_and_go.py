@@ -25,6 +25,10 @@ def with_data_in(folder, text):
 def download_modules(module):
     """Returns the variables with which Go works without a network, and finds its caches from another home directory."""
     subprocess.run(["go", "mod", "download", "all"], cwd=module, check=True, timeout=600)
+    # The page's new module gets the versions that go-dqlite asks for, which are older than the example's.
+    (module / "go.mod").unlink()
+    for command in re.findall(r"^go (?:mod init|get) .*", PAGE.read_text(), re.M):
+        subprocess.run(command.split(), cwd=module, check=True, timeout=600)
     caches = json.loads(subprocess.check_output(["go", "env", "-json", "GOCACHE", "GOMODCACHE"]))
     return {**caches, "GOPROXY": f"file://{caches['GOMODCACHE']}/cache/download", "GOSUMDB": "off", "GOTOOLCHAIN": "local"}
 
