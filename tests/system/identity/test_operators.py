@@ -248,10 +248,10 @@ def test_a_renumbering_spares_the_address_of_a_member_that_only_the_log_has(clus
     one = cluster.start(cluster.new(), "--new-cluster")
     cluster.wait_until_healthy(one)
     before_the_join = (one.directory / "node-store").read_bytes()
-    two = cluster.start(cluster.new(), "--join", one.address)
-    cluster.wait_until_healthy(one, two)
-    one.kill()
-    two.kill()
+    two, three = (cluster.start(cluster.new(), "--join", one.address) for _ in range(2))
+    cluster.wait_until_healthy(one, two, three)
+    for node in one, two, three:
+        node.kill()
     (one.directory / "node-store").write_bytes(before_the_join)
     cluster.program.refuse("two members would have the address", "renumber", one.directory, f"{one.address}={two.address}")
     spare = cluster.folder / "spare"

@@ -100,7 +100,7 @@ def _commits(events: list[Event]) -> dict[str, int]:
 def _has(found: object, recorded: object) -> bool:
     """Equality, except that objects may have gained keys, and that a restarted node has forgotten the times of commits."""
     if isinstance(found, list) and isinstance(recorded, list):
-        return len(found) == len(recorded) and all(map(_has, found, recorded))
+        return len(found) == len(recorded) and all(map(_has, found, recorded, strict=True))
     if isinstance(found, dict) and isinstance(recorded, dict):
         return all(key in found and (key == "time" or _has(found[key], value)) for key, value in recorded.items())
     return type(found) is type(recorded) and found == recorded
