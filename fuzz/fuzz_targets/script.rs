@@ -29,7 +29,9 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let _any = literal::without_unistr(data);
     if !data.contains(&0) {
         // No value ends its statement.
-        let text = [&b"INSERT INTO t VALUES("[..], &literal::one_line_text(data), b");"].concat();
+        let mut text = b"INSERT INTO t VALUES(".to_vec();
+        literal::append_one_line_text(&mut text, data);
+        text.extend_from_slice(b");");
         assert_eq!(literal::without_unistr(&text).as_ref(), Some(&text));
         assert_eq!(pieces(&text, usize::MAX), Some(vec![split::Piece { text, line: 1 }]));
     }
