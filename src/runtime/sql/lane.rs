@@ -7,8 +7,8 @@ use std::time::Duration;
 /// It is also the work that a crowd of long reads loses with each of them.
 pub const FIRST_SLICE: Duration = Duration::from_micros(1_500);
 
-/// Each level allows this many times the processor time of the one before. A smaller factor would repeat more work, and a larger one
-/// would let statements wait behind much longer ones.
+/// Each brief level allows this many times the processor time of the one before. A smaller factor would repeat more work, and a larger
+/// one would let statements wait behind much longer ones.
 pub(super) const GROWTH: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub struct Estimate {
     pub side: Side,
     /// The usual cost of its text. `None`: no run has ended yet.
     pub cost: Option<Duration>,
-    /// The cost of the previous part of this run, if the request continues.
+    /// The cost of the previous part of this run, if the request continues or was stopped.
     pub used: Duration,
     /// Equal for statements that differ only in parameters.
     pub text: u64,
@@ -48,15 +48,18 @@ impl Level {
     /// The last level whose slice is so short that other statements can wait for its end: about a tenth of a second.
     const BRIEF: Self = Self(3);
     /// Its slice takes weeks.
-    const LAST: Self = Self(15);
+    const LAST: Self = Self(27);
 
-    /// The first level that allows twice this cost, so that a run which is a little slower still ends there.
+    /// The first level that allows over twice this cost, so that a run which is a little slower still ends there.
     pub(super) fn for_cost(cost: Duration) -> Self {
-        (0..Self::LAST.0).map(Self).find(|level| cost <= level.slice() / 2).unwrap_or(Self::LAST)
+        (0..Self::LAST.0).map(Self).find(|level| cost < level.slice() / 2).unwrap_or(Self::LAST)
     }
 
+    /// After [`Self::BRIEF`] a level allows only twice the one before: each statement ahead in its queue may use a whole slice.
+    /// A statement whose cost is not known passes over every other one of those levels.
     pub(super) fn slice(self) -> Duration {
-        FIRST_SLICE * GROWTH.pow(self.0)
+        let brief = self.min(Self::BRIEF).0;
+        FIRST_SLICE * GROWTH.pow(brief) * (1 << (self.0 - brief))
     }
 }
 
@@ -64,14 +67,13 @@ impl Level {
 pub(super) struct Lane {
     pub(super) side: Side,
     pub(super) level: Level,
-    /// Its statements have ended within their first slice before. They take turns with the others for the places of the first level,
-    /// so a burst of long statements does not hold them up.
-    is_usually_short: bool,
+    /// Its statements are expected to outlast this level, or have not run yet. They take turns with the others for its places, so a burst of
+    /// long statements does not hold up those that end here.
+    is_trial: bool,
 }
 
 impl Lane {
-    pub(super) const SHORT_WRITES: Self =
-        Self { side: Side::Writes, level: Level::FIRST, is_usually_short: true };
+    pub(super) const SHORT_WRITES: Self = Self { side: Side::Writes, level: Level::FIRST, is_trial: false };
     pub(super) const SHORT_READS: Self = Self { side: Side::Reads, ..Self::SHORT_WRITES };
 
     /// The lane in which work arrives. Only what this run has used can keep it from the first level.
@@ -79,13 +81,24 @@ impl Lane {
         if estimate.used > FIRST_SLICE {
             return Self::after(estimate.side, estimate.used);
         }
-        let is_usually_short = estimate.cost.is_some_and(|cost| cost <= FIRST_SLICE);
-        Self { side: estimate.side, level: Level::FIRST, is_usually_short }
+        let is_trial = estimate.cost.is_none_or(|cost| cost > FIRST_SLICE);
+        Self { side: estimate.side, level: Level::FIRST, is_trial }
     }
 
     /// The lane for a statement that has outlasted its first slice, and is likely to have this cost.
     pub(super) fn after(side: Side, cost: Duration) -> Self {
-        Self { side, level: Level::for_cost(cost), is_usually_short: false }
+        Self { side, level: Level::for_cost(cost), is_trial: false }
+    }
+
+    /// Like [`Self::after`], for what a statement has `used` or its `likely` cost, if that is more. The estimate may be wrong, so it
+    /// leads no further than three brief levels would. A much longer statement first tries a slice of at most an eighth of its cost.
+    pub(super) fn towards(side: Side, used: Duration, likely: Duration) -> Self {
+        let reach = GROWTH.pow(3);
+        let mut cost = likely;
+        while Level::for_cost(cost).slice() / reach > used.max(FIRST_SLICE) {
+            cost /= reach;
+        }
+        Self { is_trial: cost < likely, ..Self::after(side, used.max(cost)) }
     }
 
     pub(super) fn shares_places_with(self, other: Self) -> bool {
@@ -94,6 +107,6 @@ impl Lane {
 
     /// Whether its statements are likely to keep their threads for long. A long write cannot be stopped after its first slice.
     pub(super) fn keeps_threads(self) -> bool {
-        self.level > Level::BRIEF || self.side == Side::Writes && !self.is_usually_short
+        self.level > Level::BRIEF || self.side == Side::Writes && self != Self::SHORT_WRITES
     }
 }

@@ -222,6 +222,7 @@ impl<W> Scheduler<W> {
         let may_pause = self.busy(|it| it.activity == Activity::Paused) < paused_max;
         let may_keep_thread = self.has_room(lane) && !is_thread_wanted;
         if may_stop && !(may_keep_thread && (is_next || may_pause)) {
+            running.estimate.used = used;
             // It keeps its place until it has freed its memory.
             self.running.insert(thread, running);
             return Overrun::Stop;
@@ -236,13 +237,13 @@ impl<W> Scheduler<W> {
     fn next_lane(&self, side: Side, estimate: Estimate, used: Duration) -> Lane {
         // Other clients may wait for a write's lock, so no estimate may delay it.
         let likely = if side == Side::Reads { self.long_costs.of(estimate) } else { used };
-        Lane::after(side, used.max(likely))
+        Lane::towards(side, used, likely)
     }
 
     /// The thread's statement has stopped, and this work repeats it.
     pub fn handle_stopped(&mut self, thread: ThreadId, work: W) {
         if let Some(&Running { conn, lane, estimate, .. }) = self.running.get(&thread) {
-            let next = self.next_lane(lane.side, estimate, lane.level.slice());
+            let next = self.next_lane(lane.side, estimate, estimate.used);
             self.queues.push(next, conn, Waiting::Work { work, estimate });
         }
         self.handle_finished(thread, Duration::ZERO);
@@ -330,8 +331,8 @@ impl<W> Scheduler<W> {
             (conn, Waiting::Work { estimate, .. })
                 if lane.side == Side::Reads && lane.level > Level::FIRST =>
             {
-                Some((*conn, Lane::after(lane.side, this.long_costs.of(*estimate))))
-                    .filter(|(_, to)| to.level > lane.level)
+                Some((*conn, this.next_lane(lane.side, *estimate, estimate.used)))
+                    .filter(|(_, to)| *to > lane)
             }
             _ => None,
         };

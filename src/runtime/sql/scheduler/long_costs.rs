@@ -20,7 +20,7 @@ impl LongCosts {
         self.0.get(&statement.text).or_else(|| self.0.get(&statement.shape)).copied()
     }
 
-    /// A known cost falls at once, but rises by only one level. So one slow run sends no other caller among much longer statements.
+    /// A known cost falls at once, but rises at most fourfold. So one slow run sends no other caller among much longer statements.
     pub(super) fn handle_run(&mut self, statement: Estimate, used: Duration) {
         if used <= FIRST_SLICE {
             return;

@@ -21,8 +21,8 @@ pub(super) struct Statement {
     pub is_disk: bool,
     pub cpu: Duration,
     pub may_stop: bool,
-    /// It never notices the end of its slice.
-    pub is_deaf: bool,
+    /// It does not notice the end of its slice before it has used this much.
+    pub deaf_for: Duration,
     /// It begins on a thread of the event loop.
     pub is_guest: bool,
     /// Its client sends it again when it ends, and its cost is known by then.
@@ -38,7 +38,7 @@ pub(super) fn read(cpu: Duration) -> Statement {
         is_disk: false,
         cpu,
         may_stop: true,
-        is_deaf: false,
+        deaf_for: Duration::ZERO,
         is_guest: false,
         repeats: false,
     };
@@ -225,7 +225,7 @@ impl Machine {
         if run.used >= statement.cpu {
             return self.finish(thread);
         }
-        if statement.is_deaf || Some(run.used) < run.slice {
+        if run.used < statement.deaf_for || Some(run.used) < run.slice {
             return;
         }
         let may_stop = statement.may_stop && !statement.is_guest;

@@ -89,7 +89,7 @@ fn statements_of_equal_cost_wait_equally_long() {
 
 #[test]
 fn a_read_of_a_few_milliseconds_overtakes_reports_and_crowds() {
-    for (clients, cost) in [(24, 700), (512, 20)] {
+    for (clients, cost) in [(24, 700), (512, 20), (512, 100)] {
         let mut machine = Machine::new(2, 512);
         machine.teach(read(ms(cost)));
         machine.add_many(clients, read(ms(cost)).repeated());
@@ -216,6 +216,54 @@ fn statements_that_never_end_starve_no_finite_one() {
 }
 
 #[test]
+fn a_report_waits_for_at_most_four_times_its_cost_behind_each_endless_statement() {
+    for cost in [250, 400, 800, 1_100] {
+        let mut machine = Machine::new(2, 512);
+        let report = read(ms(cost));
+        machine.teach(report);
+        machine.add_many(20, Statement { cpu: ENDLESS, ..report });
+        machine.run_for(ms(3_000));
+        // Later levels leave its level at least one processor.
+        assert!(machine.answers_within(report, ms(cost * 4 * 20)), "{cost} ms");
+    }
+}
+
+#[test]
+fn a_read_does_not_wait_among_far_longer_ones_however_long_its_text_was_before() {
+    for (before, cost) in [(100, 2), (700, 10), (1_200, 25), (1_200, 90), (60_000, 25)] {
+        let mut machine = Machine::new(2, 512);
+        let report = read(ms(before));
+        machine.teach(report);
+        machine.add_many(20, Statement { cpu: ENDLESS, ..report });
+        machine.run_for(ms(3_000));
+        let is_answered = machine.answers_within(Statement { cpu: ms(cost), ..report }, ms(cost * 4 * 20));
+        assert!(is_answered, "{cost} ms after {before} ms");
+    }
+}
+
+#[test]
+fn no_estimate_gives_a_read_a_slice_of_over_64_times_what_it_has_used() {
+    for used in (0..20).map(|level| Level(level).slice()) {
+        for likely in (0..80).map(|at| ms(1).mul_f64(1.3_f64.powi(at))).chain([ENDLESS]) {
+            let slice = Lane::towards(Side::Reads, used, likely).level.slice();
+            assert!(slice > used && slice <= used * 64, "{slice:?} after {used:?} of {likely:?}");
+        }
+    }
+}
+
+#[test]
+fn a_crowd_of_reports_loses_about_an_eighth_of_its_work_at_most() {
+    for cost in [50, 100, 200, 800] {
+        let mut machine = Machine::new(2, 512);
+        machine.teach(read(ms(cost)));
+        machine.add_many(40, read(ms(cost)));
+        machine.run_for(ms(cost * 40));
+        assert_eq!(machine.all_answers(), 40, "{cost} ms");
+        assert!(machine.lost <= (ms(cost) / 8 + FIRST_SLICE) * 40, "{:?} for {cost} ms", machine.lost);
+    }
+}
+
+#[test]
 fn blocked_statements_starve_no_finite_one_while_endless_ones_take_the_processors() {
     for (tells_sleep, is_write) in [true, false].into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let side = |statement: Statement| if is_write { statement.writing() } else { statement };
@@ -231,8 +279,18 @@ fn blocked_statements_starve_no_finite_one_while_endless_ones_take_the_processor
 #[test]
 fn statements_that_miss_the_end_of_their_slice_give_their_places_up() {
     let mut machine = Machine::new(2, 512);
-    machine.add_many(20, Statement { is_deaf: true, ..read(ENDLESS).expected(None) });
+    machine.add_many(20, Statement { deaf_for: ENDLESS, ..read(ENDLESS).expected(None) });
     assert!(machine.answers_within(read(ms(1)).expected(None), PROMISE));
+}
+
+#[test]
+fn a_read_that_was_stopped_after_one_long_call_gets_no_slice_that_the_call_exceeds() {
+    let mut machine = Machine::new(2, 512);
+    let statement = Statement { deaf_for: ms(150), ..read(ms(180)) };
+    machine.teach(statement);
+    machine.add_many(100, statement);
+    machine.run_for(ms(30_000));
+    assert!(machine.all_answers() == 100 && machine.lost <= ms(150) * 100, "{:?}", machine.lost);
 }
 
 #[test]
