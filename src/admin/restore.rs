@@ -27,6 +27,7 @@ use crate::runtime::snapshot::pages::{SnapshotPages, committed};
 use crate::runtime::{NodeOptions, page_file};
 use crate::session::is_name_allowed;
 use crate::storage::page_file::PageFile;
+use crate::storage::snapshots::Compression;
 use crate::storage::{PageSource, SnapshotHeader, loader, write_snapshot};
 
 /// Pages that are read from a file at a time.
@@ -102,7 +103,12 @@ fn begin<D: SharedDisk>(disk: &mut D, options: &NodeOptions, sources: &[SourceFi
         file.close(disk);
         return begun;
     }
-    let written = write_snapshot(disk, &header, sources, options.compression);
+    let written = if options.compression {
+        Compression::with_retry(true, |compression| compression.write_snapshot(disk, &header, sources))
+    } else {
+        // No fallback to compression: the directory may be meant for a library without LZ4.
+        write_snapshot(disk, &header, sources, false)
+    };
     let snapshot = written.map_err(|error| error.to_string())?;
     loader::begin_with(disk, &snapshot).map_err(|error| error.to_string())
 }

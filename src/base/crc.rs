@@ -34,13 +34,6 @@ pub fn page_checksum(image: &[u8]) -> u32 {
     crc32fast::hash(image)
 }
 
-/// The common CRC-32, continued from `initial`, for sums that are not stored. It takes half the time of [`checksum`].
-pub fn common_checksum(initial: u32, bytes: &[u8]) -> u32 {
-    let mut hasher = Hasher::new_with_initial(initial);
-    hasher.update(bytes);
-    hasher.finalize()
-}
-
 /// Copies the bytes, each with its bits reversed. It works on eight at a time, which is quick also without optimisation.
 fn reverse_bits_of_bytes(bytes: &[u8], out: &mut [u8]) {
     let (words, rest) = bytes.as_chunks::<8>();

@@ -25,11 +25,25 @@ const BLOCK_BYTES: usize = 64 << 10;
 /// Marks the length of a block that is not compressed.
 const STORED: u32 = 1 << 31;
 
+/// Which blocks of a frame are compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocks {
+    /// For the smallest frame.
+    All,
+    /// Only samples of a long run that hardly shrinks. The frame can be a seventh larger.
+    Promising,
+}
+
 /// Writes the `content_size` bytes of `reader` as one frame.
 ///
 /// # Errors
 /// Errors of reader and writer, and when the reader does not give exactly `content_size` bytes.
-pub fn compress(mut reader: impl Read, content_size: u64, mut writer: impl Write) -> io::Result<()> {
+pub fn compress(
+    mut reader: impl Read,
+    content_size: u64,
+    blocks: Blocks,
+    mut writer: impl Write,
+) -> io::Result<()> {
     let descriptor = [&FLAGS[..], &content_size.to_le_bytes()].concat();
     let [_, head_checksum, ..] = XxHash32::oneshot(0, &descriptor).to_le_bytes();
     writer.write_all(&[&MAGIC[..], &descriptor, &[head_checksum]].concat())?;
@@ -40,7 +54,7 @@ pub fn compress(mut reader: impl Read, content_size: u64, mut writer: impl Write
     let mut checksum = XxHash32::with_seed(0);
     while let block @ [_, ..] = fill(&mut reader, &mut block)? {
         checksum.write(block);
-        if sampler.skips_next() {
+        if blocks == Blocks::Promising && sampler.skips_next() {
             // Its offsets into earlier blocks would be wrong from here on.
             encoder = None;
             writer
@@ -125,13 +139,7 @@ fn fill<'a>(reader: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<&'a [u8]
 /// # Errors
 /// Errors of reader and writer, and when the frame is damaged or cut: the C library's message first.
 pub fn decompress(reader: impl Read, mut writer: impl Write) -> io::Result<()> {
-    let mut content = Lz4Reader::open(reader)?;
-    let mut block = vec![0; BLOCK_BYTES];
-    loop {
-        let len = content.read(&mut block)?;
-        let Some(read @ [_, ..]) = block.get(..len) else { return Ok(()) };
-        writer.write_all(read)?;
-    }
+    io::copy(&mut Lz4Reader::open(reader)?, &mut writer).map(drop)
 }
 
 /// Reader of a frame's content. It reports end of file only if the size and the checksum are correct.
@@ -261,7 +269,7 @@ mod tests {
 
     use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 
-    use super::{BLOCK_BYTES, MAGIC, Sampler, compress, decompress};
+    use super::{BLOCK_BYTES, Blocks, MAGIC, Sampler, compress, decompress};
     use crate::base::Prng;
 
     /// Blocks that compress, blocks that do not, and more than one window of history.
@@ -279,7 +287,7 @@ mod tests {
 
     fn frame(content: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
-        compress(content, content.len() as u64, &mut out).unwrap();
+        compress(content, content.len() as u64, Blocks::Promising, &mut out).unwrap();
         out
     }
 
@@ -331,7 +339,13 @@ mod tests {
         assert!(unframe(&frame).unwrap() == content);
         assert!(frame.len() < run.len() / 8 * 9 + BLOCK_BYTES, "{}", frame.len());
         let mut from_pieces = Vec::new();
-        compress(content[..99].chain(&content[99..]), content.len() as u64, &mut from_pieces).unwrap();
+        compress(
+            content[..99].chain(&content[99..]),
+            content.len() as u64,
+            Blocks::Promising,
+            &mut from_pieces,
+        )
+        .unwrap();
         assert!(from_pieces == frame);
     }
 
@@ -390,7 +404,7 @@ mod tests {
 
     #[test]
     fn a_reader_of_another_length_is_refused() {
-        let error = compress(&[0; 10][..], 11, Vec::new()).unwrap_err().to_string();
+        let error = compress(&[0; 10][..], 11, Blocks::All, Vec::new()).unwrap_err().to_string();
         assert_eq!(error, "expected 11 bytes to compress, found 10");
     }
 }

@@ -3,14 +3,18 @@
 //! This runs concurrently with the writer on a [`Disk`] of its own; [`super::DirectoryWriter::install_snapshot_files`]
 //! and [`super::DirectoryWriter::restore_snapshot`] give the files their names afterwards.
 
+use std::hash::Hasher;
 use std::io::{self, Read, Write};
 use std::ops::Deref;
 
+use twox_hash::XxHash3_64;
+
 use super::io::{Io, StorageError};
 use crate::base::Part;
-use crate::base::crc::{checksum, common_checksum};
+use crate::base::crc::checksum;
 use crate::codec::membership::SnapshotMeta;
 use crate::disk::Disk;
+use crate::format::lz4::Blocks;
 use crate::format::names::{self, FileName, SnapshotName};
 use crate::format::snapshot::{DataForm, SnapshotReader};
 use crate::format::{lz4, snapshot};
@@ -127,13 +131,27 @@ pub fn write_snapshot<D: Disk, S: PageSource>(
     databases: &[S],
     compress: bool,
 ) -> Result<FinishedSnapshot, StorageError> {
+    write_databases(disk, header, databases, compress.then_some(Blocks::Promising))
+}
+
+fn write_databases<D: Disk, S: PageSource>(
+    disk: &mut D,
+    header: &SnapshotHeader,
+    databases: &[S],
+    compressed: Option<Blocks>,
+) -> Result<FinishedSnapshot, StorageError> {
     let payload = PayloadReader::new(databases);
     let len = payload.len();
-    let stream = |out: &mut DataWriter<'_, &mut D>| {
-        if compress { lz4::compress(payload, len, out) } else { copy(payload, out) }
-    };
-    let check = |file: &mut dyn Read, len| if compress { check_frame(file, len) } else { Ok(()) };
-    write_files(disk, header, stream, check).map(|(files, ())| files)
+    let check = |file: &mut dyn Read, len| compressed.map_or(Ok(()), |_| check_frame(file, len));
+    write_files(disk, header, |out| encode(payload, len, compressed, out), check).map(|(files, ())| files)
+}
+
+/// Writes the data file for a payload of `len` bytes.
+fn encode(payload: impl Read, len: u64, compressed: Option<Blocks>, out: impl Write) -> io::Result<()> {
+    match compressed {
+        Some(blocks) => lz4::compress(payload, len, blocks, out),
+        None => copy(payload, out),
+    }
 }
 
 /// Whether this snapshot can be read, and has its pages without compression.
@@ -239,27 +257,34 @@ fn write_data<D: Disk, T>(
     streamed.map_err(|error| StorageError::Refused { text: format!("{name}: {error}") })?;
     // Sync before it takes its final name. Otherwise a crash can leave that name with old or no bytes.
     io.sync_disposable(name, &mut file)?;
-    read_back(io, name, &file, (len, sum), check).map(|found| ((len, found), sum.to_store()))
+    read_back(io, name, &file, (len, &sum), check).map(|found| ((len, found), sum.to_store()))
 }
 
-/// The checksum of a data file, for reading it back. Only that of an uncompressed file is also stored.
-#[derive(Clone, Copy, Default)]
+/// The checksum of a data file, for reading it back.
+#[derive(Default)]
 struct Sum {
     /// Known from the first bytes on.
     form: Option<DataForm>,
-    value: u32,
+    /// For an uncompressed file. It is also stored.
+    crc: u32,
+    /// For the other forms, which store checksums of their own. It is several times as fast.
+    hash: XxHash3_64,
 }
 
 impl Sum {
     fn add(&mut self, bytes: &[u8]) {
-        self.value = match self.form.get_or_insert_with(|| DataForm::of(bytes)) {
-            DataForm::Uncompressed => checksum(self.value, bytes),
-            DataForm::Compressed | DataForm::Table => common_checksum(self.value, bytes),
-        };
+        match self.form.get_or_insert_with(|| DataForm::of(bytes)) {
+            DataForm::Uncompressed => self.crc = checksum(self.crc, bytes),
+            DataForm::Compressed | DataForm::Table => self.hash.write(bytes),
+        }
     }
 
-    fn to_store(self) -> Option<u32> {
-        (self.form == Some(DataForm::Uncompressed)).then_some(self.value)
+    fn to_store(&self) -> Option<u32> {
+        (self.form == Some(DataForm::Uncompressed)).then_some(self.crc)
+    }
+
+    fn value(&self) -> u64 {
+        self.to_store().map_or_else(|| self.hash.finish(), u64::from)
     }
 }
 
@@ -268,16 +293,17 @@ fn read_back<D: Disk, T>(
     io: &mut Io<D>,
     name: &str,
     file: &D::File,
-    (len, written): (u64, Sum),
+    (len, written): (u64, &Sum),
     check: impl FnOnce(&mut dyn Read, u64) -> io::Result<T>,
 ) -> Result<T, StorageError> {
-    let mut reader = DataReader { disk: io.disk(), file, at: 0, sum: Sum { value: 0, ..written } };
+    let mut reader =
+        DataReader { disk: io.disk(), file, at: 0, sum: Sum { form: written.form, ..Sum::default() } };
     let found = check(&mut reader, len);
     // `check` may not have read all of it.
     let found = found.and_then(|found| copy(&mut reader, io::sink()).map(|()| found));
     let found_len = reader.at;
-    let found_sum = reader.sum.value;
-    let sum = written.value;
+    let found_sum = reader.sum.value();
+    let sum = written.value();
     match found {
         Ok(found) if (found_len, found_sum) == (len, sum) => Ok(found),
         Ok(_) => Err(io.fail(format!(

@@ -3,7 +3,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::*;
-use crate::base::{Index, NodeId};
+use crate::base::{Index, NodeId, Prng};
 use crate::disk::Disk;
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::{Fault, Survival};
@@ -69,6 +69,29 @@ fn the_databases_are_those_of_the_new_clusters_first_snapshot() {
     assert_eq!(databases.len(), 3);
     let again = restore(&place.options(), &files).unwrap_err().to_string();
     assert!(again.contains("has a node, or a part of one"), "{again}");
+}
+
+#[test]
+fn a_database_is_restored_if_it_fits_only_with_all_blocks_compressed() {
+    let place = Place::new();
+    let mut bytes = sqlite_file(2000);
+    let mut prng = Prng::new(1);
+    // These pages shrink by only a tenth.
+    for page in bytes.chunks_mut(PAGE_BYTES as usize).skip(1) {
+        page[..3680].fill_with(|| prng.next_u64().to_le_bytes()[0]);
+    }
+    let options = NodeOptions { compression: true, ..place.options() };
+    let sources = [SourceFile::open(&place.file("a", &bytes)).unwrap()];
+    let mut roomy = SimulatedDisk::new(1);
+    begin(&mut roomy, &options, &sources).unwrap();
+    for limit in [SimulatedDisk::set_capacity, SimulatedDisk::set_quota] {
+        let mut disk = SimulatedDisk::new(1);
+        limit(&disk, Some(roomy.used_bytes() / 100 * 97));
+        begin(&mut disk, &options, &sources).unwrap();
+        let load = loader::LoadOptions { auto_recovery: false, id: NodeId(7), wall_ns: 1 };
+        let databases = loader::load(&mut disk, &load).unwrap().snapshot.unwrap().databases;
+        assert!(databases[0].pages[1..].concat() == bytes[PAGE_BYTES as usize..]);
+    }
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn pages_come_back_raw_and_compressed() {
     };
     assert_eq!(decode(&payload).unwrap(), std::slice::from_ref(&expected));
     let mut frame = Vec::new();
-    lz4::compress(payload.as_slice(), payload.len() as u64, &mut frame).unwrap();
+    lz4::compress(payload.as_slice(), payload.len() as u64, lz4::Blocks::All, &mut frame).unwrap();
     assert_eq!(decode(&frame).unwrap(), [expected]);
     assert_eq!(decode(&encode_payload_header(0)).unwrap(), []);
 }

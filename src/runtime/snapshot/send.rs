@@ -238,7 +238,7 @@ mod tests {
         let disk = SimulatedDisk::new(1);
         let name = SnapshotName { term: Term(2), index: Index(9), time: 4 };
         let mut data = Vec::new();
-        lz4::compress(content, content.len() as u64, &mut data).unwrap();
+        lz4::compress(content, content.len() as u64, lz4::Blocks::All, &mut data).unwrap();
         let meta = snapshot::encode_meta(Index(8), &Configuration::default().encode());
         disk.put(&snapshot_meta_name(name), &meta);
         disk.put(&snapshot_name(name), &data);

@@ -43,15 +43,10 @@ impl PageFile {
     ) -> Result<(), StorageError> {
         let refused = |error: io::Error| StorageError::Refused { text: error.to_string() };
         if let Some((name, header)) = newest {
-            let compression = Compression::new(compress);
-            let mut attempt = || {
+            let written = Compression::with_retry(compress, |compression| {
                 let sources = table_sources(disk, name, Some(self)).map_err(refused)?;
                 compression.write_snapshot(disk, &header, &sources)
-            };
-            let written = match attempt() {
-                Err(_) if compression.must_fall_back() => attempt()?,
-                first => first?,
-            };
+            })?;
             written.place(&mut Io::new(&mut *disk))?;
         }
         let tables = table_snapshots(disk).map_err(refused)?;

@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{
     FinishedSnapshot, PageSource, PayloadReader, SnapshotHeader, StorageError, complete_snapshots,
-    is_uncompressed, write_snapshot,
+    is_uncompressed, write_databases,
 };
 use crate::base::Index;
 use crate::base::limits::SEGMENT_BYTES;
 use crate::disk::{Disk, is_full};
+use crate::format::lz4::Blocks;
 use crate::format::names::{FileName, temporary_name};
 
 /// The pause after a refused preallocation. While one runs into a quota it holds the space that is left, so a client's
@@ -62,7 +63,7 @@ impl Compression {
         Self { is_wanted, was_refused: Arc::default(), probes: Probes { clock, next: Arc::default() } }
     }
 
-    /// Calls [`write_snapshot`], with compression also if disk space is short.
+    /// Like [`super::write_snapshot`], with compression also if disk space is short.
     ///
     /// # Errors
     /// As [`StorageError`] says; the temporary files are gone then.
@@ -74,33 +75,51 @@ impl Compression {
     ) -> Result<FinishedSnapshot, StorageError> {
         let len = PayloadReader::new(databases).len();
         let is_cancelled = || databases.iter().any(PageSource::is_cancelled);
-        self.store(disk, header, len, &is_cancelled, |disk, compress| {
-            write_snapshot(disk, header, databases, compress)
+        self.store(disk, header, len, &is_cancelled, |disk, compressed| {
+            write_databases(disk, header, databases, compressed)
         })
     }
 
-    /// Whether an attempt has run out of space, although compression is off. The next one then falls back.
-    pub fn must_fall_back(&self) -> bool {
-        !self.is_wanted && self.was_refused.load(Ordering::Relaxed)
+    /// For a single snapshot whose pages can be read again. If `attempt` runs out of space, it is repeated with all
+    /// blocks compressed.
+    ///
+    /// # Errors
+    /// That of the last attempt.
+    pub fn with_retry(
+        is_wanted: bool,
+        mut attempt: impl FnMut(&Self) -> Result<FinishedSnapshot, StorageError>,
+    ) -> Result<FinishedSnapshot, StorageError> {
+        let compression = Self::new(is_wanted);
+        match attempt(&compression) {
+            Err(error) if error.lacks_space() => attempt(&compression),
+            first => first,
+        }
     }
 
-    /// Calls `write`, and tells it whether to compress a snapshot of `len` bytes.
+    /// Calls `write`, and tells it which blocks to compress in a snapshot of `len` bytes.
     pub(super) fn store<D: Disk, T>(
         &self,
         disk: &mut D,
         header: &SnapshotHeader,
         len: u64,
         is_cancelled: &dyn Fn() -> bool,
-        write: impl FnOnce(&mut D, bool) -> Result<T, StorageError>,
+        write: impl FnOnce(&mut D, Option<Blocks>) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        let falls_back = self.must_fall_back()
-            || (!self.is_wanted && !fits_uncompressed(disk, header, len, &self.probes, is_cancelled));
-        let written = write(disk, self.is_wanted || falls_back);
+        let is_short = self.was_refused.load(Ordering::Relaxed)
+            || if self.is_wanted {
+                disk.free_bytes().is_ok_and(|free| free / 2 < len)
+            } else {
+                !fits_uncompressed(disk, header, len, &self.probes, is_cancelled)
+            };
+        let written = write(
+            disk,
+            if is_short { Some(Blocks::All) } else { self.is_wanted.then_some(Blocks::Promising) },
+        );
         let is_refused = written.as_ref().is_err_and(StorageError::lacks_space);
         if is_refused || written.is_ok() {
             self.was_refused.store(is_refused, Ordering::Relaxed);
         }
-        if falls_back && written.is_ok() {
+        if is_short && !self.is_wanted && written.is_ok() {
             report(header);
         }
         written
@@ -224,7 +243,8 @@ mod tests {
         NOW.set(time);
         // As after a reboot.
         let header = SnapshotHeader::new(Default::default(), 1 << 40);
-        let compress = compression.store(disk, &header, 1000, &|| is_cancelled, |_, compress| Ok(compress));
+        let compress =
+            compression.store(disk, &header, 1000, &|| is_cancelled, |_, blocks| Ok(blocks.is_some()));
         (compress.unwrap(), disk.take_trace().iter().filter(|line| line.starts_with("create")).count())
     }
 

@@ -4,9 +4,8 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::{CHUNK_BYTES, Compression, DataWriter, FinishedSnapshot, SnapshotHeader, copy, write_files};
+use super::{CHUNK_BYTES, Compression, FinishedSnapshot, SnapshotHeader, encode, write_files};
 use crate::disk::Disk;
-use crate::format::lz4;
 use crate::format::snapshot::{SnapshotDatabase, decode_data_with};
 use crate::storage::io::StorageError;
 
@@ -32,11 +31,8 @@ pub fn receive_snapshot<D: Disk, R: Read, P, T>(
             .map_err(|error| io::Error::other(error.to_string()))?;
         judge(databases).map_err(io::Error::other)
     };
-    compression.store(disk, header, data_bytes, &|| false, |disk, compress| {
-        let stream = |out: &mut DataWriter<'_, &mut D>| {
-            if compress { lz4::compress(exact, data_bytes, out) } else { copy(exact, out) }
-        };
-        write_files(disk, header, stream, look)
+    compression.store(disk, header, data_bytes, &|| false, |disk, compressed| {
+        write_files(disk, header, |out| encode(exact, data_bytes, compressed, out), look)
     })
 }
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::base::crc::page_checksum;
-use crate::base::{Index, PageNo, Term};
+use crate::base::{Index, PageNo, Prng, Term};
 use crate::codec::membership::{Configuration, SnapshotMeta};
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::Fault;
@@ -35,6 +35,29 @@ impl PageSource for Pages {
             page[28..32].copy_from_slice(&self.0.to_be_bytes());
         }
         out.append(&mut page);
+        Ok(())
+    }
+}
+
+/// A database whose pages shrink by only a tenth.
+struct PoorPages;
+
+impl PageSource for PoorPages {
+    fn name(&self) -> &[u8] {
+        b"poor"
+    }
+    fn page_size(&self) -> u32 {
+        4096
+    }
+    fn n_pages(&self) -> u32 {
+        2000
+    }
+    fn page(&self, number: u32, out: &mut Vec<u8>) -> io::Result<()> {
+        if number == 1 {
+            return Pages(self.n_pages()).page(number, out);
+        }
+        let mut prng = Prng::new(number.into());
+        out.extend((0..512).flat_map(|at| if at < 460 { prng.next_u64() } else { 0 }.to_le_bytes()));
         Ok(())
     }
 }
@@ -122,6 +145,10 @@ fn a_file_that_reads_back_different_does_not_count() {
         assert!(text.starts_with("read back tmp-snapshot-2-9-1: "), "{text}");
         assert_eq!(disk.list().unwrap(), []);
     }
+    // Also if the check of the content accepts it.
+    let failed = write_files(&mut disk, &header(), |out| out.write_all(&written(true)), |_, _| Ok(()));
+    let text = failed.unwrap_err().to_string();
+    assert!(text.contains("bytes with checksum"), "{text}");
 }
 
 #[test]
@@ -275,6 +302,26 @@ fn a_quota_decides_the_form_before_the_snapshot_is_written_also_after_a_restart(
         assert_eq!(disk.content("tmp-snapshot-2-9-1").unwrap() == raw, is_raw, "{free} {log}");
         assert_eq!(disk.list().unwrap().len(), before + 2, "only the snapshot's files are new");
     }
+}
+
+#[test]
+fn all_blocks_are_compressed_if_space_is_short_or_was_refused() {
+    let poor = [PoorPages];
+    let size = |compression: &Compression, disk: &mut SimulatedDisk| {
+        compression.write_snapshot(disk, &header(), &poor).map(|files| files.bytes)
+    };
+    let sampled = size(&Compression::new(true), &mut SimulatedDisk::new(1)).unwrap();
+    let room = sampled / 100 * 97;
+
+    let mut small = SimulatedDisk::new(1);
+    small.set_capacity(Some(room));
+    let smallest = size(&Compression::new(true), &mut small).unwrap();
+
+    let mut with_quota = SimulatedDisk::new(1);
+    with_quota.set_quota(Some(room));
+    let compression = Compression::new(true);
+    assert!(size(&compression, &mut with_quota).unwrap_err().lacks_space());
+    assert_eq!(size(&compression, &mut with_quota).unwrap(), smallest);
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn put(disk: &SimulatedDisk, (term, index, time): (u64, u64, u64), content: &[u8
     let mut data = content.to_vec();
     if compress {
         data.clear();
-        lz4::compress(content, content.len() as u64, &mut data).unwrap();
+        lz4::compress(content, content.len() as u64, lz4::Blocks::All, &mut data).unwrap();
     }
     let mut meta = snapshot::encode_meta(Index(index - 1), &Configuration::default().encode());
     if !compress {
