@@ -315,6 +315,15 @@ impl ArchiverHealth {
             self.active_since = now;
             self.failing.clear();
         }
+        if phase == Phase::Reading {
+            // Forget the failures of a timeline that this location lacks. A reader never repeats that work, and so would
+            // never clear them.
+            let writing =
+                [Activity::Resume, Activity::Repair, Activity::Base, Activity::BasePart, Activity::Expire];
+            self.failing.retain(|it| !writing.contains(&it.activity));
+            self.damaged = None;
+            self.found.foreign_keys = None;
+        }
         self.has_begun |= matches!(phase, Phase::Reading | Phase::Writing);
         self.phase = phase;
     }

@@ -274,6 +274,29 @@ fn an_empty_cluster_does_not_hide_a_restored_one_that_has_not_written() {
 }
 
 #[test]
+fn a_restored_cluster_that_has_not_written_is_healthy_again_once_its_volume_is_back() {
+    // In the second run, the mount point also gets a copy without the key.
+    for keys in [&[1][..], &[0, 1]] {
+        let mut site = Site::new(0);
+        site.key = 1;
+        site.reboot(0);
+        site.run(10);
+        let restored = site.restored(|_| {}).unwrap();
+        site.clusters.clear();
+        site.add(restored);
+        site.run(10);
+        site.volumes[1].get().mount_point = Some(Arc::default());
+        for key in keys {
+            site.key = *key;
+            site.start(0, COMMAND);
+            site.run(NOTICE_TICKS);
+        }
+        site.recover().unwrap();
+        assert_eq!(site.clusters[0].nodes.get().model.commits.len(), 1, "it needs no write");
+    }
+}
+
+#[test]
 fn a_stop_fails_whichever_archiver_wrote_to_the_mount_point() {
     for seed in 0..8 {
         let mut site = Site::new(seed);

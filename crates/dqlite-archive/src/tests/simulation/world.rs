@@ -23,8 +23,9 @@ impl<T> Shared<T> {
         Self(Arc::new(Mutex::new(value)))
     }
 
+    /// It may have to wait, since the threads that prefetch objects reach a volume too.
     pub fn get(&self) -> MutexGuard<'_, T> {
-        self.0.try_lock().unwrap()
+        self.0.lock().unwrap()
     }
 
     pub fn share(&self) -> Self {
