@@ -370,7 +370,12 @@ impl Connection {
     fn write(&mut self, request: Encoded) -> Result<(), Error> {
         let message =
             request.ok_or_else(|| Error::Invalid("the request is too long for the memory".to_owned()))?;
-        let written = self.stream.write_all(&message).and_then(|()| self.stream.flush());
+        self.send_bytes(&message)
+    }
+
+    /// Sends a request, or a part of one.
+    pub(crate) fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let written = self.stream.write_all(bytes).and_then(|()| self.stream.flush());
         written.map_err(|error| self.write_failed(error))
     }
 
@@ -480,7 +485,7 @@ impl Connection {
         }
     }
 
-    pub(crate) fn stream(&mut self) -> &mut (impl Read + Write) {
+    pub(crate) fn stream(&mut self) -> &mut impl Read {
         &mut self.stream
     }
 

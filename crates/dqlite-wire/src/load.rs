@@ -1,9 +1,9 @@
 //! Load: replaces the open database with an SQLite file, in one transaction.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 
 use dqlite_formats::protocol::load::{LoadRequest, OFFERED};
-use dqlite_formats::protocol::pages::{PageNo, PagesRequest, STAGE_OFFERED};
+use dqlite_formats::protocol::pages::{PageNo, PagesRequest, STAGE_OFFERED, encode_stage_start};
 
 use crate::codec::answer;
 use crate::connection::Connection;
@@ -46,9 +46,11 @@ impl Connection {
 
     /// Adds these page images, which must be in ascending order and without page 1, to the next commit. That commit may
     /// replace them. If this fails, the write transaction has ended.
-    pub fn stage_pages(&mut self, pages: &[u32], images: Vec<u8>) -> Result<(), Error> {
-        let pages = pages.iter().copied().map(PageNo).collect();
-        self.ask(PagesRequest::Stage { pages, images }.encode_message(), answer::EMPTY).map(drop)
+    pub fn stage_pages(&mut self, pages: &[u32], images: &[u8]) -> Result<(), Error> {
+        let pages: Vec<_> = pages.iter().copied().map(PageNo).collect();
+        self.send_deferred(encode_stage_start(&pages, images))?;
+        self.send_bytes(images)?;
+        self.receive(answer::EMPTY).map(drop)
     }
 
     /// A dry run, which fails if [`Self::load`] would refuse a valid file. The result has the arguments for
@@ -90,10 +92,5 @@ impl Connection {
             left -= chunk.len() as u64;
         }
         self.receive(answer::PAGES).map(drop)
-    }
-
-    fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        let sent = self.stream().write_all(bytes).and_then(|()| self.stream().flush());
-        sent.map_err(|error| self.io(error))
     }
 }

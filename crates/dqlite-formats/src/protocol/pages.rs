@@ -306,7 +306,7 @@ impl PagesRequest {
                 w.bytes(images);
             }
             Self::Stage { pages, images } => {
-                encode_numbers(w.u64(STAGE).u32(0).u32(count(pages)), pages);
+                encode_stage_head(w, pages);
                 w.bytes(images);
             }
             Self::Load(load) => load.encode(w),
@@ -335,6 +335,17 @@ pub fn encode_commit_start<'a>(
     let numbers: Vec<_> = pages.clone().map(|(page, _)| PageNo(page)).collect();
     encode_commit_head(&mut w, id, n_pages, &numbers, keeps_lock);
     finish_head(w, PAGES, 0, pages.map(|(_, image)| image.len() as u64).sum::<u64>().next_multiple_of(8))
+}
+
+/// The message of a stage, without its `images`. `None` unless those are whole words that fit a header.
+pub fn encode_stage_start(pages: &[PageNo], images: &[u8]) -> Option<Vec<u8>> {
+    let mut w = begin();
+    encode_stage_head(&mut w, pages);
+    finish_head(w, PAGES, 0, images.len() as u64).filter(|_| images.len().is_multiple_of(8))
+}
+
+fn encode_stage_head(w: &mut Writer, pages: &[PageNo]) {
+    encode_numbers(w.u64(STAGE).u32(0).u32(count(pages)), pages);
 }
 
 fn encode_commit_head(w: &mut Writer, id: &CommitId, n_pages: u32, pages: &[PageNo], keeps_lock: bool) {

@@ -29,5 +29,10 @@ pub fn check_now(bytes: usize) -> Result<(), VfsError> {
     let reserved = probe.try_reserve_exact(bytes.saturating_add(HEADROOM_BYTES));
     // Otherwise the compiler would remove the unused allocation.
     std::hint::black_box(&probe);
-    reserved.map_err(|_| VfsError::new(code::IOERR_NOMEM, "out of memory"))
+    reserved.map_err(|_| exhausted())
+}
+
+/// The error for a failed allocation.
+pub fn exhausted() -> VfsError {
+    VfsError::new(code::IOERR_NOMEM, "out of memory")
 }

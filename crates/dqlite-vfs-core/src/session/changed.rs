@@ -95,15 +95,44 @@ impl ChangedPages {
     }
 
     pub fn get(&self, page: u32) -> Result<Option<Cow<'_, [u8]>>, VfsError> {
-        let Some(file) = self.overflow.file().filter(|_| self.is_in_file(page)) else {
-            return Ok(self.memory.get(&page).map(|image| Cow::Borrowed(&**image)));
-        };
-        if let Some(image) = self.place_in_run(page).and_then(|place| self.run.get(place)) {
-            return Ok(Some(image.into()));
+        if !self.is_only_in_file(page) {
+            return Ok(self.held(page).map(Cow::Borrowed));
         }
         let mut image = vec![0; self.page_size];
-        file.read(self.offset(page), &mut image)?;
+        self.read(&[page], &mut image)?;
         Ok(Some(image.into()))
+    }
+
+    /// Fills `images` with those of these pages, which must be among [`Self::numbers`].
+    pub fn read(&self, pages: &[u32], mut images: &mut [u8]) -> Result<(), VfsError> {
+        let is_one_read = |page: &u32, next: &u32| {
+            page.checked_add(1) == Some(*next) && self.is_only_in_file(*page) && self.is_only_in_file(*next)
+        };
+        for run in pages.chunk_by(is_one_read) {
+            let (Some(&first), Some(out)) = (run.first(), images.split_off_mut(..run.len() * self.page_size))
+            else {
+                return Err(VfsError::new(code::IOERR, "expected room for each changed page"));
+            };
+            match (self.held(first), self.overflow.file()) {
+                (Some(image), _) => out.copy_from_slice(image),
+                (None, Some(file)) if self.is_in_file(first) => file.read(self.offset(first), out)?,
+                (None, _) => return Err(VfsError::new(code::IOERR, format!("page {first} has not changed"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// The image of a page that needs no read of the file.
+    fn held(&self, page: u32) -> Option<&[u8]> {
+        if self.is_in_file(page) {
+            self.run.get(self.place_in_run(page)?)
+        } else {
+            self.memory.get(&page).map(|image| &**image)
+        }
+    }
+
+    fn is_only_in_file(&self, page: u32) -> bool {
+        self.is_in_file(page) && self.held(page).is_none()
     }
 
     /// Replaces or adds a page. All have the same size. After a failure, that page may have any content.
@@ -120,9 +149,7 @@ impl ChangedPages {
                 self.run.clear();
                 self.run_offset = offset;
             }
-            self.run
-                .try_reserve(image.len())
-                .map_err(|_| VfsError::new(code::IOERR_NOMEM, "out of memory"))?;
+            self.run.try_reserve(image.len()).map_err(|_| memory::exhausted())?;
             self.run.extend_from_slice(image);
             *self.in_file.entry(page / WORD_BITS).or_default() |= 1 << (page % WORD_BITS);
             return Ok(());
@@ -197,6 +224,9 @@ mod tests {
                 let found = found.iter().map(|(page, image)| (*page, &**image));
                 assert!(found.eq(expected.iter().map(|(page, image)| (*page, &**image))), "{step}");
                 assert_eq!((changed.len(), changed.last()), (expected.len(), expected.keys().max().copied()));
+                let mut images = vec![9; expected.len() * 512];
+                changed.read(&Vec::from_iter(changed.numbers()), &mut images).unwrap();
+                assert!(images.chunks(512).eq(expected.values().map(|image| &**image)), "{step}");
                 assert_eq!(changed.first(), expected.get(&1).map(|image| &**image));
                 assert!(changed.is_large() || changed.in_memory() == &expected);
                 assert!(!has_file || changed.in_memory().len() * 512 <= overflow::memory_max() + 512);

@@ -32,18 +32,14 @@ impl LeaderSession {
             return read_all(pages).map(Cow::Owned).map_err(Unsent::Program);
         }
         let count = (PART_BYTES.min(overflow::memory_max()) / pages.page_size()).max(1);
-        let mut rest = pages.images().filter(|image| !matches!(image, Ok((1, _)))).peekable();
+        memory::check(count * pages.page_size()).map_err(Unsent::Program)?;
+        let mut images = vec![0; count * pages.page_size()];
+        let mut rest = pages.numbers().filter(|page| *page != 1).peekable();
         while rest.peek().is_some() {
-            // The request is a second copy.
-            memory::check(2 * count * pages.page_size()).map_err(Unsent::Program)?;
-            let mut numbers = Vec::with_capacity(count);
-            let mut images = Vec::with_capacity(count * pages.page_size());
-            for next in rest.by_ref().take(count) {
-                let (page, image) = next.map_err(Unsent::Program)?;
-                numbers.push(page);
-                images.extend_from_slice(&image);
-            }
-            self.ask_before_commit(|leader| leader.stage_pages(&numbers, images))?;
+            let numbers: Vec<_> = rest.by_ref().take(count).collect();
+            images.truncate(numbers.len() * pages.page_size());
+            pages.read(&numbers, &mut images).map_err(Unsent::Program)?;
+            self.ask_before_commit(|leader| leader.stage_pages(&numbers, &images))?;
         }
         Ok(Cow::Owned(only_first(pages)))
     }

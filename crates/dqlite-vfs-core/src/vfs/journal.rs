@@ -1,7 +1,7 @@
 //! A rollback journal: its start and its end in memory, and the rest in a temporary file. SQLite needs it to roll back its own
 //! transactions; the cluster does not.
 
-use crate::base::error::{VfsError, code};
+use crate::base::error::VfsError;
 use crate::base::memory;
 use crate::base::overflow::{self, Overflow};
 
@@ -35,7 +35,7 @@ impl Journal {
     }
 
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), VfsError> {
-        let end = offset.checked_add(bytes.len() as u64).ok_or_else(no_memory)?;
+        let end = offset.checked_add(bytes.len() as u64).ok_or_else(memory::exhausted)?;
         let is_appended = offset == self.size;
         // SQLite may clear the header after the cluster has committed, so that write must not depend on the disk.
         if end > self.start.len() as u64 && (!is_appended || self.end.len() >= END_BYTES) {
@@ -45,7 +45,7 @@ impl Journal {
             self.overflow.create();
         }
         if self.overflow.file().is_none() {
-            self.grow(usize::try_from(end).map_err(|_| no_memory())?)?;
+            self.grow(usize::try_from(end).map_err(|_| memory::exhausted())?)?;
         }
         let (head, tail) = bytes.split_at(count_before(self.start.len() as u64, offset, bytes.len()));
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -53,7 +53,7 @@ impl Journal {
             place.copy_from_slice(head);
         }
         if is_appended {
-            self.end.try_reserve(tail.len()).map_err(|_| no_memory())?;
+            self.end.try_reserve(tail.len()).map_err(|_| memory::exhausted())?;
             self.end.extend_from_slice(tail);
         } else if let Some(file) = self.overflow.file().filter(|_| !tail.is_empty()) {
             file.write(offset + head.len() as u64, tail)?;
@@ -80,7 +80,7 @@ impl Journal {
         // The capacity doubles, so a single reallocation can use up all remaining memory.
         let doubled = if end > self.start.capacity() { self.start.capacity() } else { 0 };
         memory::check(doubled.saturating_add(more))?;
-        self.start.try_reserve(more).map_err(|_| no_memory())?;
+        self.start.try_reserve(more).map_err(|_| memory::exhausted())?;
         self.start.resize(end, 0);
         Ok(())
     }
@@ -111,10 +111,6 @@ fn count_before(end: u64, offset: u64, count: usize) -> usize {
 fn copy_from(bytes: &[u8], offset: u64, out: &mut [u8]) {
     let from = usize::try_from(offset).unwrap_or(usize::MAX);
     out.iter_mut().zip(bytes.get(from..).unwrap_or_default()).for_each(|(to, from)| *to = *from);
-}
-
-fn no_memory() -> VfsError {
-    VfsError::new(code::IOERR_NOMEM, "out of memory")
 }
 
 #[cfg(test)]

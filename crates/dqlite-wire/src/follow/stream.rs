@@ -1,7 +1,7 @@
 //! Reads the follow records of one connection. A call may time out in the middle of a record, and the next call resumes
 //! there.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
 use dqlite_formats::protocol::follow::{BODY_BYTES_MAX, HEARTBEAT_MS, Record, Subscription, TYPE};
@@ -33,9 +33,7 @@ impl RecordStream {
     pub(super) fn open(mut connection: Connection, subscription: &Subscription) -> Result<Self, Error> {
         let heard_at = Instant::now();
         connection.set_deadline(heard_at + SILENCE_MAX);
-        let socket = connection.stream();
-        let sent = socket.write_all(&subscription.encode()).and_then(|()| socket.flush());
-        sent.map_err(|error| connection.io(error))?;
+        connection.send_bytes(&subscription.encode())?;
         let mut stream = Self { connection, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0, heard_at };
         while stream.wait_for_record(heard_at + SILENCE_MAX)?.is_none() {}
         Ok(stream)
