@@ -15,7 +15,7 @@ const LONG_BYTES: usize = 1024;
 const HASHED_BYTES: usize = 4096;
 
 /// Whether the first statement is surely long. A semicolon within it only hides that.
-pub(super) fn is_long(sql: &[u8]) -> bool {
+fn is_long(sql: &[u8]) -> bool {
     sql.get(..LONG_BYTES).is_some_and(|head| !head.contains(&b';'))
 }
 

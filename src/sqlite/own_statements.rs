@@ -9,7 +9,8 @@ impl Conn {
     pub fn check_schema(&mut self) -> Result<(), SqlError> {
         let _guard = threads::enter();
         if self.schema_probe.is_none() {
-            self.schema_probe = self.prepare(b"SELECT 1 FROM sqlite_master WHERE 0", false)?.id;
+            self.forget_stale_schema();
+            self.schema_probe = self.compile(b"SELECT 1 FROM sqlite_master WHERE 0", true)?.id;
         }
         let Some(id) = self.schema_probe else { return Ok(()) };
         self.step(id).and(self.reset(id))

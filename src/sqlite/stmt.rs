@@ -11,7 +11,7 @@ use super::depth::Depth;
 use super::effects::{self, Boundary, StatementEffects};
 use super::recursion::Kind;
 use super::statements::{self, Statement, StmtId};
-use super::{Conn, ValueRef, interrupt, long_texts, threads};
+use super::{Conn, ValueRef, interrupt, threads};
 use crate::base::sql_tokens::Tokens;
 
 /// The result of preparing a text.
@@ -90,7 +90,8 @@ impl Conn {
         Ok(prepared)
     }
 
-    fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
+    /// A statement that is `cached` may live long, so it takes no lookaside memory.
+    pub(super) fn compile(&mut self, sql: &[u8], cached: bool) -> Result<Prepared, SqlError> {
         let _guard = threads::enter();
         let text = sql.strip_suffix(b"\0").unwrap_or(sql);
         let Ok(length) = c_int::try_from(sql.len()) else {
@@ -100,7 +101,7 @@ impl Conn {
         let mut raw = ptr::null_mut();
         let mut end = ptr::null();
         let start = sql.as_ptr().cast::<c_char>();
-        let flags = if !cached && long_texts::is_long(text) { 0 } else { ffi::SQLITE_PREPARE_PERSISTENT };
+        let flags = if cached { ffi::SQLITE_PREPARE_PERSISTENT } else { 0 };
         let compile = |conn: &Self| {
             let db = conn.db.as_ptr();
             let _of_an_earlier_one = effects::take();

@@ -12,6 +12,7 @@ pub enum Token<'a> {
 impl Token<'_> {
     /// A name or string without the quotes around it.
     #[must_use]
+    #[inline]
     pub fn unquoted(self) -> Self {
         match self {
             Self::Word([b'\'' | b'"' | b'`' | b'[', inner @ .., _]) => Self::Word(inner),
@@ -20,6 +21,7 @@ impl Token<'_> {
     }
 
     /// Whether this is one of these keywords.
+    #[inline]
     pub fn is(self, keywords: &[&str]) -> bool {
         let Self::Word(word) = self else { return false };
         keywords.iter().any(|keyword| word.eq_ignore_ascii_case(keyword.as_bytes()))
@@ -176,10 +178,18 @@ fn is_blank(byte: u8) -> bool {
 }
 
 fn is_word_byte(byte: u8) -> bool {
-    // One bit for each byte: comparisons would be branches, which are mispredicted in names.
-    const LETTERS: u128 = (1 << 26) - 1;
-    const ASCII: u128 = (LETTERS << b'a') | (LETTERS << b'A') | (0x3ff << b'0') | (1 << b'_') | (1 << b'$');
-    !byte.is_ascii() || (ASCII >> byte) & 1 == 1
+    // A table: comparisons would be branches, which are mispredicted in names.
+    static IS_WORD: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut rest = table.as_mut_slice();
+        let mut byte = 0_u8;
+        while let [entry, later @ ..] = rest {
+            *entry = byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
+            (rest, byte) = (later, byte.wrapping_add(1));
+        }
+        table
+    };
+    IS_WORD.get(usize::from(byte)) == Some(&true)
 }
 
 #[cfg(test)]

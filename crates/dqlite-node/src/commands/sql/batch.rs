@@ -13,8 +13,11 @@ use super::session::{Session, refusal};
 use super::split::Piece;
 use super::state::{PlainWrite, has_rollback_clause};
 
-/// Bounds the server's work for one request. Servers of the C library may use stack for each statement.
-const STATEMENTS_MAX: usize = 200;
+/// Bounds the server's work for one request.
+const STATEMENTS_MAX: usize = 1000;
+
+/// Servers of the C library may use stack for each statement.
+const C_STATEMENTS_MAX: usize = 200;
 
 /// Fewer statements run one by one, unless they have [`BYTES_MIN`] together. Those of a migration, which change whole
 /// tables, would gain nothing, and the savepoint would keep a copy of each page that they change.
@@ -43,8 +46,9 @@ impl Batch {
         None
     }
 
-    pub fn is_full(&self) -> bool {
+    pub fn is_full(&self, session: &mut Session) -> bool {
         self.pieces.len() >= STATEMENTS_MAX
+            || self.pieces.len() == C_STATEMENTS_MAX && !session.has_extensions()
     }
 
     /// Runs the waiting statements together. Returns those that must be run one by one instead.

@@ -256,9 +256,9 @@ fn print_json(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> any
         names.iter().map(|name| format!("{}:", serde_json::Value::from(name.as_str()))).collect();
     let mut row = Vec::new();
     let mut line = Vec::new();
-    let mut before = "[{";
+    let mut has_rows = false;
     while next(&mut row)? {
-        line.extend_from_slice(std::mem::replace(&mut before, ",\n{").as_bytes());
+        line.extend_from_slice(if std::mem::replace(&mut has_rows, true) { b",\n{" } else { b"[{" });
         for (key, value) in keys.iter().zip(&row) {
             line.extend_from_slice(key.as_bytes());
             append_json(&mut line, value)?;
@@ -268,7 +268,7 @@ fn print_json(names: &[String], next: &mut Next<'_>, out: &mut dyn Write) -> any
         line.push(b'}');
         write_and_clear(&mut line, out)?;
     }
-    writeln!(out, "{}]", if before == "[{" { "[" } else { "" })?;
+    writeln!(out, "{}", if has_rows { "]" } else { "[]" })?;
     Ok(())
 }
 

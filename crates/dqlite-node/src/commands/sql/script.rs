@@ -90,7 +90,7 @@ impl Interpreter {
         let mut kind = Kind::Unknown;
         loop {
             // Flush before a read that may block, so that slow input does not delay statements.
-            if source.is_drained() || batch.is_full() {
+            if source.is_drained() || batch.is_full(&mut self.session) {
                 self.flush(batch)?;
                 self.session.note_pause();
             }

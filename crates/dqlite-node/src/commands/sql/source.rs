@@ -11,7 +11,8 @@ use anyhow::{Context, anyhow, bail, ensure};
 use dqlite_formats::text::{Unicode, detect};
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE};
 
-const CHUNK_BYTES: usize = 1 << 16;
+/// A script's batch ends with each chunk.
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Why a NUL is refused.
 pub const HAS_NUL: &str =
@@ -43,6 +44,7 @@ pub struct Source {
     takes_any_bytes: bool,
     /// A byte-order mark has decided the encoding, whatever the user names.
     has_mark: bool,
+    chunk: Vec<u8>,
     text: Vec<u8>,
     /// The number of bytes of `text` that have been consumed.
     at: usize,
@@ -79,6 +81,7 @@ impl Source {
             decoder: (named != UTF_8).then(|| named.new_decoder_without_bom_handling()),
             takes_any_bytes: matches!(encoding, Some(Encoding::Bytes)),
             has_mark: mark > 0,
+            chunk: vec![0; CHUNK_BYTES],
             text: Vec::new(),
             at: 0,
             after_text: Rest::Unread,
@@ -86,8 +89,17 @@ impl Source {
     }
 
     /// Returns the next bytes without consuming them. The slice is empty at the end of the input.
+    #[inline]
     pub fn peek(&mut self) -> anyhow::Result<&[u8]> {
-        while self.at == self.text.len() {
+        if self.is_drained() {
+            self.refill()?;
+        }
+        Ok(self.text.get(self.at..).unwrap_or_default())
+    }
+
+    #[cold]
+    fn refill(&mut self) -> anyhow::Result<()> {
+        while self.is_drained() {
             match self.after_text {
                 Rest::Unread => self.read()?,
                 Rest::Nothing => break,
@@ -96,7 +108,7 @@ impl Source {
                 }
             }
         }
-        Ok(self.text.get(self.at..).unwrap_or_default())
+        Ok(())
     }
 
     /// Whether all text that was read is consumed, so that [`Self::peek`] may wait for more.
@@ -127,24 +139,24 @@ impl Source {
     }
 
     fn read(&mut self) -> anyhow::Result<()> {
-        let mut bytes = vec![0; CHUNK_BYTES];
-        let count = match self.input.read(&mut bytes) {
+        let count = match self.input.read(&mut self.chunk) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
             read => read?,
         };
-        bytes.truncate(count);
+        let bytes = self.chunk.split_at(count).0;
         self.after_text = if count == 0 { Rest::Nothing } else { Rest::Unread };
+        self.text.clear();
         if let Some(decoder) = &mut self.decoder {
-            let mut text = vec![0; decoder.max_utf8_buffer_length_without_replacement(count).unwrap_or(0)];
+            self.text.resize(decoder.max_utf8_buffer_length_without_replacement(count).unwrap_or(0), 0);
             let (result, _, written) =
-                decoder.decode_to_utf8_without_replacement(&bytes, &mut text, count == 0);
+                decoder.decode_to_utf8_without_replacement(bytes, &mut self.text, count == 0);
             if result != DecoderResult::InputEmpty {
                 self.after_text = Rest::Malformed(decoder.encoding().name());
             }
-            text.truncate(written);
-            bytes = text;
+            self.text.truncate(written);
+        } else {
+            self.text.extend_from_slice(bytes);
         }
-        self.text = bytes;
         self.at = 0;
         Ok(())
     }
@@ -152,15 +164,21 @@ impl Source {
 
 /// Appends `bytes` to `text`. Fails if the result would exceed `max` or the available memory. `what` names the text in
 /// errors.
+#[inline]
 pub fn append(text: &mut Vec<u8>, bytes: &[u8], what: &str, max: usize) -> anyhow::Result<()> {
     let length = text.len() + bytes.len();
-    ensure!(length <= max, "expected {what} of at most {max} bytes: is a quote or its end missing?");
-    if length > text.capacity() {
-        // Grow by 50%, because doubling could fail with half of the memory still unused.
-        let reserved = text.try_reserve_exact((length + length / 2).clamp(64, max) - text.len());
-        ensure!(reserved.is_ok(), "{what} of more than {length} bytes does not fit into the memory");
+    if length > text.capacity().min(max) {
+        grow(text, length, what, max)?;
     }
     text.extend_from_slice(bytes);
+    Ok(())
+}
+
+fn grow(text: &mut Vec<u8>, length: usize, what: &str, max: usize) -> anyhow::Result<()> {
+    ensure!(length <= max, "expected {what} of at most {max} bytes: is a quote or its end missing?");
+    // Grow by 50%, because doubling could fail with half of the memory still unused.
+    let reserved = text.try_reserve_exact((length + length / 2).clamp(64, max) - text.len());
+    ensure!(reserved.is_ok(), "{what} of more than {length} bytes does not fit into the memory");
     Ok(())
 }
 
@@ -188,7 +206,7 @@ mod tests {
     #[test]
     fn every_form_of_unicode_gives_the_same_text() {
         // Longer than a chunk, so that characters are cut.
-        let text = "a é 😀\n".repeat(9000);
+        let text = "a é 😀\n".repeat(super::CHUNK_BYTES / 9);
         for marked in [text.clone(), format!("\u{feff}{text}")] {
             let units = || marked.encode_utf16();
             let little = units().flat_map(u16::to_le_bytes);

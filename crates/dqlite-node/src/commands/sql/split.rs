@@ -13,6 +13,9 @@ const STATEMENT_BYTES_MAX: usize = 1_000_000_000;
 
 const COMMAND_BYTES_MAX: usize = 1 << 16;
 
+/// Most pieces fit into this size, so their text never has to grow.
+const USUAL_BYTES: usize = 512;
+
 /// SQLite treats this as whitespace, so that scripts can be concatenated.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -127,7 +130,8 @@ impl Splitter {
         self.lexeme = Lexeme::Code;
         self.place = Place::Start;
         self.word.clear();
-        let text = std::mem::take(&mut self.text);
+        let next = Vec::with_capacity(USUAL_BYTES);
+        let text = std::mem::replace(&mut self.text, next);
         (!text.is_empty()).then_some(Piece { text, line: self.first_line })
     }
 
@@ -136,7 +140,12 @@ impl Splitter {
     fn plain_bytes(&self, bytes: &[u8]) -> usize {
         match (self.lexeme, self.place) {
             (Lexeme::Quoted(end), _) => scan::until(bytes, [0, b'\n', end]),
-            (Lexeme::Code, Place::Ordinary) => scan::until(bytes, *b"\0\n;'\"`[-/"),
+            // These runs are too short for a scan in blocks.
+            (Lexeme::Code, Place::Ordinary) => {
+                let is_stop =
+                    |byte| matches!(byte, 0 | b'\n' | b';' | b'\'' | b'"' | b'`' | b'[' | b'-' | b'/');
+                bytes.iter().copied().position(is_stop).unwrap_or(bytes.len())
+            }
             _ => 0,
         }
     }

@@ -249,6 +249,17 @@ fn batched_statements_keep_their_order_their_rows_and_their_lines() {
 }
 
 #[test]
+fn a_statement_that_spans_several_reads_keeps_its_place_and_its_line() {
+    let scene = Scene::new();
+    let long =
+        |key| format!("INSERT INTO t SELECT {key}, max(k) FROM t WHERE v != '{}';\n", "x".repeat(3 << 20));
+    let error = refused(&scene.script("app", script_with(STARTS[1], &long(499))));
+    assert!(error.contains("line 503: UNIQUE constraint failed"), "{error}");
+    quiet(&scene.script("app", script_with(STARTS[1], &long(0))));
+    assert_eq!(scene.csv("SELECT v, (SELECT count(*) FROM t) AS n FROM t WHERE k = 0"), "v,n\n499,1001\n");
+}
+
+#[test]
 fn an_error_names_its_line_and_its_remedy_whatever_the_schema_does_with_it() {
     let scene = Scene::new();
     let trigger = "CREATE TABLE t(a); CREATE TRIGGER g BEFORE INSERT ON t WHEN new.a = 20 BEGIN \
