@@ -101,8 +101,8 @@ class Node:
         `timedelta`, or a text such as "500ms". `stale` and `connect` may be "forever".
         """
         given = {"stale": stale, "mode": mode, "wait": wait, "connect": connect, "provisional": provisional or None}
-        options = {key: "forever" if value == math.inf else value for key, value in given.items()}
-        return os.fsdecode(call("database", self._number, name, json.dumps(options, default=_encode)))
+        options = {key: "forever" if value == math.inf else value for key, value in given.items() if value is not None}
+        return os.fsdecode(call("database", self._number, name, json.dumps(options, default=_encode) if options else None))
 
     def connect(
         self,

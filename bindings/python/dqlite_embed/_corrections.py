@@ -16,6 +16,7 @@ from typing import Any
 # Comments, strings and quoted names, which are skipped whole; then words and parameters.
 _TOKENS = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|([:@#]?[\w$\x80-\U0010ffff]+)""", re.DOTALL)
 _FETCHES = ("fetchone", "fetchmany", "fetchall", "__next__", "__iter__")
+_FOLDER = f"{os.sep}dqlite-embed{os.sep}"
 
 
 class Cursor(sqlite3.Cursor):
@@ -93,7 +94,9 @@ def _corrected(factory: type) -> type:
 def _is_replicated(database: Any) -> bool:
     """Whether a path or URI leads into the folder of a node."""
     try:
-        return f"{os.sep}dqlite-embed{os.sep}" in os.path.realpath(os.fsdecode(database).removeprefix("file:"))
+        path = os.fsdecode(database).removeprefix("file:")
+        # Resolving links takes a system call for each folder.
+        return _FOLDER in os.path.normpath(path) or _FOLDER in os.path.realpath(path)
     except (OSError, TypeError, ValueError):
         return False
 

@@ -4,8 +4,7 @@ import atexit
 import os
 import sqlite3
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import Any
 
 PATH = os.path.join(os.path.dirname(os.path.abspath(__file__)), "libdqliteembed" + (".dylib" if sys.platform == "darwin" else ".so"))
@@ -28,13 +27,19 @@ class Error(Exception):
 
 def call(function: str, *arguments: object) -> Any:
     """Text comes back as bytes. Threads and forked children share no connection."""
-    with _lend() as db:
+    idle = _idle.setdefault(os.getpid(), [])
+    try:
+        db = idle.pop()
+    except IndexError:
+        db = _connect()
+    try:
         db.text_factory = bytes
-        try:
-            return db.execute(f"SELECT dqlite_{function}({','.join('?' * len(arguments))})", arguments).fetchone()[0]
-        except sqlite3.OperationalError as error:
-            kind, _, message = str(error).partition(": ")
-            raise Error(message, kind) from None
+        return db.execute(f"SELECT dqlite_{function}({','.join('?' * len(arguments))})", arguments).fetchone()[0]
+    except sqlite3.OperationalError as error:
+        kind, _, message = str(error).partition(": ")
+        raise Error(message, kind) from None
+    finally:
+        idle.append(db)
 
 
 def call_interruptibly(function: str, *arguments: object) -> Any:
@@ -52,19 +57,6 @@ def _result(number: int) -> Any:
     while (result := call("await", number, WAIT_SECONDS)) is None:
         pass
     return result
-
-
-@contextmanager
-def _lend() -> Iterator[sqlite3.Connection]:
-    idle = _idle.setdefault(os.getpid(), [])
-    try:
-        db = idle.pop()
-    except IndexError:
-        db = _connect()
-    try:
-        yield db
-    finally:
-        idle.append(db)
 
 
 @atexit.register

@@ -90,7 +90,8 @@ pub fn open_regular(path: &Path) -> io::Result<File> {
 /// The text and the owner of a small file.
 pub fn read_regular(path: &Path) -> io::Result<(String, u32)> {
     let file = open_regular(path)?;
-    let mut text = String::new();
+    // An empty buffer would be filled with several small reads.
+    let mut text = String::with_capacity(1024);
     (&file).take(FILE_BYTES_MAX).read_to_string(&mut text)?;
     Ok((text, file.metadata()?.uid()))
 }
