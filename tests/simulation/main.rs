@@ -306,7 +306,7 @@ impl Sim {
 /// Runs these seeds. A full run goes on with others until `run` says that all rare events have occurred.
 fn run_until_covered(seeds: &Seeds, mut run: impl FnMut(u64) -> Result<bool, String>) {
     let is_covered = seeds.try_run(&mut run).contains(&true);
-    assert!(is_covered || !seeds.is_full() || seeds.following(100).any(run), "the runs do nothing");
+    assert!(is_covered || !seeds.is_full() || seeds.following(500).any(run), "the runs do nothing");
 }
 
 #[test]

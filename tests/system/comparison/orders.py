@@ -7,8 +7,9 @@ from comparison.embedding import Embedding
 from comparison.life import Count, Life, Run
 
 WORKERS, ITEMS, ORDERS = 4, 1000, 50
-# With these, a worker has read nearly every page.
-WARM_UP_ORDERS, WARM_UP_LOOK_UPS = 30, 50
+# Turns begin only after two workers have collided, and have a cache of their own. So the warm-up must last long enough for
+# a collision, and then for reading nearly every page.
+WARM_UP_ORDERS, WARM_UP_LOOK_UPS = 1000, 50
 REQUESTS, REQUESTS_FOR_ONE = "page requests per 10 transactions", "page requests per 10 transactions with one look-up"
 SCHEMA = (
     "CREATE TABLE orders(total)",

@@ -38,14 +38,18 @@ def restart_slowly(cluster, network, number):
 
 
 def test_nodes_of_every_role_are_ready_with_a_leader_and_only_live_without_one(cluster):
-    cluster.form("vvvsp", "--standbys", "1")
+    cluster.form("vvvsp", "--standbys", "1", "--role-grace", "1h")
     cluster.wait_for_readyz()
     cluster.kill(1, 2)
     for number, reason in (3, "no leader\n"), (4, "leader\n"), (5, "\n"):
         cluster.wait_for_http(number, "GET /readyz", 503, reason)
         cluster.wait_for_http(number, "GET /livez", 200, "live\n")
     cluster.start(1)
-    cluster.wait_for_readyz(1, 3, 4, 5)
+    cluster.wait_for_readyz(1, 3)
+    # The stand-by is the replacement of node 2 until that returns.
+    cluster.wait_for_http(4, "GET /readyz", 503, "it waits to become a voter\n")
+    cluster.start(2)
+    cluster.wait_for_readyz()
 
 
 def test_a_node_with_more_voters_than_its_leader_is_ready_so_that_a_rolling_change_goes_on(cluster):

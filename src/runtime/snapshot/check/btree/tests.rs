@@ -117,7 +117,9 @@ fn found_by_sqlite(file: &[u8], place: &std::path::Path) -> Option<String> {
     let plain = Connection::open(place).unwrap();
     let line = plain.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
     let line = line.unwrap_or_else(|error| error.to_string());
-    (line != "ok").then_some(line)
+    // Newer releases also compare the keys of a table without rowids, once its structure has passed. That needs the
+    // schema's collations, which our check does without.
+    (line != "ok" && !line.starts_with("row not in PRIMARY KEY order")).then_some(line)
 }
 
 /// A random number of the machine's width.
