@@ -237,8 +237,7 @@ impl Chain {
         let leaves = self.head().seq > self.proposed_up_to && !is_staged;
         let replaced = if leaves { self.versions.pop_back() } else { None };
         let mut next = match built {
-            Some(version) if finished.staged.is_some() => Arc::new(version),
-            // The newest version's store access suffices, since `built` refers to no other evicted pages.
+            // A sweep may have passed since it was built. The database's store access also covers staged pages.
             Some(version) => Arc::new(Version { access: self.head().access.clone(), ..version }),
             None => {
                 let mut base = replaced.unwrap_or_else(|| Arc::clone(self.head()));
@@ -411,8 +410,7 @@ impl Chain {
         if let Some(version) = built {
             garbage.pages =
                 changes.pages.len() + self.committed.n_pages.saturating_sub(version.n_pages) as usize;
-            let access = if changes.staged.is_some() { &version.access } else { &self.committed.access };
-            let version = Version { access: access.clone(), ..version };
+            let version = Version { access: self.committed.access.clone(), ..version };
             garbage.versions.push(std::mem::replace(&mut self.committed, Arc::new(version)));
         }
         let version = Arc::make_mut(&mut self.committed);
@@ -430,7 +428,7 @@ impl Chain {
     pub(super) fn restore(&mut self, from: &Version) -> Vec<Arc<Version>> {
         let mut old = self.discard().versions;
         let mut version = from.clone();
-        version.access = version.access.or_else(|| self.committed.access.clone());
+        version.access = self.committed.access.clone().or(version.access);
         version.seq = self.next_seq;
         version.counter = self.fresh_counter();
         self.recent.restart(version.seq, version.n_pages);
@@ -440,7 +438,7 @@ impl Chain {
     }
 
     /// Replaces committed pages by their addresses in the page file, in all versions that have them.
-    pub(super) fn evict(&mut self, written: &[Written], access: &Arc<StoreAccess>) {
+    pub(super) fn evict(&mut self, written: &[Written]) {
         let written = match written {
             [(PageNo(1), ..), rest @ ..] if !self.is_idle() => rest,
             [(PageNo(1), ..), ..] => {
@@ -451,10 +449,7 @@ impl Chain {
             }
             _ => written,
         };
-        for version in self.all_mut() {
-            version.tree.evict(written);
-            version.access = Some(Arc::clone(access));
-        }
+        self.all_mut().for_each(|version| version.tree.evict(written));
     }
 
     /// Gives a new store access to all versions, and returns the versions as they were before. Later versions refer to

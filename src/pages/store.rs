@@ -6,6 +6,8 @@
 //! Invariants:
 //! * A slot of the file is written only while no version, no [`RetainedSlots`] and no staged page refers to it. So an
 //!   address stands for one image, as long as anything can reach it.
+//! * A version that enters a database takes that database's [`StoreAccess`], which only a sweep replaces. A newer one
+//!   would not cover the pages that are replaced before the sweep reaches the database.
 //! * A slot's old page leaves the cache before any version refers to the reused slot.
 //! * One thread at a time writes to the file.
 //! * Other processes are told before a slot is written again: see `outside`.
@@ -226,16 +228,6 @@ impl StoreAccess {
     /// versions.
     pub(super) fn kept_bytes(&self) -> u64 {
         bytes_of_slots(self.guard.kept.load(Ordering::Relaxed))
-    }
-
-    /// The same access with the newest guard.
-    pub(super) fn renewed(&self) -> Arc<Self> {
-        Arc::new(Self {
-            store: Arc::clone(&self.store),
-            database_name: self.database_name.clone(),
-            database: Weak::clone(&self.database),
-            guard: Arc::clone(&lock(&self.store.guard)),
-        })
     }
 
     pub(super) fn request_addresses(&self) {

@@ -255,14 +255,13 @@ impl Version {
         self.changes = !pages.is_empty();
     }
 
-    /// Takes the staged pages too, after [`Self::advance`]. They must stay staged until a database has this version.
+    /// Takes the staged pages too, after [`Self::advance`]. They must stay staged until a database has this version, and
+    /// has given it its store access.
     pub(super) fn take_staged(&mut self, staged: &StagedPages) {
         let mut pages = staged.tree();
         pages.truncate(self.n_pages);
         self.tree.overlay(pages);
         self.changes = true;
-        // The old guard may not cover the slots of these pages. One that is taken after them does.
-        self.access = self.access.as_ref().map(|access| access.renewed());
     }
 }
 

@@ -33,8 +33,8 @@ impl Database {
     }
 
     /// Replaces committed pages by their addresses in the page file.
-    pub(in crate::pages) fn evict(&self, written: &[Written], access: &Arc<StoreAccess>) {
-        self.chain().evict(written, access);
+    pub(in crate::pages) fn evict(&self, written: &[Written]) {
+        self.chain().evict(written);
     }
 
     /// The version `pinned` without the pages that were evicted since, if it is still the newest one. A version that

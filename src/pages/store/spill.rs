@@ -280,11 +280,9 @@ impl PageStore {
             cache();
         }
         if let Some(database) = database {
-            // A leader's snapshot brings its own store access, whose guard may be too old for these slots.
-            let access = self.access(database);
             for part in written.chunks(PAGES_PER_LOCK) {
                 self.interlude();
-                database.evict(part, &access);
+                database.evict(part);
             }
         }
         if self.has_bug(SeededBug::LateCache) {

@@ -359,6 +359,55 @@ fn staged_pages_keep_their_slots_until_a_version_has_them() {
 }
 
 #[test]
+fn a_reader_keeps_its_pages_if_a_large_transaction_comes_and_goes_during_a_sweep() {
+    for (moment, is_leader) in (0..3).flat_map(|moment| [(moment, true), (moment, false)]) {
+        let (store, db) = spilled(&MemoryFile::default(), 100);
+        let staged = db.stage();
+        db.stage_pages(&staged, vec![(PageNo(101), image(101, 101))]).unwrap();
+        assert_eq!(store.spill().unwrap(), 1);
+        let reader = Rc::new(Cell::new(None));
+        let meanwhile = {
+            let (db, reader, staged) = (Arc::clone(&db), Rc::clone(&reader), Cell::new(Some(staged)));
+            let moments = Cell::new(0);
+            move || {
+                if moments.replace(moments.get() + 1) == moment {
+                    commit_staged(&db, staged.take(), 101, is_leader);
+                    reader.set(Some(db.pin(View::Committed)));
+                    commit_all(&db, 101, 0);
+                }
+            }
+        };
+        INTERLUDE.set(Some(Rc::new(meanwhile)));
+        store.request_release();
+        store.release().unwrap();
+        INTERLUDE.set(None);
+
+        for value in 1..4 {
+            commit_all(&db, 101, value);
+            store.spill().unwrap();
+        }
+        let reader = reader.take().unwrap();
+        for no in 2..=101 {
+            let found = reader.read(PageNo(no)).map(|page| *page.unwrap() == image(no, no.into()));
+            assert_eq!(found, Ok(true), "moment {moment}, as leader: {is_leader}");
+        }
+    }
+}
+
+fn commit_staged(db: &Database, staged: Option<Arc<StagedPages>>, n_pages: u32, is_leader: bool) {
+    let pinned = db.pin(View::Head);
+    let first = (PageNo(1), first(&pinned, n_pages));
+    if is_leader {
+        db.reserve(WriterId(1), &pinned).unwrap();
+        let seq = db.publish(WriterId(1), pinned, Changes { pages: [first].into(), staged, n_pages }).seq();
+        db.release(WriterId(1));
+        drop(db.commit_to(seq));
+    } else {
+        drop(db.apply_staged(staged, vec![first]).unwrap());
+    }
+}
+
+#[test]
 fn each_seeded_bug_is_found() {
     for (bug, recorded) in [
         (SeededBug::NoAccess, 0),
