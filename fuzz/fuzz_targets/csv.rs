@@ -23,7 +23,7 @@ fn rows(file: Vec<u8>) -> anyhow::Result<Vec<Vec<Vec<u8>>>> {
     let mut reader = csv::Reader::new(source, None);
     let mut rows = Vec::new();
     while let Some(row) = reader.next_row()? {
-        rows.push(row.fields.iter().map(|field| literal::quoted(&field.text, b'"')).collect());
+        rows.push(row.fields().map(|field| literal::quoted(field.text, b'"')).collect());
     }
     Ok(rows)
 }

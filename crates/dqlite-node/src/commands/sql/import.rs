@@ -167,7 +167,7 @@ fn import(
     while let Some(row) = read_ahead.next().unwrap_or_else(|| reader.next_row())? {
         let line = row.line;
         if row.is_empty() {
-            if row.fields.len() > 1 {
+            if row.fields().len() > 1 {
                 skipped.get_or_insert(line);
             }
             empty_line.get_or_insert(line);
@@ -187,8 +187,8 @@ fn import(
         outliers.handle_row(&row, options.null.as_deref());
         converter.begin_row(line);
         let values =
-            layout.values(row, &mut converter, &mut evidence).with_context(|| format!("line {line}"))?;
-        batch.push(session, line, values)?;
+            layout.values(&row, &mut converter, &mut evidence).with_context(|| format!("line {line}"))?;
+        batch.push(session, line, &values)?;
     }
     warnings
         .extend(skipped.map(|line| format!("line {line} and any later rows without values are left out")));
@@ -209,8 +209,7 @@ fn first_row(reader: &mut Reader, options: &Options) -> anyhow::Result<Option<Ro
     reader.skip_lines(options.skip)?;
     while let Some(row) = reader.next_row()? {
         // Skip Excel's `sep=` line. The reader has already detected the separator from it.
-        let is_hint =
-            matches!(row.fields.as_slice(), [sep, end] if sep.text == b"sep=" && end.text.is_empty());
+        let is_hint = row.fields().map(|field| field.text).eq([&b"sep="[..], b""]);
         if !row.is_empty() && !is_hint {
             return Ok(Some(row));
         }
@@ -241,7 +240,7 @@ fn prepare(
     }
     let layout = Layout::new(first, table, options)?;
     let line = first.line;
-    if is_new && first.fields.iter().any(|field| is_number(&field.text)) {
+    if is_new && first.fields().any(|field| is_number(field.text)) {
         warnings.push(format!("line {line} has a number, but is taken for the names of the columns"));
     } else if !layout.has_header() && !options.no_header && options.skip == 0 {
         warnings

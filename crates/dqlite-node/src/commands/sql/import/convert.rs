@@ -18,7 +18,7 @@ use super::layout::Layout;
 use super::named::Named;
 use super::notation::Evidence;
 use super::number::Numbers;
-use super::stored::Stored;
+use super::stored::{Converted, Stored};
 use crate::commands::sql::literal;
 
 /// A decimal fraction with at most this many digits survives its conversion to a float.
@@ -83,14 +83,14 @@ impl<'a> Converter<'a> {
         Ok(self.dates.warning().into_iter().chain(self.doubts.into_values()).collect())
     }
 
-    /// The value to store for the field, which may lose its text to it.
-    pub fn value(
+    /// The value to store for the field.
+    pub fn value<'f>(
         &mut self,
         column: &Column,
-        field: &mut Field,
+        field: Field<'f>,
         evidence: &mut Evidence,
-    ) -> anyhow::Result<Stored> {
-        let text = if column.kind.takes_any_text() { &field.text } else { field.text.trim_ascii() };
+    ) -> anyhow::Result<Converted<'f>> {
+        let text = if column.kind.takes_any_text() { field.text } else { field.text.trim_ascii() };
         let is_empty_text = field.is_quoted || (column.is_required && column.kind.takes_any_text());
         let is_null = self.options.null.as_ref().is_some_and(|null| null.as_bytes() == text);
         if is_null || (field.text.is_empty() && !is_empty_text) {
@@ -102,7 +102,7 @@ impl<'a> Converter<'a> {
         let (value, doubt) = watched
             .and_then(|()| self.convert(column.kind, field, evidence))
             .with_context(|| format!("column {}, value {}", name(), excerpt(text)))?;
-        let shown = || value.as_ref().map_or_else(|| Stored::Text(field.text.clone()).shown(), Stored::shown);
+        let shown = || value.map(AsRef::as_ref).shown();
         if !was_used && let Some(note) = evidence.note() {
             let stored = shown();
             // `1.200` would be as ambiguous as the field, so print `1.2`.
@@ -125,44 +125,42 @@ impl<'a> Converter<'a> {
                     "line {}, column {}: {} is stored as {outcome}",
                     self.line,
                     name(),
-                    excerpt(&field.text)
+                    excerpt(field.text)
                 )
             });
         }
-        Ok(value.unwrap_or_else(|| Stored::Text(std::mem::take(&mut field.text))))
+        Ok(value)
     }
 
-    /// There is no value if the field's text is stored as it is.
-    fn convert(
+    fn convert<'f>(
         &mut self,
         kind: Kind,
-        field: &Field,
+        field: Field<'f>,
         evidence: &mut Evidence,
-    ) -> anyhow::Result<(Option<Stored>, Option<Doubt>)> {
-        if let Some(bytes) = literal::blob(&field.text) {
+    ) -> anyhow::Result<(Converted<'f>, Option<Doubt>)> {
+        let unchanged = Stored::Text(field.text.into());
+        if let Some(bytes) = literal::blob(field.text) {
             let stays_text = self.options.as_is || kind == Kind::Text;
             return Ok(if stays_text {
-                (None, Some(Doubt::Blob))
+                (unchanged, Some(Doubt::Blob))
             } else {
-                (Some(Stored::Blob(bytes)), None)
+                (Stored::Blob(bytes.into()), None)
             });
         }
         // The first conversion is much faster, and fails only with `--encoding bytes`.
         let text =
-            || str::from_utf8(&field.text).map_or_else(|_| String::from_utf8_lossy(&field.text), Cow::from);
+            || str::from_utf8(field.text).map_or_else(|_| String::from_utf8_lossy(field.text), Cow::from);
         let is_blank = field.text.trim_ascii().is_empty();
         let is_bare_number = || !field.is_quoted && is_printed_number(&text());
         let (value, doubt) = match kind {
             _ if is_blank && !kind.takes_any_text() => (Stored::Null, None),
-            _ if self.options.as_is => return Ok((None, None)),
-            Kind::Text | Kind::TextOrBlob => return Ok((None, None)),
-            Kind::Mixed if is_bare_number() => {
-                return self.exact(text().into_owned()).map(|(value, doubt)| (Some(value), doubt));
-            }
+            _ if self.options.as_is => return Ok((unchanged, None)),
+            Kind::Text | Kind::TextOrBlob => return Ok((unchanged, None)),
+            Kind::Mixed if is_bare_number() => return self.exact(text().into_owned()),
             Kind::Untyped | Kind::Mixed => {
                 let may_be_number =
-                    self.may_be_export && (is_bare_number() || matches!(&*field.text, b"inf" | b"-inf"));
-                return Ok((None, may_be_number.then_some(Doubt::Number)));
+                    self.may_be_export && (is_bare_number() || matches!(field.text, b"inf" | b"-inf"));
+                return Ok((unchanged, may_be_number.then_some(Doubt::Number)));
             }
             Kind::Integer => (Stored::Integer(self.numbers.integer(text().trim_ascii(), evidence)?), None),
             Kind::Number => {
@@ -170,23 +168,23 @@ impl<'a> Converter<'a> {
             }
             Kind::Date => match self.dates.check(text().trim_ascii(), evidence)? {
                 number if is_number(number.as_bytes()) => self.exact(number)?,
-                date => (Stored::Text(date.into()), None),
+                date => (Stored::Text(date.into_bytes().into()), None),
             },
-            Kind::Boolean => return Ok((Some(Stored::Integer(boolean(text().trim_ascii())?)), None)),
+            Kind::Boolean => return Ok((Stored::Integer(boolean(text().trim_ascii())?), None)),
         };
         // These columns have numeric affinity, so they cannot have held a number as text.
         let is_rewritten =
-            !matches!(&value, Stored::Text(text) if *text == field.text) && !is_number(&field.text);
+            !matches!(&value, Stored::Text(text) if *text == field.text) && !is_number(field.text);
         // A user who names the notation expects the values to be rewritten.
         let named = if kind == Kind::Date { self.options.date_order } else { self.options.decimal };
         let is_expected = named.is_some() && !is_blank;
         let is_surprising = is_rewritten && self.may_be_export && !is_expected;
-        Ok((Some(value), is_surprising.then_some(Doubt::Text).or(doubt)))
+        Ok((value, is_surprising.then_some(Doubt::Text).or(doubt)))
     }
 
     /// SQLite reads some decimal fractions with an error in the last bit. That is corrected only for long ones, which a
     /// program has printed: a short one must equal the same literal in a query.
-    fn exact(&mut self, number: String) -> anyhow::Result<(Stored, Option<Doubt>)> {
+    fn exact(&mut self, number: String) -> anyhow::Result<(Converted<'static>, Option<Doubt>)> {
         if let Ok(integer) = number.parse() {
             return Ok((Stored::Integer(integer), None));
         }
@@ -197,7 +195,7 @@ impl<'a> Converter<'a> {
         }
         let is_misread =
             self.may_be_export && self.to_real.query_row([&number], |row| row.get::<_, f64>(0))? != real;
-        Ok((Stored::Decimal(number), is_misread.then_some(Doubt::LastBit)))
+        Ok((Stored::Decimal(number.into_bytes().into()), is_misread.then_some(Doubt::LastBit)))
     }
 }
 

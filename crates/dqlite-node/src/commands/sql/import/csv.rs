@@ -3,7 +3,10 @@
 //! The `csv` crate accepts every input: it takes the rest of a file for one field if a quote is missing, has no limit
 //! for a row, and does not tell `""` from an empty field.
 
+use std::ops::Range;
+
 use anyhow::{Context, bail, ensure};
+use dqlite_formats::protocol::Part;
 use dqlite_formats::scan;
 
 use crate::commands::sql::source::{HAS_NUL, Source, append};
@@ -15,15 +18,19 @@ const ROW_BYTES_MAX: usize = 16 << 20;
 /// The highest column limit with which SQLite can be built.
 const FIELDS_MAX: usize = 32_767;
 
+/// Most rows fit into these sizes, so their buffers never have to grow.
+const USUAL_BYTES: usize = 1024;
+const USUAL_FIELDS: usize = 32;
+
 /// The candidates for the separator, until one has been detected.
 const SEPARATORS: &[u8] = b",;\t|";
 
 /// Ctrl-Z, with which DOS programs end a file.
 const END_OF_FILE: &[u8] = b"\x1a";
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Field {
-    pub text: Vec<u8>,
+#[derive(Clone, Copy, Debug)]
+pub struct Field<'a> {
+    pub text: &'a [u8],
     pub is_quoted: bool,
 }
 
@@ -31,17 +38,27 @@ pub struct Field {
 pub struct Row {
     /// The line on which the row begins.
     pub line: u64,
-    pub fields: Vec<Field>,
+    /// The texts of all fields. A separator stays between them, so that the bytes of two fields never form one character.
+    text: Vec<u8>,
+    /// Where each field is in `text`, and whether it was quoted.
+    fields: Vec<(Range<usize>, bool)>,
 }
 
 impl Row {
+    /// There is always at least one.
+    pub fn fields(&self) -> impl ExactSizeIterator<Item = Field<'_>> {
+        self.fields
+            .iter()
+            .map(|(place, is_quoted)| Field { text: self.text.part(place.clone()), is_quoted: *is_quoted })
+    }
+
     /// Whether it is an empty line, or an empty row of a spreadsheet.
     pub fn is_empty(&self) -> bool {
         match self.fields.as_slice() {
-            [only] => !only.is_quoted && matches!(only.text.trim_ascii(), b"" | END_OF_FILE),
+            [(_, is_quoted)] => !is_quoted && matches!(self.text.trim_ascii(), b"" | END_OF_FILE),
             // If only some fields are quoted, those are deliberate empty strings, so the row is not empty.
-            all @ [first, ..] => {
-                all.iter().all(|it| it.text.trim_ascii().is_empty() && it.is_quoted == first.is_quoted)
+            [(_, is_quoted), ..] => {
+                self.fields().all(|it| it.text.trim_ascii().is_empty() && it.is_quoted == *is_quoted)
             }
             [] => true,
         }
@@ -81,26 +98,25 @@ impl Reader {
 
     pub fn next_row(&mut self) -> anyhow::Result<Option<Row>> {
         let line = self.line;
-        let Some(fields) = self.fields().with_context(|| format!("line {line}"))? else { return Ok(None) };
-        for field in &fields {
-            self.source.check(&field.text).map_err(|(_, error)| error.context(format!("line {line}")))?;
-        }
-        Ok(Some(Row { line, fields }))
+        self.row().with_context(|| format!("line {line}"))
     }
 
-    fn fields(&mut self) -> anyhow::Result<Option<Vec<Field>>> {
+    fn row(&mut self) -> anyhow::Result<Option<Row>> {
         self.row_bytes = 0;
         if self.source.peek()?.is_empty() {
             return Ok(None);
         }
-        let mut fields = Vec::with_capacity(8);
-        let mut field = Field::default();
+        let line = self.line;
+        let mut text = Vec::with_capacity(USUAL_BYTES);
+        let mut fields = Vec::with_capacity(USUAL_FIELDS);
+        let mut start = 0;
+        let mut is_quoted = false;
         let mut separator = self.separator;
         let mut is_blank = true;
         loop {
             let may_open_quote = is_blank && matches!(self.source.peek()?, [b' ' | b'"', ..]);
-            if let Some(separator) = self.separator.filter(|_| !may_open_quote && !field.is_quoted) {
-                self.copy_until(separator, &mut field.text)?;
+            if let Some(separator) = self.separator.filter(|_| !may_open_quote && !is_quoted) {
+                self.copy_until(separator, &mut text)?;
                 is_blank = false;
             }
             match self.next_byte()? {
@@ -116,39 +132,44 @@ impl Reader {
                         char::from(byte)
                     );
                     ensure!(fields.len() + 1 < FIELDS_MAX, "expected at most {FIELDS_MAX} fields");
-                    fields.push(std::mem::take(&mut field));
-                    is_blank = true;
+                    fields.push((start..text.len(), is_quoted));
+                    push(&mut text, byte)?;
+                    (start, is_quoted, is_blank) = (text.len(), false, true);
                 }
-                Some(b' ' | b'\t') if field.is_quoted => {}
-                Some(_) if field.is_quoted => bail!(
+                Some(b' ' | b'\t') if is_quoted => {}
+                Some(_) if is_quoted => bail!(
                     "expected a separator after the closing quote in line {}: a quote within a field is written twice",
                     self.line
                 ),
-                Some(b'"') if is_blank => field = Field { text: self.quoted()?, is_quoted: true },
+                Some(b'"') if is_blank => {
+                    text.truncate(start);
+                    self.copy_quoted(&mut text)?;
+                    is_quoted = true;
+                }
                 Some(byte) => {
                     is_blank &= byte == b' ';
-                    push(&mut field.text, byte)?;
+                    push(&mut text, byte)?;
                 }
             }
         }
-        fields.push(field);
+        fields.push((start..text.len(), is_quoted));
         self.separator = separator;
-        Ok(Some(fields))
+        self.source.check(&text).map_err(|(_, error)| error)?;
+        Ok(Some(Row { line, text, fields }))
     }
 
-    /// The text up to the closing quote.
-    fn quoted(&mut self) -> anyhow::Result<Vec<u8>> {
-        let mut text = Vec::new();
+    /// Copies the text up to the closing quote.
+    fn copy_quoted(&mut self, text: &mut Vec<u8>) -> anyhow::Result<()> {
         loop {
-            self.copy_until(b'"', &mut text)?;
+            self.copy_until(b'"', text)?;
             let byte = self.next_byte()?.context("expected a closing quote before the end of the file")?;
             if byte == b'"' {
                 if !self.source.peek()?.starts_with(b"\"") {
-                    return Ok(text);
+                    return Ok(());
                 }
                 self.next_byte()?;
             }
-            push(&mut text, byte)?;
+            push(text, byte)?;
         }
     }
 

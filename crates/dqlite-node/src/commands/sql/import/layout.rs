@@ -9,7 +9,7 @@ use super::column::{Column, Kind, excerpt, is_number};
 use super::convert::Converter;
 use super::csv::{Field, Row};
 use super::notation::Evidence;
-use super::stored::Stored;
+use super::stored::Converted;
 use crate::commands::sql::literal::{self, sql};
 
 pub struct Layout {
@@ -59,7 +59,7 @@ impl DroppedLabels {
 /// The column for row labels, which pandas and R write as a first field without a name.
 pub fn label_column(header: &Row) -> String {
     let mut name = "row_label".to_owned();
-    while header.fields.iter().any(|field| field.text.trim_ascii().eq_ignore_ascii_case(name.as_bytes())) {
+    while header.fields().any(|field| field.text.trim_ascii().eq_ignore_ascii_case(name.as_bytes())) {
         name.push('_');
     }
     name
@@ -67,7 +67,7 @@ pub fn label_column(header: &Row) -> String {
 
 /// Whether the first field of the row has a value.
 pub fn starts_with_value(row: &Row) -> bool {
-    row.fields.first().is_some_and(|field| !field.text.trim_ascii().is_empty())
+    row.fields().next().is_some_and(|field| !field.text.trim_ascii().is_empty())
 }
 
 /// The statement that creates a table for this header, with a first column for `labels` if that is given.
@@ -83,19 +83,19 @@ impl Layout {
         let find = |name: &[u8]| {
             table.iter().find(|it| it.name().trim_ascii().eq_ignore_ascii_case(name.trim_ascii()))
         };
-        let has_name = first.fields.iter().any(|field| find(&field.text).is_some());
-        let has_number = first.fields.iter().any(|field| is_number(&field.text));
-        let is_padded = first.fields.iter().any(|field| {
+        let has_name = first.fields().any(|field| find(field.text).is_some());
+        let has_number = first.fields().any(|field| is_number(field.text));
+        let is_padded = first.fields().any(|field| {
             !field.is_quoted
                 && field.text.trim_ascii() != field.text
                 && table.iter().all(|it| it.name() != field.text)
         });
         let (header, columns) = if options.no_header || !has_name && (options.skip > 0 || has_number) {
             ensure!(
-                first.fields.len() == table.len(),
+                first.fields().len() == table.len(),
                 "expected {} fields, as the table has columns, found {}",
                 table.len(),
-                first.fields.len()
+                first.fields().len()
             );
             (Vec::new(), table.into_iter().map(Some).collect())
         } else {
@@ -121,7 +121,7 @@ impl Layout {
             columns,
             first_line: first.line,
             is_padded: !header.is_empty() && is_padded,
-            quotes_all: first.fields.iter().all(|field| field.is_quoted),
+            quotes_all: first.fields().all(|field| field.is_quoted),
             header,
         })
     }
@@ -156,12 +156,12 @@ impl Layout {
 
     /// Whether the row has a `""` that may stand for NULL, because the file has quotes around everything.
     pub fn is_ambiguous(&self, row: &Row) -> bool {
-        let is_either = |(column, field): (&Option<Column>, &Field)| {
+        let is_either = |(column, field): (&Option<Column>, Field<'_>)| {
             field.text.is_empty() && column.as_ref().is_some_and(Column::has_two_empty_values)
         };
         self.quotes_all
-            && row.fields.iter().all(|field| field.is_quoted)
-            && self.columns.iter().zip(&row.fields).any(is_either)
+            && row.fields().all(|field| field.is_quoted)
+            && self.columns.iter().zip(row.fields()).any(is_either)
     }
 
     /// Whether the row has an empty field for a column that cannot hold NULL.
@@ -169,41 +169,41 @@ impl Layout {
         let is_required = |column: &Option<Column>| column.as_ref().is_some_and(|it| it.is_required);
         self.columns
             .iter()
-            .zip(&row.fields)
+            .zip(row.fields())
             .any(|(column, field)| field.text.is_empty() && is_required(column))
     }
 
     /// The row's label, if the table has no column for it.
     pub fn dropped_label<'a>(&self, row: &'a Row) -> Option<&'a [u8]> {
-        let first = row.fields.first().filter(|_| matches!(self.columns.first(), Some(None)))?;
+        let first = row.fields().next().filter(|_| matches!(self.columns.first(), Some(None)))?;
         Some(first.text.trim_ascii()).filter(|label| !label.is_empty())
     }
 
     /// The values to store for the row. `evidence` has an element for each field.
-    pub fn values(
+    pub fn values<'r>(
         &self,
-        mut row: Row,
+        row: &'r Row,
         converter: &mut Converter<'_>,
         evidence: &mut [Evidence],
-    ) -> anyhow::Result<Vec<Stored>> {
+    ) -> anyhow::Result<Vec<Converted<'r>>> {
         let expected = self.columns.len();
-        let found = row.fields.len();
+        let found = row.fields().len();
         let first = self.first_line;
         ensure!(
             found == expected,
             "expected {expected} field(s), as in line {first}, found {found}: check the quotes, or see --skip and --separator"
         );
-        let repeats = |(name, field): (&Vec<u8>, &Field)| name == without_mark(&field.text);
+        let repeats = |(name, field): (&Vec<u8>, Field<'_>)| name == without_mark(field.text);
         ensure!(
-            self.header.len() < 2 || !self.header.iter().zip(&row.fields).all(repeats),
+            self.header.len() < 2 || !self.header.iter().zip(row.fields()).all(repeats),
             "expected values, found the header again: remove it"
         );
         let mut values = Vec::with_capacity(expected);
-        for (number, ((column, field), evidence)) in
-            (1..).zip(self.columns.iter().zip(&mut row.fields).zip(evidence))
+        for (number, ((column, mut field), evidence)) in
+            (1..).zip(self.columns.iter().zip(row.fields()).zip(evidence))
         {
             if self.is_padded && !field.is_quoted {
-                field.text = field.text.trim_ascii().to_vec();
+                field.text = field.text.trim_ascii();
             }
             match column {
                 Some(column) => values.push(converter.value(column, field, evidence)?),
@@ -219,7 +219,7 @@ impl Layout {
 
 /// The names in a header, which must differ.
 fn names(header: &Row) -> anyhow::Result<Vec<Vec<u8>>> {
-    let names: Vec<Vec<u8>> = header.fields.iter().map(|field| field.text.trim_ascii().to_vec()).collect();
+    let names: Vec<Vec<u8>> = header.fields().map(|field| field.text.trim_ascii().to_vec()).collect();
     let mut seen = BTreeSet::new();
     for name in names.iter().filter(|name| !name.is_empty()) {
         ensure!(

@@ -27,8 +27,8 @@ struct Counts {
 impl Outliers {
     /// `null` is the text that stands for no value.
     pub fn handle_row(&mut self, row: &Row, null: Option<&str>) {
-        self.fields.resize_with(row.fields.len(), Counts::default);
-        let texts = row.fields.iter().map(|field| field.text.trim_ascii());
+        self.fields.resize_with(row.fields().len(), Counts::default);
+        let texts = row.fields().map(|field| field.text.trim_ascii());
         let values = texts.zip(&mut self.fields);
         let mut label = None;
         for (text, counts) in

@@ -1,30 +1,49 @@
 //! The value that a field is stored as.
 
+use std::borrow::Cow;
+
 use dqlite_formats::protocol::Param;
 
 use crate::commands::sql::float;
 use crate::commands::sql::literal::{self, sql};
 
-#[derive(Debug, PartialEq)]
-pub enum Stored {
+/// A value that borrows the text of its field, unless that was rewritten.
+pub type Converted<'a> = Stored<Cow<'a, [u8]>>;
+
+/// `B` holds the bytes of a value, or says where they are.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Stored<B> {
     Null,
     Integer(i64),
     /// A number that must keep all its bits.
     Float(f64),
     /// A fraction that the leader's SQLite reads, so that it equals the same literal in a query.
-    Decimal(String),
-    Text(Vec<u8>),
-    Blob(Vec<u8>),
+    Decimal(B),
+    Text(B),
+    Blob(B),
 }
 
-impl Stored {
-    pub fn param(&self) -> Param<'_> {
+impl<B> Stored<B> {
+    /// The same value, with its bytes held in another way.
+    pub fn map<'a, C>(&'a self, convert: impl FnOnce(&'a B) -> C) -> Stored<C> {
+        match self {
+            Self::Null => Stored::Null,
+            Self::Integer(number) => Stored::Integer(*number),
+            Self::Float(number) => Stored::Float(*number),
+            Self::Decimal(number) => Stored::Decimal(convert(number)),
+            Self::Text(text) => Stored::Text(convert(text)),
+            Self::Blob(bytes) => Stored::Blob(convert(bytes)),
+        }
+    }
+}
+
+impl<'a> Stored<&'a [u8]> {
+    pub fn param(self) -> Param<'a> {
         match self {
             Self::Null => Param::Null,
-            Self::Integer(number) => Param::Integer(*number),
-            Self::Float(number) => Param::Float(*number),
-            Self::Decimal(number) => Param::Text(number.as_bytes()),
-            Self::Text(text) => Param::Text(text),
+            Self::Integer(number) => Param::Integer(number),
+            Self::Float(number) => Param::Float(number),
+            Self::Decimal(text) | Self::Text(text) => Param::Text(text),
             Self::Blob(bytes) => Param::Blob(bytes),
         }
     }

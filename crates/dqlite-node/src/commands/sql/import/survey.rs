@@ -17,7 +17,7 @@ pub fn run(session: &mut Session, mut reader: Reader, options: &Options) -> anyh
     let mut next = if layout.has_header() { reader.next_row()? } else { Some(first) };
     while let Some(row) = next {
         ensure!(!session.take_interrupt(), "interrupted");
-        for ((field, kind), evidence) in row.fields.iter().zip(layout.kinds()).zip(&mut found) {
+        for ((field, kind), evidence) in row.fields().zip(layout.kinds()).zip(&mut found) {
             let text = String::from_utf8_lossy(field.text.trim_ascii());
             let clue = match kind {
                 _ if options.null.as_deref() == Some(&text) => None,
