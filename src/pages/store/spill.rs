@@ -175,10 +175,10 @@ impl PageStore {
         for staged in self.staged().iter().filter(|_| !self.has_bug(SeededBug::UnsweptStaging)) {
             staged.tree().addresses(None, &mut |address| named.insert(address.slot()));
         }
-        let before = std::mem::replace(&mut *lock(&self.guard), SlotGuard::new(&self.file));
+        let (before, databases) = self.replace_guard();
         self.interlude();
 
-        for database in &early.unwrap_or_else(|| self.databases()) {
+        for database in &early.unwrap_or(databases) {
             // Renew the access and get the versions atomically. A version that has the new access but is not scanned
             // here would lose its pages.
             let mut versions = database.renew_access(&self.access(database));
@@ -201,6 +201,14 @@ impl PageStore {
         let only_reserved = named.len() - in_databases;
         space.end_sweep(named, before);
         only_reserved
+    }
+
+    /// Returns the old guard, and the databases that have it. No database is attached in between: with the new guard, it
+    /// could take the pages of another one that is gone before it is listed.
+    fn replace_guard(&self) -> (Arc<SlotGuard>, Vec<Arc<Database>>) {
+        let databases = lock(&self.databases);
+        let before = std::mem::replace(&mut *lock(&self.guard), SlotGuard::new(&self.file));
+        (before, databases.iter().filter_map(Weak::upgrade).collect())
     }
 
     fn evict_committed(self: &Arc<Self>, space: &mut FreeSpace) -> io::Result<usize> {

@@ -355,42 +355,72 @@ fn every_version_reads_its_own_pages_though_slots_are_written_again() {
 fn staged_pages_keep_their_slots_until_a_version_has_them() {
     dqlite_seeds::Seeds::named("STAGING", 4).try_run(|seed| run_with(seed, None, true));
     let bug = SeededBug::UnsweptStaging;
-    dqlite_seeds::search(bug, 0, 0..40, |seed| run_with(seed, Some(bug), true).is_err());
+    dqlite_seeds::search(bug, 7, 0..40, |seed| run_with(seed, Some(bug), true).is_err());
+}
+
+/// The points of a sweep at which other threads can act, if there is one database.
+const SWEEP_MOMENTS: std::ops::Range<u32> = 0..3;
+
+/// At this moment of a sweep, `commit` makes a version of 100 pages that hold their numbers. It is replaced at once, and
+/// must stay readable.
+fn check_passing_version(
+    store: &Arc<PageStore>,
+    moment: u32,
+    commit: impl FnOnce() -> Arc<Database> + 'static,
+) {
+    let found = Rc::new(Cell::new(None));
+    let meanwhile = {
+        let (found, commit, moments) = (Rc::clone(&found), Cell::new(Some(commit)), Cell::new(0));
+        move || {
+            if moments.replace(moments.get() + 1) == moment {
+                let db = commit.take().unwrap()();
+                let reader = db.pin(View::Committed);
+                commit_all(&db, 100, 0);
+                found.set(Some((db, reader)));
+            }
+        }
+    };
+    INTERLUDE.set(Some(Rc::new(meanwhile)));
+    store.request_release();
+    store.release().unwrap();
+    INTERLUDE.set(None);
+
+    let (db, reader) = found.take().unwrap();
+    for value in 1..4 {
+        commit_all(&db, 100, value);
+        store.spill().unwrap();
+    }
+    for no in 2..=100 {
+        let found = reader.read(PageNo(no)).map(|page| *page.unwrap() == image(no, no.into()));
+        assert_eq!(found, Ok(true), "moment {moment}");
+    }
 }
 
 #[test]
-fn a_reader_keeps_its_pages_if_a_large_transaction_comes_and_goes_during_a_sweep() {
-    for (moment, is_leader) in (0..3).flat_map(|moment| [(moment, true), (moment, false)]) {
-        let (store, db) = spilled(&MemoryFile::default(), 100);
+fn a_reader_keeps_the_pages_of_a_large_transaction_that_is_replaced_during_a_sweep() {
+    for (moment, is_leader) in SWEEP_MOMENTS.flat_map(|moment| [(moment, true), (moment, false)]) {
+        let (store, db) = spilled(&MemoryFile::default(), 99);
         let staged = db.stage();
-        db.stage_pages(&staged, vec![(PageNo(101), image(101, 101))]).unwrap();
+        db.stage_pages(&staged, vec![(PageNo(100), image(100, 100))]).unwrap();
         assert_eq!(store.spill().unwrap(), 1);
-        let reader = Rc::new(Cell::new(None));
-        let meanwhile = {
-            let (db, reader, staged) = (Arc::clone(&db), Rc::clone(&reader), Cell::new(Some(staged)));
-            let moments = Cell::new(0);
-            move || {
-                if moments.replace(moments.get() + 1) == moment {
-                    commit_staged(&db, staged.take(), 101, is_leader);
-                    reader.set(Some(db.pin(View::Committed)));
-                    commit_all(&db, 101, 0);
-                }
-            }
-        };
-        INTERLUDE.set(Some(Rc::new(meanwhile)));
-        store.request_release();
-        store.release().unwrap();
-        INTERLUDE.set(None);
+        check_passing_version(&store, moment, move || {
+            commit_staged(&db, Some(staged), 100, is_leader);
+            db
+        });
+    }
+}
 
-        for value in 1..4 {
-            commit_all(&db, 101, value);
-            store.spill().unwrap();
-        }
-        let reader = reader.take().unwrap();
-        for no in 2..=101 {
-            let found = reader.read(PageNo(no)).map(|page| *page.unwrap() == image(no, no.into()));
-            assert_eq!(found, Ok(true), "moment {moment}, as leader: {is_leader}");
-        }
+#[test]
+fn a_reader_keeps_the_pages_of_a_snapshot_that_a_new_database_takes_during_a_sweep() {
+    for moment in SWEEP_MOMENTS {
+        let (store, fresh) = spilled(&MemoryFile::default(), 100);
+        let same_store = Arc::clone(&store);
+        check_passing_version(&store, moment, move || {
+            let db = database();
+            same_store.attach(&db);
+            drop(db.restore_from(&fresh).unwrap());
+            db
+        });
     }
 }
 
