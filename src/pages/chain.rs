@@ -407,7 +407,8 @@ impl Chain {
         let seq = self.next_seq;
         let counter = self.fresh_counter();
         let mut garbage = Garbage::default();
-        if let Some(version) = built {
+        if let Some(mut version) = built {
+            self.update_first_page(&mut version);
             garbage.pages =
                 changes.pages.len() + self.committed.n_pages.saturating_sub(version.n_pages) as usize;
             let version = Version { access: self.committed.access.clone(), ..version };

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use super::store::Caching;
-use super::tree::{Found, Tree, Written};
+use super::tree::{Tree, Written};
 use super::{Page, PageError, PageStore, StoredPage};
 use crate::base::{PageNo, lock};
 
@@ -87,7 +87,7 @@ impl StagedPages {
     /// # Errors
     /// The page was evicted and cannot be read.
     pub fn read(&self, no: PageNo) -> Result<Option<Page>, PageError> {
-        let found = lock(&self.content).tree.get(no).map(stored);
+        let found = lock(&self.content).tree.get(no).map(StoredPage::from);
         found.map(|page| self.load(no, page, Caching::Keep)).transpose()
     }
 
@@ -98,7 +98,7 @@ impl StagedPages {
     pub fn read_after(&self, after: PageNo, limit: usize) -> Result<Vec<(PageNo, Page)>, PageError> {
         let mut found = Vec::new();
         self.tree().visit_after(after, &mut |no, page| {
-            found.push((no, stored(page)));
+            found.push((no, StoredPage::from(page)));
             found.len() < limit
         });
         if let Some(store) = &self.store {
@@ -134,13 +134,6 @@ impl StagedPages {
 
     pub(super) fn evict(&self, written: &[Written]) {
         lock(&self.content).tree.evict(written);
-    }
-}
-
-fn stored(page: Found<'_>) -> StoredPage {
-    match page {
-        Found::Held(page) => StoredPage::Held(page.clone()),
-        Found::Evicted(address) => StoredPage::Evicted(address),
     }
 }
 

@@ -52,6 +52,15 @@ pub(super) enum Found<'a> {
     Evicted(PageAddress),
 }
 
+impl From<Found<'_>> for StoredPage {
+    fn from(page: Found<'_>) -> Self {
+        match page {
+            Found::Held(page) => Self::Held(page.clone()),
+            Found::Evicted(address) => Self::Evicted(address),
+        }
+    }
+}
+
 #[derive(Clone)]
 #[expect(
     clippy::large_enum_variant,

@@ -1,17 +1,16 @@
 //! Whether page 1 may be evicted. Invariant: while it is in use, each version of the chain holds it.
 
+use std::sync::Arc;
+
 use super::Chain;
 use crate::base::{PageAddress, PageNo};
-use crate::pages::Page;
+use crate::pages::{Page, Version};
 
 /// Tracks the users that need page 1 in memory.
 #[derive(Default)]
 pub(in crate::pages) struct FirstPage {
     is_evictable: bool,
     users: u32,
-    /// The image that was read back for the users, and its address. A version that was built meanwhile may still have
-    /// only that address.
-    read: Option<(PageAddress, Page)>,
 }
 
 impl FirstPage {
@@ -25,13 +24,6 @@ impl FirstPage {
 
     pub(in crate::pages) fn end_use(&mut self) {
         self.users -= 1;
-        if self.users == 0 {
-            self.read = None;
-        }
-    }
-
-    pub(in crate::pages) fn note_read(&mut self, address: PageAddress, page: Page) {
-        self.read = Some((address, page));
     }
 }
 
@@ -43,16 +35,24 @@ impl Chain {
     /// Whether page 1 may be evicted. It stays in memory for an empty or deleted database, since it distinguishes the
     /// two.
     pub(in crate::pages) fn is_idle(&self) -> bool {
-        let FirstPage { is_evictable, users, .. } = self.first_page;
+        let FirstPage { is_evictable, users } = self.first_page;
         is_evictable && users == 0 && self.records.is_empty() && self.committed.n_pages > 1
     }
 
-    /// Puts page 1 back into the committed version, if that has the address of the one that was read.
-    pub(in crate::pages) fn restore_first_page(&mut self) {
-        if let Some((address, page)) = &self.first_page.read
-            && self.committed.address(PageNo(1)) == Some(*address)
+    /// Puts page 1 back into the committed version, if that still has the address at which it was read.
+    pub(in crate::pages) fn restore_first_page(&mut self, address: PageAddress, page: Page) {
+        if self.committed.address(PageNo(1)) == Some(address) {
+            Arc::make_mut(&mut self.committed).keep(PageNo(1), page);
+        }
+    }
+
+    /// Gives the committed page 1 to a version that was built with its address. The page may have been read back since,
+    /// and its slot freed.
+    pub(super) fn update_first_page(&self, built: &mut Version) {
+        if built.address(PageNo(1)).is_some()
+            && let Some(page) = self.committed.tree.get(PageNo(1))
         {
-            std::sync::Arc::make_mut(&mut self.committed).keep(PageNo(1), page.clone());
+            built.tree.set_stored(PageNo(1), page.into());
         }
     }
 }
@@ -61,19 +61,36 @@ impl Chain {
 mod tests {
     use std::sync::Arc;
 
-    use super::{FirstPage, Page, PageAddress};
+    use super::super::{Finished, advanced};
+    use crate::base::PageNo;
+    use crate::pages::{Database, MemoryFile, Page, View};
 
     #[test]
-    fn the_image_that_was_read_back_is_freed_with_its_last_user() {
-        let page = Page::from_slice(&[1; 512]);
-        let image = Arc::downgrade(&page.shared());
-        let mut first = FirstPage::default();
-        first.begin_use();
-        first.begin_use();
-        first.note_read(PageAddress::new(1, page.as_slice()).unwrap(), page);
-        first.end_use();
-        assert!(image.upgrade().is_some());
-        first.end_use();
-        assert!(image.upgrade().is_none());
+    fn a_version_that_is_built_while_page_1_is_read_back_does_not_keep_its_old_slot() {
+        for stays_in_use in [false, true] {
+            // With this budget, one database is many.
+            let store = Arc::new(MemoryFile::default().store(0));
+            let database = Database::new(b"test", 4096, 3_040_001);
+            store.attach(&database);
+            database.allow_idling();
+            let first = database.pin(View::Committed).held(PageNo(1)).unwrap().clone();
+            let pages =
+                |fill| Vec::from_iter((2..200).map(|no| (PageNo(no), Page::from_slice(&[fill; 4096]))));
+            database.apply_pages(pages(0)).unwrap();
+            store.spill().unwrap();
+
+            let changes = Finished { pages: pages(1), n_pages: 199, ..Finished::default() };
+            let built = advanced(&database.pin(View::Committed), &changes);
+            assert!(built.address(PageNo(1)).is_some());
+            let _used = stays_in_use.then_some(database.use_first_page().unwrap());
+            store.request_release();
+            store.release().unwrap();
+            database.chain().apply(&changes, Some(built)).unwrap();
+            store.spill().unwrap();
+
+            let version = database.pin(View::Committed);
+            assert_eq!(version.read(PageNo(1)).map(|page| *page.unwrap() == first), Ok(true));
+            assert_eq!(version.held(PageNo(1)).is_some(), stays_in_use);
+        }
     }
 }

@@ -65,7 +65,6 @@ impl Database {
         let changed = change(&mut chain);
         debug_assert!(chain.committed().seq() >= self.committed_seq(), "the committed version only advances");
         self.committed_seq.store(chain.committed().seq().0, Ordering::SeqCst);
-        chain.restore_first_page();
         let has_shrunk = chain.committed().n_pages() < before / 2;
         drop(chain);
         if has_shrunk && let Some(store) = self.store.get() {

@@ -25,10 +25,7 @@ impl Database {
         if let Some(address) = version.address(PageNo(1))
             && let Some(page) = version.read(PageNo(1))?
         {
-            let mut chain = self.chain();
-            chain.first_page().note_read(address, Page::clone(&page));
-            chain.restore_first_page();
-            drop(chain);
+            self.chain().restore_first_page(address, Page::clone(&page));
             self.note_committed(1);
         }
         Ok(used)
