@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_version_that_is_built_while_page_1_is_read_back_does_not_keep_its_old_slot() {
-        for stays_in_use in [false, true] {
+        for (stays_in_use, is_spilled_again) in [(false, false), (false, true), (true, false), (true, true)] {
             // With this budget, one database is many.
             let store = Arc::new(MemoryFile::default().store(0));
             let database = Database::new(b"test", 4096, 3_040_001);
@@ -82,7 +82,11 @@ mod tests {
             let changes = Finished { pages: pages(1), n_pages: 199, ..Finished::default() };
             let built = advanced(&database.pin(View::Committed), &changes);
             assert!(built.address(PageNo(1)).is_some());
-            let _used = stays_in_use.then_some(database.use_first_page().unwrap());
+            let used = database.use_first_page().unwrap();
+            let _used = stays_in_use.then_some(used);
+            if is_spilled_again {
+                store.spill().unwrap();
+            }
             store.request_release();
             store.release().unwrap();
             database.chain().apply(&changes, Some(built)).unwrap();
