@@ -66,7 +66,7 @@ impl Node {
             return Err(unlike(no, "cells after their pointers", format_args!("{count} cells at {content}")));
         }
         let mut cells = Vec::with_capacity(count);
-        let mut spans = Vec::with_capacity(count);
+        let mut spans = Vec::with_capacity(count + 1);
         for number in 0..count {
             let start = page.size(pointers + 2 * number)?;
             let (cell, end) = Self::cell(layout, &page, start, is_leaf, is_table)?;
@@ -132,7 +132,7 @@ impl Node {
         mut spans: Vec<(usize, usize)>,
         expected: usize,
     ) -> Checked<()> {
-        spans.sort_unstable();
+        spans.sort_unstable_by_key(|(from, _)| *from);
         spans.push((layout.usable, layout.usable));
         let mut end = content;
         let mut fragments = 0;

@@ -4,16 +4,22 @@ use std::sync::Arc;
 
 use crate::btree::{Checked, unlike};
 
-#[derive(Clone)]
 pub struct Page {
     pub no: u32,
     pub bytes: Arc<[u8]>,
 }
 
 impl Page {
+    #[inline(always)]
     pub fn part(&self, at: usize, len: usize) -> Checked<&[u8]> {
         let found = at.checked_add(len).and_then(|end| self.bytes.get(at..end));
-        found.ok_or_else(|| unlike(self.no, &format!("{len} bytes at byte {at}"), "its end"))
+        found.ok_or_else(|| self.too_short(at, len))
+    }
+
+    /// A function of its own, since [`Self::part`] is inlined several times for each cell.
+    #[cold]
+    fn too_short(&self, at: usize, len: usize) -> String {
+        unlike(self.no, &format!("{len} bytes at byte {at}"), "its end")
     }
 
     pub fn byte(&self, at: usize) -> Checked<u8> {
@@ -25,10 +31,12 @@ impl Page {
     }
 
     /// Reads a position or a length within the page.
+    #[inline(always)]
     pub fn size(&self, at: usize) -> Checked<usize> {
         Ok(crate::btree::header::number(self.part(at, 2)?, 0, 2) as usize)
     }
 
+    #[inline(always)]
     pub fn varint(&self, at: &mut usize) -> Checked<u64> {
         let mut bytes = self.bytes.get(*at..).unwrap_or_default().iter().copied();
         next_varint(&mut bytes, at).map_err(|text| format!("page {}: {text}", self.no))
@@ -36,6 +44,7 @@ impl Page {
 }
 
 /// Reads a variable-length integer: seven bits a byte, the highest first; the ninth has eight.
+#[inline(always)]
 pub fn next_varint(bytes: &mut impl Iterator<Item = u8>, read: &mut usize) -> Checked<u64> {
     let mut value = 0;
     for at in 1..=9 {

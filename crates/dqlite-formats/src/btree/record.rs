@@ -1,5 +1,6 @@
 //! Records: the payloads of cells. Their header has the type, and so the length, of each column.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::btree::Checked;
@@ -12,10 +13,10 @@ const ROOT_PAGE: usize = 3;
 const INTEGER_8: u64 = 6;
 
 /// A record, which may be spread over several pages.
-pub struct Record {
+pub struct Record<'a> {
     pub len: usize,
-    /// The page of the record's cell, and its byte range there.
-    pub local: (Page, Range<usize>),
+    /// The start of the record, which is stored in its cell.
+    pub local: &'a [u8],
     /// The record's overflow pages, and its byte range in each.
     pub overflow: Vec<(Page, Range<usize>)>,
 }
@@ -28,19 +29,24 @@ struct Column {
     value: Range<usize>,
 }
 
-impl Record {
-    fn parts(&self) -> impl Iterator<Item = &[u8]> {
-        let parts = std::iter::once(&self.local).chain(&self.overflow);
-        parts.map(|(page, range)| page.bytes.split_at(range.end).0.split_at(range.start).1)
+impl Record<'_> {
+    fn overflow_parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.overflow.iter().map(|(page, range)| page.bytes.split_at(range.end).0.split_at(range.start).1)
     }
 
     fn bytes(&self) -> impl Iterator<Item = u8> {
-        self.parts().flatten().copied()
+        self.local.iter().chain(self.overflow_parts().flatten()).copied()
+    }
+
+    /// The first `len` bytes, or all of a shorter record.
+    fn start(&self, len: usize) -> Cow<'_, [u8]> {
+        self.local.get(..len).map_or_else(|| self.bytes().take(len).collect(), Cow::Borrowed)
     }
 
     pub fn to_vec(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.len);
-        self.parts().for_each(|part| bytes.extend_from_slice(part));
+        bytes.extend_from_slice(self.local);
+        self.overflow_parts().for_each(|part| bytes.extend_from_slice(part));
         bytes
     }
 
@@ -51,10 +57,13 @@ impl Record {
 
     /// A column, if the record has that many.
     fn column(&self, wanted: usize) -> Checked<Option<Column>> {
-        let mut bytes = self.bytes();
         let mut read = 0;
         let mut found = None;
-        let header = usize::try_from(next_varint(&mut bytes, &mut read)?).unwrap_or(usize::MAX);
+        // A cell with overflow pages holds more than the longest number.
+        let header = next_varint(&mut self.local.iter().copied(), &mut read)?;
+        let header = usize::try_from(header).unwrap_or(usize::MAX);
+        let start = self.start(header);
+        let mut bytes = start.iter().skip(read).copied();
         let mut end = header;
         let mut column = 0;
         while read < header {
@@ -106,14 +115,9 @@ impl Record {
 
 /// The length of a value with this serial type.
 pub fn value_bytes(kind: u64) -> usize {
-    let len = match kind {
-        0 | 8..=11 => 0,
-        1..=4 => kind,
-        5 => 6,
-        6 | 7 => 8,
-        _ => (kind - 12) / 2,
-    };
-    usize::try_from(len).unwrap_or(usize::MAX)
+    const FIXED: [usize; 12] = [0, 1, 2, 3, 4, 6, 8, 8, 0, 0, 0, 0];
+    let fixed = usize::try_from(kind).ok().and_then(|kind| FIXED.get(kind).copied());
+    fixed.unwrap_or_else(|| usize::try_from((kind - 12) / 2).unwrap_or(usize::MAX))
 }
 
 /// The root page in a row of the schema table.

@@ -10,7 +10,7 @@ use crate::btree::record::{Record, Root};
 use crate::btree::{Checked, Pages, header, unlike};
 
 /// Gets each row of a table with its rowid, or each entry of an index.
-pub type Visit<'a> = dyn FnMut(Option<i64>, &Record) -> Checked<()> + 'a;
+pub type Visit<'a> = dyn FnMut(Option<i64>, &Record<'_>) -> Checked<()> + 'a;
 
 pub struct Walk<'a> {
     pages: Pages<'a>,
@@ -141,22 +141,22 @@ impl<'a> Walk<'a> {
                 }
             }
             if let Some((at, len)) = record {
-                let record = self.record(&page, at, len, is_table)?;
+                let local = page.part(at, self.layout.local_bytes(len, is_table))?;
+                let mut record = Record { len, local, overflow: Vec::new() };
+                self.add_overflow(&mut record, &page, at)?;
                 visit(rowid, &record).map_err(|text| format!("page {no}: cell {number}: {text}"))?;
             }
         }
         right.map_or(Ok(()), |right| self.subtree(tree, (right, no), depth + 1, visit))
     }
 
-    /// The record of a cell; its overflow pages are marked as used.
-    fn record(&mut self, page: &Page, at: usize, len: usize, is_table: bool) -> Checked<Record> {
-        let local = page.part(at, self.layout.local_bytes(len, is_table))?.len();
-        let mut record = Record { len, local: (page.clone(), at..at + local), overflow: Vec::new() };
-        let mut left = len - local;
+    /// Adds the overflow pages to a record that begins at byte `at` of `page`, and marks them as used.
+    fn add_overflow(&mut self, record: &mut Record<'_>, page: &Page, at: usize) -> Checked<()> {
+        let mut left = record.len - record.local.len();
         if left == 0 {
-            return Ok(record);
+            return Ok(());
         }
-        let mut next = page.u32(at + local)?;
+        let mut next = page.u32(at + record.local.len())?;
         let mut before = page.no;
         let mut kind = OVERFLOW_FIRST;
         while left > 0 {
@@ -168,11 +168,7 @@ impl<'a> Walk<'a> {
             next = page.u32(0)?;
             record.overflow.push((page, 4..4 + here));
         }
-        if next == 0 {
-            Ok(record)
-        } else {
-            Err(unlike(before, "the end of a payload", format!("page {next}")))
-        }
+        if next == 0 { Ok(()) } else { Err(unlike(before, "the end of a payload", format!("page {next}"))) }
     }
 }
 

@@ -118,6 +118,24 @@ fn random_databases_survive_a_load_a_backup_and_a_restore() {
 }
 
 #[test]
+fn the_header_of_a_record_may_reach_into_overflow_pages() {
+    let place = TempDir::new().unwrap();
+    let node = first(&place);
+    let scratch = place.path().join("scratch.db");
+    let columns: String = (0..1500).map(|at| format!(", c{at} DEFAULT '{}'", "x".repeat(at % 90))).collect();
+    // The lengths of the rows vary, and with them the part that stays in the cell.
+    let rows = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 40)
+                INSERT INTO t(a) SELECT zeroblob(i * 101) FROM n";
+    for size in [512, 4096] {
+        let name = format!("wide-{size}");
+        let file = place.path().join(&name);
+        create(&file, &format!("PRAGMA page_size = {size}; CREATE TABLE t(a{columns}); {rows}"));
+        stdout(&on(&node, "load", &[&name, text(&file)]));
+        assert!(served(&node, &name, &scratch) == content(&file), "{name}");
+    }
+}
+
+#[test]
 fn indexes_keep_the_order_of_an_unknown_collation_when_the_page_size_changes() {
     let place = TempDir::new().unwrap();
     let at = |name: &str| place.path().join(name);
