@@ -1,6 +1,5 @@
 //! Records: the payloads of cells. Their header has the type, and so the length, of each column.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::btree::Checked;
@@ -38,11 +37,6 @@ impl Record<'_> {
         self.local.iter().chain(self.overflow_parts().flatten()).copied()
     }
 
-    /// The first `len` bytes, or all of a shorter record.
-    fn start(&self, len: usize) -> Cow<'_, [u8]> {
-        self.local.get(..len).map_or_else(|| self.bytes().take(len).collect(), Cow::Borrowed)
-    }
-
     pub fn to_vec(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.len);
         bytes.extend_from_slice(self.local);
@@ -57,13 +51,18 @@ impl Record<'_> {
 
     /// A column, if the record has that many.
     fn column(&self, wanted: usize) -> Checked<Option<Column>> {
+        // Most records have no overflow pages, and a slice is much faster to read than a chain.
+        if self.overflow.is_empty() {
+            self.column_in(self.local.iter().copied(), wanted)
+        } else {
+            self.column_in(self.bytes(), wanted)
+        }
+    }
+
+    fn column_in(&self, mut bytes: impl Iterator<Item = u8>, wanted: usize) -> Checked<Option<Column>> {
         let mut read = 0;
         let mut found = None;
-        // A cell with overflow pages holds more than the longest number.
-        let header = next_varint(&mut self.local.iter().copied(), &mut read)?;
-        let header = usize::try_from(header).unwrap_or(usize::MAX);
-        let start = self.start(header);
-        let mut bytes = start.iter().skip(read).copied();
+        let header = usize::try_from(next_varint(&mut bytes, &mut read)?).unwrap_or(usize::MAX);
         let mut end = header;
         let mut column = 0;
         while read < header {
