@@ -30,7 +30,7 @@ pub struct Cell {
     /// In tables: the rowid in a leaf, else the largest one allowed in the child.
     pub rowid: Option<i64>,
     /// Offset and whole length of the record.
-    pub(crate) record: Option<(usize, usize)>,
+    record: Option<(usize, usize)>,
 }
 
 /// A record as it is stored in its cell.
@@ -96,6 +96,7 @@ impl Node {
     ///
     /// # Errors
     /// If the cell is of another page.
+    #[inline(always)]
     pub fn payload(&self, cell: &Cell) -> Checked<Option<Payload<'_>>> {
         let Some((at, len)) = cell.record else { return Ok(None) };
         let local = self.page.part(at, self.layout.local_bytes(len, self.is_table))?;

@@ -3,8 +3,10 @@
 //! No page has two uses. Within a page, cells, free blocks and fragments cover the content once. Rowids grow, and
 //! leaves are at one depth. The values of rows, and so the order of indexes, are not checked.
 
+use std::ops::Range;
+
 use crate::btree::layout::{FREE, Layout, MAP_ENTRY_BYTES, NODE, OVERFLOW, OVERFLOW_FIRST, ROOT};
-use crate::btree::node::{Cell, DEPTH_MAX, Node};
+use crate::btree::node::{DEPTH_MAX, Node, Payload};
 use crate::btree::page::Page;
 use crate::btree::record::{Record, Root};
 use crate::btree::{Checked, Pages, header, unlike};
@@ -120,7 +122,8 @@ impl<'a> Walk<'a> {
         visit: &mut Visit<'_>,
     ) -> Checked<()> {
         let page = self.take(no, parent, if depth == 0 { ROOT } else { NODE })?;
-        let Node { is_table, cells, right, .. } = Node::parse(self.layout, no, page.bytes.clone())?;
+        let node = Node::parse(self.layout, no, page.bytes)?;
+        let Node { is_table, right, .. } = node;
         if *tree.is_table.get_or_insert(is_table) != is_table {
             return Err(unlike(no, "a page of the same kind as its parent", "another"));
         }
@@ -130,34 +133,32 @@ impl<'a> Walk<'a> {
         if right.is_some() && depth >= DEPTH_MAX {
             return Err(unlike(no, "20 levels at most", "more"));
         }
-        for (number, Cell { child, rowid, record }) in cells.into_iter().enumerate() {
-            if let Some(child) = child {
+        for (number, cell) in node.cells.iter().enumerate() {
+            if let Some(child) = cell.child {
                 self.subtree(tree, (child, no), depth + 1, visit)?;
             }
-            if let Some(rowid) = rowid {
+            if let Some(rowid) = cell.rowid {
                 let last = tree.last_rowid.replace(rowid);
-                if last.is_some_and(|last| last > rowid || (last == rowid && child.is_none())) {
+                if last.is_some_and(|last| last > rowid || (last == rowid && cell.child.is_none())) {
                     return Err(unlike(no, "rowids in order", rowid));
                 }
             }
-            if let Some((at, len)) = record {
-                let local = page.part(at, self.layout.local_bytes(len, is_table))?;
+            if let Some(Payload { len, local, overflow }) = node.payload(cell)? {
                 let mut record = Record { len, local, overflow: Vec::new() };
-                self.add_overflow(&mut record, &page, at)?;
-                visit(rowid, &record).map_err(|text| format!("page {no}: cell {number}: {text}"))?;
+                if let Some(first) = overflow {
+                    record.overflow = self.take_overflow(first, no, len - local.len())?;
+                }
+                visit(cell.rowid, &record).map_err(|text| format!("page {no}: cell {number}: {text}"))?;
             }
         }
         right.map_or(Ok(()), |right| self.subtree(tree, (right, no), depth + 1, visit))
     }
 
-    /// Adds the overflow pages to a record that begins at byte `at` of `page`, and marks them as used.
-    fn add_overflow(&mut self, record: &mut Record<'_>, page: &Page, at: usize) -> Checked<()> {
-        let mut left = record.len - record.local.len();
-        if left == 0 {
-            return Ok(());
-        }
-        let mut next = page.u32(at + record.local.len())?;
-        let mut before = page.no;
+    /// Takes the overflow pages with the last `left` bytes of a record in page `by`. Returns each with its byte range.
+    fn take_overflow(&mut self, first: u32, by: u32, mut left: usize) -> Checked<Vec<(Page, Range<usize>)>> {
+        let mut parts = Vec::new();
+        let mut next = first;
+        let mut before = by;
         let mut kind = OVERFLOW_FIRST;
         while left > 0 {
             let page = self.take(next, before, kind)?;
@@ -166,9 +167,13 @@ impl<'a> Walk<'a> {
             before = next;
             kind = OVERFLOW;
             next = page.u32(0)?;
-            record.overflow.push((page, 4..4 + here));
+            parts.push((page, 4..4 + here));
         }
-        if next == 0 { Ok(()) } else { Err(unlike(before, "the end of a payload", format!("page {next}"))) }
+        if next == 0 {
+            Ok(parts)
+        } else {
+            Err(unlike(before, "the end of a payload", format!("page {next}")))
+        }
     }
 }
 
