@@ -22,7 +22,7 @@ WARNING = re.compile(r"^.*?\b(?:WARN|ERROR)\b +(?:\S+:\d+:? +)?(.*)", re.MULTILI
 # These depend on the machine's speed, or on the moment at which a life starts or stops another node.
 BY_CHANCE = re.compile(
     "slow statement|has delayed a commit|commits have waited for|the disk is much slower|no leader is known for"
-    "|does not answer$|cannot be reached: (Connection refused|it closed the connection)|^the start in .* is waiting|the cluster was not found yet"
+    "|does not answer$|cannot be reached: (Connection re(fused|set)|it closed the connection)|^the start in .* is waiting|the cluster was not found yet"
 )
 
 
