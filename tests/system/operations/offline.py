@@ -92,7 +92,7 @@ def copy_log_as_documented(source: Path, target: Path) -> None:
 
 
 def damage_log(directory: Path) -> None:
-    """Inverts a byte in the last quarter of the newest segment with entries."""
+    """Inverts a byte in the last quarter of the newest segment with entries. A second call restores it."""
     segments = sorted(directory.glob("0*-0*")) + sorted(directory.glob("open-*"), key=lambda path: int(path.name[5:]))
     for path in reversed(segments):
         with path.open("r+b") as file:

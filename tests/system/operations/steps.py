@@ -173,9 +173,17 @@ class Operator:
             has_all_rows = machine is self._kill_and_find_newest_log(view)
             self._give_up_all_but(machine)
             machine.release, machine.generation = site.release, site.generation
+            words = ("recover", "--archive", "keep", "--allow-loss", machine.node.directory)
             if is_damaged := self._random.random() < 0.3:
                 damage_log(machine.node.directory)
-            self._finish("recover", "--archive", "keep", "--allow-loss", machine.node.directory)
+                # A node that has just joined can have most of its log in the first batch. Without that, nothing is left to recover.
+                if "up to entry 0 " in site.release.run("check", machine.node.directory).stdout:
+                    status, said = site.release.outcome(*words)
+                    if status != 1 or "restore the file" not in said:
+                        raise Failure(f"expected the refusal of a log without entries, found status {status}: {said}")
+                    damage_log(machine.node.directory)
+                    is_damaged = False
+            self._finish(*words)
             site.members = [machine]
             machine.start()
             if is_damaged or not has_all_rows:
