@@ -200,7 +200,7 @@ release-test: all programs package-parts
 	$(CARGO) $(TEST) --test rust_feed_api --test embed --no-run
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' tests/system/releases
 
-LAST_RELEASE := 73929763
+LAST_RELEASE := adc89550
 
 # Makes HEAD a release: records its samples and interfaces, and raises the number for the work that follows.
 .PHONY: release

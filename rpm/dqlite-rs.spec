@@ -9,7 +9,7 @@
 %global settings PROFILE=%{profile} DIST=dist COWSQL=%{?with_cowsql:yes}%{!?with_cowsql:no}
 
 Name:           dqlite-rs
-Version:        1.18.7+rs12
+Version:        1.18.7+rs13
 Release:        1%{?dist}
 Summary:        Embedded SQLite, replicated with Raft
 # With the crates that the binaries contain: see crates-*.txt in each package.

@@ -40,7 +40,7 @@ pub use rows::{Rows, RowsEnd, RowsWriter};
 pub use value::{BadValue, Cell, ColumnClass, OwnedParams, Param, Params};
 
 /// The number of this project's release, which the report has. `make release` raises it, and the version of the crates.
-pub const RELEASE: u32 = 12;
+pub const RELEASE: u32 = 13;
 
 /// The oldest release that may share a cluster with this one. The C library and cowsql always may.
 pub const OLDEST_PEER_RELEASE: u32 = 11;
