@@ -19,6 +19,7 @@ def live(run):
         run.results["status"] = probes.settled(lambda: server.status([leader.address])["state"], "healthy")
         if not run.is_quick:
             run.results.update(probes.idle_dials())
+        run.begin_stops()
         run.results["exit status of a follower"] = probes.stop(cluster.followers()[0])
 
 

@@ -43,6 +43,11 @@ class Run:
     folder: Path
     is_quick: bool
     results: dict
+    warnings_before_stops: list[str] | None = None
+
+    def begin_stops(self):
+        """A life with several nodes calls this before it first stops one."""
+        self.warnings_before_stops = warnings(self.folder)
 
 
 @dataclass(frozen=True)
@@ -69,13 +74,14 @@ class Life:
         load = {name: usual * (FACTOR if name == size else 1) for name, usual in self.usual.items()}
         results = {LOAD: ", ".join(f"{number} {name}" for name, number in load.items())}
         folder.mkdir()
+        run = Run(build, load, folder, is_quick, results)
         with closing(NetworkNamespace.create()) as network, network.entered():
             try:
-                self.live(Run(build, load, folder, is_quick, results))
+                self.live(run)
                 results[END] = COMPLETE
             except (Failure, OSError, subprocess.TimeoutExpired) as error:
                 results[END] = f"failed: {error}"
         if not is_quick:
-            return {**results, WARNINGS: warnings(folder)}
+            return {**results, WARNINGS: warnings(folder, run.warnings_before_stops)}
         varying = {count.name for count in self.counts if not count.repeats}
         return {name: value for name, value in results.items() if name not in varying}

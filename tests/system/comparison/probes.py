@@ -22,8 +22,10 @@ WARNING = re.compile(r"^.*?\b(?:WARN|ERROR)\b +(?:\S+:\d+:? +)?(.*)", re.MULTILI
 # These depend on the machine's speed, or on the moment at which a life starts or stops another node.
 BY_CHANCE = re.compile(
     "slow statement|has delayed a commit|commits have waited for|the disk is much slower|no leader is known for"
-    "|does not answer$|cannot be reached: (Connection re(fused|set)|it closed the connection)|^the start in .* is waiting|the cluster was not found yet"
+    "|does not answer$|cannot be reached: (Connection refused|it closed the connection)|^the start in .* is waiting|the cluster was not found yet"
 )
+# A dial that meets a stopping node can be reset.
+RESET = "cannot be reached: Connection reset"
 
 
 def usage(processes):
@@ -120,10 +122,11 @@ def distinct(outcomes):
     return "; ".join(sorted({str(it) for it in outcomes}))
 
 
-def warnings(folder):
-    """The kinds of warnings and errors in the logs of a run."""
+def warnings(folder, before_stops=None):
+    """The kinds of warnings and errors in the logs of a run. A reset dial counts only if it is in `before_stops`, an earlier result."""
     lines = [line for log in folder.glob("*.log") for line in WARNING.findall(log.read_text(errors="replace"))]
-    return sorted({general(line.replace(str(folder), "")) for line in lines if not BY_CHANCE.search(line)})
+    kinds = {general(line.replace(str(folder), "")) for line in lines if not BY_CHANCE.search(line)}
+    return sorted(kind for kind in kinds if RESET not in kind or before_stops is None or kind in before_stops)
 
 
 def general(text):

@@ -65,6 +65,7 @@ def live(run):
         leader = find_leader(cluster)
         rows = put_under_load(run, cluster, leader, lambda database: TlsClient(leader.address, run.folder, database), CLIENTS)
 
+        run.begin_stops()
         exits, verdicts = [], []
         # The first three have been the voters.
         for node in list(cluster)[:3]:

@@ -97,6 +97,15 @@ def test_the_table_has_both_counts_and_marks_findings():
 
 def test_warnings_are_compared_without_their_numbers(folder):
     lines = ["INFO  node 1 serves", "WARN  node 3f2a at 127.0.0.1:9001 is down", "WARN  node 7 at 127.0.0.1:80 is down", "WARN  slow statement: 6 s"]
-    lines += ["WARN  127.0.0.1:9002 cannot be reached: Connection reset by peer (os error 104)"]
     (folder / "node.log").write_text("".join(f"2026-01-31T09:00:00.000Z {line}\n" for line in lines))
     assert probes.warnings(folder) == ["node N at N is down"]
+
+
+def test_a_reset_dial_counts_only_before_a_node_is_stopped(folder):
+    log = folder / "node.log"
+    log.write_text("WARN  node 7 is down\n")
+    before_the_reset = probes.warnings(folder)
+    log.write_text(log.read_text() + "WARN  127.0.0.1:9002 cannot be reached: Connection reset by peer (os error 104)\n")
+    both = ["cannot be reached: Connection reset by peer (os error N)", "node N is down"]
+    assert probes.warnings(folder) == probes.warnings(folder, before_stops=both) == both
+    assert probes.warnings(folder, before_stops=before_the_reset) == ["node N is down"]

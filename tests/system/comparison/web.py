@@ -48,6 +48,7 @@ def live(run, has_leases):
             for worker, _ in machine:
                 worker.close()
         run.results["health"] = probes.distinct(probes.settled(functools.partial(host[node].call, "health"), "healthy") for node in cluster)
+        run.begin_stops()
         run.results["stop of a follower"] = host.stop(followers[0])
 
 
