@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn every_length_and_every_beginning_give_what_the_definition_gives() {
-        let mut prng = Prng::for_commit(7);
+        let mut prng = Prng::for_test(7);
         let bytes: Vec<u8> = (0..CHUNK * 3 + 9).map(|_| prng.next_u64().to_le_bytes()[0]).collect();
         for len in (0..40).chain(CHUNK - 9..CHUNK + 10).chain([bytes.len()]) {
             let initial = u32::try_from(prng.below(1 << 32)).unwrap();

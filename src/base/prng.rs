@@ -10,9 +10,9 @@ impl Prng {
         Self(seed)
     }
 
-    /// For property tests: `DQLITE_TEST_SEED` shifts the seed, so each commit tries other inputs.
+    /// For property tests: `DQLITE_TEST_SEED` shifts the seed, so that a search tries other inputs.
     #[cfg(test)]
-    pub fn for_commit(seed: u64) -> Self {
+    pub fn for_test(seed: u64) -> Self {
         Self(seed + dqlite_seeds::first_seed())
     }
 

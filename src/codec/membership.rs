@@ -238,7 +238,7 @@ mod tests {
         let mut bytes = three().encode();
         bytes[1..9].fill(0xff);
         assert!(Configuration::decode(&bytes).is_err());
-        let mut prng = Prng::for_commit(5);
+        let mut prng = Prng::for_test(5);
         for _ in 0..20_000 {
             let mut bytes = three().encode();
             let at = usize::try_from(prng.below(bytes.len() as u64)).unwrap();

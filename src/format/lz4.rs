@@ -274,7 +274,7 @@ mod tests {
 
     /// Blocks that compress, blocks that do not, and more than one window of history.
     fn content(len: usize) -> Vec<u8> {
-        let mut prng = Prng::for_commit(7);
+        let mut prng = Prng::for_test(7);
         let mut bytes = Vec::new();
         while bytes.len() < len {
             let word = prng.next_u64();
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn without_a_long_random_run_the_frame_is_that_of_the_crates_encoder() {
-        let mut prng = Prng::for_commit(3);
+        let mut prng = Prng::for_test(3);
         for content in
             [vec![], content(500_000), random(200_000, &mut prng), random(40_000, &mut prng).repeat(20)]
         {
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn content_after_a_random_run_is_compressed_again_however_it_is_read() {
-        let mut prng = Prng::for_commit(5);
+        let mut prng = Prng::for_test(5);
         let run = random(40 * BLOCK_BYTES, &mut prng);
         let content = [run.clone(), b"repeats".repeat(400_000)].concat();
         let frame = frame(&content);
@@ -386,7 +386,7 @@ mod tests {
     fn no_flipped_bit_gets_other_content_through() {
         let content = content(70_000);
         let frame = frame(&content);
-        let mut prng = Prng::for_commit(21);
+        let mut prng = Prng::for_test(21);
         for round in 0..3_000 {
             let mut damaged = frame.clone();
             let at = match round {

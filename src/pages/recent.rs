@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_client_that_applies_the_changes_has_the_new_version() {
-        let mut prng = Prng::for_commit(11);
+        let mut prng = Prng::for_test(11);
         let mut recent = Recent::default();
         // Content of each page, by version; pages without content are zeros.
         let mut versions: Vec<(VersionSeq, u32, BTreeMap<u32, VersionSeq>)> =

@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn no_first_visit_is_missed_and_hot_pages_are_limited() {
         static TOTAL: AtomicU32 = AtomicU32::new(0);
-        let mut random = Prng::for_commit(1);
+        let mut random = Prng::for_test(1);
         let mut visits = Visits::new(0, &TOTAL);
         for (epoch, pages, fetches, expected) in
             [(1, 10, 9000, 10), (2, 10, 2000, 0), (3, 700, 50_000, 128), (4, 100_000, 9000, 0)]

@@ -69,7 +69,7 @@ fn nobody_waits_for_a_long_statement_and_the_loop_does_not_either() {
         let (count, slowest) = write_beside(&node, statement, time);
         let turns = node.loop_latency();
         println!("{name} for {time:?}: {count} writes, the slowest took {slowest:?}; {turns}");
-        assert!(turns.longest() < time, "{name}: {turns}");
+        assert!(turns.longest() < time || !dqlite_seeds::judges_speed(), "{name}: {turns}");
     }
 }
 

@@ -23,7 +23,7 @@ use dqlite::base::Prng;
 use dqlite_seeds::{first_seed, scaled, variable};
 use targets::{TARGETS, Target};
 
-/// Mutations of each file in CI.
+/// Mutations of each file in a full run.
 const ROUNDS: u64 = 400;
 
 /// The memory by which the process may grow over all of this, in MiB: no input of a few KiB may need more.

@@ -154,8 +154,16 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let program = std::env::current_exe().expect("this program's path");
+    // Like Rust's test runner, it takes `--list`, and parts of names. Those come first, since options can have values.
+    let filters: Vec<_> = std::env::args().skip(1).take_while(|it| !it.starts_with('-')).collect();
+    let is_chosen = |name: &&str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
+    let chosen: Vec<_> = CASES.iter().map(|(name, _)| *name).filter(is_chosen).collect();
+    if std::env::args().any(|it| it == "--list") {
+        chosen.iter().for_each(|name| println!("{name}: test"));
+        return ExitCode::SUCCESS;
+    }
     let mut failed = 0;
-    for (name, _) in CASES {
+    for name in &chosen {
         let output = Command::new(&program).env(CASE, name).output().expect("this program again");
         let verdict = if output.status.success() { "ok" } else { "FAILED" };
         println!("test {name} ... {verdict}");
@@ -164,7 +172,7 @@ fn main() -> ExitCode {
             println!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
         }
     }
-    println!("{} cases, {failed} failed", CASES.len());
+    println!("{} cases, {failed} failed", chosen.len());
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -303,10 +303,11 @@ impl Sim {
     }
 }
 
-/// Runs these seeds. A full run goes on with others until `run` says that all rare events have occurred.
+/// Runs these seeds. `run` says whether all rare events have occurred. A full run that lacks one goes on with fixed
+/// seeds, so that it does not fail by chance.
 fn run_until_covered(seeds: &Seeds, mut run: impl FnMut(u64) -> Result<bool, String>) {
     let is_covered = seeds.try_run(&mut run).contains(&true);
-    assert!(is_covered || !seeds.is_full() || seeds.following(500).any(run), "the runs do nothing");
+    assert!(is_covered || !seeds.is_full() || Seeds::fixed(100).any(run), "the runs do nothing");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The seeds and sizes of random tests. Only tests depend on this crate.
 //!
-//! `DQLITE_TEST_SEED` is the first seed. `DQLITE_TEST_AMOUNT` is the amount of work, in percent of what CI
-//! does; 0 runs a single seed. `tools/simulate` runs each test whose body names [`Seeds`], and reads the
+//! `DQLITE_TEST_SEED` is the first seed. `DQLITE_TEST_AMOUNT` is the amount of work, in percent of a full
+//! run; 0 runs a single seed. `tools/simulate` runs each test whose body names [`Seeds`], and reads the
 //! lines that this crate prints.
 
 use std::convert::Infallible;
@@ -9,6 +9,8 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+/// The first seed of the gate, and of a plain `cargo test`.
+const DEFAULT_SEED: u64 = 1;
 const DEFAULT_PERCENT: u64 = 10;
 
 /// A test ends after this many failing seeds, since more of them tell nothing new.
@@ -21,12 +23,17 @@ pub fn variable(name: &str) -> Option<u64> {
 }
 
 pub fn first_seed() -> u64 {
-    variable("SEED").unwrap_or(0)
+    variable("SEED").unwrap_or(DEFAULT_SEED)
 }
 
-/// This run's share of a count that is `full` in CI. It is at least 1.
+/// This run's share of a count that is `full` in a full run. It is at least 1.
 pub fn scaled(full: u64) -> u64 {
     share(full, variable("AMOUNT"))
+}
+
+/// Whether a test may fail because the machine is slow or busy. Only a full run has limits on speed.
+pub fn judges_speed() -> bool {
+    variable("AMOUNT").is_some_and(|percent| percent >= 100)
 }
 
 fn share(full: u64, percent: Option<u64>) -> u64 {
@@ -57,10 +64,15 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    /// For a simulation that has `full` seeds in CI.
+    /// For a simulation that has `full` seeds in a full run.
     pub fn new(full: u64) -> Self {
         let first = first_seed();
         Self { range: first..first + scaled(full), full }
+    }
+
+    /// This many seeds, which are the same in every run.
+    pub fn fixed(count: u64) -> Self {
+        Self { range: DEFAULT_SEED..DEFAULT_SEED + count, full: count }
     }
 
     /// As [`Seeds::new`], but `DQLITE_TEST_{name}_FROM`, `_SEEDS` and `_SEED` override the common variables.
@@ -81,7 +93,7 @@ impl Seeds {
         self.range.end - self.range.start
     }
 
-    /// Whether there are as many seeds as in CI. Fewer need not contain every rare event.
+    /// Whether there are as many seeds as in a full run. Fewer need not contain every rare event.
     pub fn is_full(&self) -> bool {
         self.count() >= self.full
     }
@@ -89,11 +101,6 @@ impl Seeds {
     /// This many seeds, from the same first one.
     pub fn with_count(&self, count: u64) -> Self {
         Self { range: self.range.start..self.range.start + count, full: count }
-    }
-
-    /// This many seeds after the last one.
-    pub fn following(&self, count: u64) -> Self {
-        Self { range: self.range.end..self.range.end + count, full: count }
     }
 
     /// Runs each seed. If any panics, the test fails with the command that repeats each of those.
@@ -175,9 +182,9 @@ mod tests {
     }
 
     #[test]
-    fn further_seeds_run_until_one_succeeds() {
-        let run = |seed| if (9..=11).contains(&seed) { Ok(seed == 11) } else { Err("not expected") };
-        assert_eq!([2, 100].map(|count| FOUR.following(count).any(run)), [false, true]);
+    fn fixed_seeds_run_until_one_succeeds() {
+        let run = |seed| if (1..=3).contains(&seed) { Ok(seed == 3) } else { Err("not expected") };
+        assert_eq!([2, 100].map(|count| Seeds::fixed(count).any(run)), [false, true]);
     }
 
     #[test]

@@ -66,7 +66,7 @@ fn a_payload_that_came_in_a_row_is_split_into_the_parts_that_it_was_made_of() {
 #[test]
 fn whatever_the_bytes_and_the_parts_are_both_ways_to_read_them_agree() {
     let whole = two_pages();
-    let mut prng = Prng::for_commit(12);
+    let mut prng = Prng::for_test(12);
     let mut at = |below: usize| usize::try_from(prng.below(below as u64)).unwrap();
     let mut found = 0;
     for _ in 0..20_000 {
@@ -143,7 +143,7 @@ fn no_bytes_at_all_make_decoding_panic() {
     for len in 0..whole.len() {
         assert!(Command::decode(&whole[..len]).is_err(), "{len} bytes of {} were enough", whole.len());
     }
-    let mut prng = Prng::for_commit(11);
+    let mut prng = Prng::for_test(11);
     for _ in 0..20_000 {
         let mut bytes = whole.clone();
         for _ in 0..=prng.below(3) {

@@ -102,7 +102,7 @@ fn every_message_comes_back_as_it_was_sent() {
 
 #[test]
 fn cutting_the_stream_anywhere_changes_nothing() {
-    let mut prng = Prng::for_commit(11);
+    let mut prng = Prng::for_test(11);
     let mut bytes = messages().iter().map(encoded).collect::<Vec<_>>().concat();
     bytes.extend(encoded(&Message::InstallSnapshot(snapshot(5000))));
     bytes.extend((0..5000_u32).map(|i| i.to_le_bytes()[0]));
@@ -304,7 +304,7 @@ fn what_would_break_the_other_server_is_never_written() {
 
 #[test]
 fn no_bytes_make_the_reader_panic() {
-    let mut prng = Prng::for_commit(3);
+    let mut prng = Prng::for_test(3);
     let mut whole = messages().iter().map(encoded).collect::<Vec<_>>().concat();
     whole.extend(encoded(&Message::InstallSnapshot(snapshot(64))));
     whole.extend([0; 64]);

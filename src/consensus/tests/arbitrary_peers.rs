@@ -37,7 +37,7 @@ use make::{Near, answer, configuration, sender};
 /// Steps of one seed.
 const STEPS: u64 = 2000;
 
-/// Steps of all seeds in CI.
+/// Steps of all seeds in a full run.
 const FULL_STEPS: u64 = 1_000_000;
 
 #[derive(Default)]
@@ -524,7 +524,7 @@ fn whatever_peers_say_a_server_keeps_what_is_committed_and_goes_on() {
             all.failures += done.failures;
             all.starts += done.starts;
             all.reads += done.reads;
-            // A short run can miss a rare event by chance, so it goes on, at most to the length of CI's.
+            // A short run can miss a rare event by chance, so it goes on, at most to the length of a full run.
             all.steps >= steps && (all.has_enough_events() || all.steps >= FULL_STEPS)
         })
     });

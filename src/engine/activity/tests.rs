@@ -52,7 +52,7 @@ fn the_fast_path_over_lists_changes_no_normal_form() {
         "a", "1e-3", "0x1f", "nullx", "'it''s'", "'it's'", "'\0'", "x'00'", "\"q\"", "1 ", "?1.", "(", ")",
         ";", "...", "",
     ];
-    let mut random = Prng::for_commit(2);
+    let mut random = Prng::for_test(2);
     let mut below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
     for round in 0..2000 {
         let mut items = Vec::new();
@@ -85,7 +85,7 @@ fn a_double_quoted_word_stays_only_where_it_cannot_be_a_string() {
 #[test]
 fn any_bytes_give_one_short_line() {
     assert_eq!(form(format!("SELECT '{}'", "secret ".repeat(9000))), "SELECT ? ...");
-    let mut random = Prng::for_commit(1);
+    let mut random = Prng::for_test(1);
     let bytes = b"'\"[](),,?1.ex-;/* \n\x1b\xc3\xa9\xff";
     for length in (0..2000).map(|round| if round % 100 == 0 { 20_000 } else { round % 40 }) {
         let sql: Vec<u8> = (0..length)

@@ -108,7 +108,7 @@ fn a_database_that_was_forgotten_leaves_nothing_to_look_at() {
 #[test]
 fn the_next_timeout_is_the_earliest_of_all_queues() {
     let mut databases = databases();
-    let mut prng = Prng::for_commit(1);
+    let mut prng = Prng::for_test(1);
     let mut timeouts = 0;
     let dbs = [b"a", b"b", b"c"].map(|name| databases.open(name));
     for step in 0..3000 {

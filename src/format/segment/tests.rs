@@ -89,7 +89,7 @@ fn an_unknown_type_under_a_good_checksum_is_malformed() {
 #[test]
 fn no_bytes_make_decoding_panic_and_what_is_used_is_good() {
     let whole = sample();
-    let mut prng = Prng::for_commit(3);
+    let mut prng = Prng::for_test(3);
     for round in 0..30_000 {
         let mut bytes = whole.clone();
         let at = usize::try_from(prng.below(bytes.len() as u64)).unwrap();
@@ -187,7 +187,7 @@ fn data_imitates_a_head_wherever_its_parts_end() {
     for at in (0..=data.len()).step_by(8) {
         assert!(imitates_head([&data[..at], &data[at..]].into_iter()), "{at}");
     }
-    let mut prng = Prng::for_commit(1);
+    let mut prng = Prng::for_test(1);
     let noise: Vec<u8> = (0..50_000).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
     assert!(!imitates_head([&noise[..], &[0; 4096]].into_iter()));
 }

@@ -185,7 +185,7 @@ fn no_bytes_make_decoding_panic_or_allocate_what_is_not_there() {
     let wal = [vec![0; 32], wal_frame(2, 0, 0), wal_frame(1, 2, 2)].concat();
     let whole = with_wal(&three_pages(), &wal);
     let (_, meta) = meta();
-    let mut prng = Prng::for_commit(17);
+    let mut prng = Prng::for_test(17);
     for _ in 0..20_000 {
         let mut bytes = whole.clone();
         let at = usize::try_from(prng.below(140)).unwrap();

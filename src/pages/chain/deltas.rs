@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn the_changed_blocks_turn_an_old_image_into_the_new_one() {
         let database = Database::new(b"test", 512, 3_040_001);
-        let mut prng = Prng::for_commit(5);
+        let mut prng = Prng::for_test(5);
         let mut versions = vec![database.pin(View::Head)];
         let mut checked = 0;
         let mut below = |end: usize| usize::try_from(prng.below(end as u64)).unwrap();

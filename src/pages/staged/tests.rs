@@ -21,7 +21,7 @@ fn database(file: &MemoryFile) -> (Arc<Database>, Arc<PageStore>) {
 #[test]
 fn a_write_set_reads_like_a_map_and_keeps_few_pages_in_memory() {
     let (database, store) = database(&MemoryFile::default());
-    let mut prng = Prng::for_commit(7);
+    let mut prng = Prng::for_test(7);
     let mut below = |bound: u32| u32::try_from(prng.below(bound.into())).unwrap();
     let mut changes = Changes::new(BTreeMap::new(), 1);
     let mut model = BTreeMap::new();

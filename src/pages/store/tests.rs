@@ -659,7 +659,7 @@ fn another_process_is_told_before_a_slot_that_it_knows_gets_another_image() {
         let known = Arc::clone(&known);
         move || assert_eq!(count_overwritten(&file, &std::mem::take(&mut lock(&known))), 0)
     });
-    let mut prng = Prng::for_commit(3);
+    let mut prng = Prng::for_test(3);
     let mut never_told = Known::new();
     let mut readers = VecDeque::new();
     for value in 1..=200 {

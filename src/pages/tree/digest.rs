@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn the_digest_stands_for_the_content_however_the_tree_came_to_have_it() {
-        let mut prng = Prng::for_commit(7);
+        let mut prng = Prng::for_test(7);
         let mut below = |bound: u32| u32::try_from(prng.below(bound.into())).unwrap();
         let mut tree = Tree::new();
         let mut model = BTreeMap::new();

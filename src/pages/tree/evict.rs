@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn evicted_pages_have_their_address_and_all_others_stay() {
-        let mut prng = Prng::for_commit(5);
+        let mut prng = Prng::for_test(5);
         let mut below = |bound: u32| u32::try_from(prng.below(bound.into())).unwrap();
         let mut tree = Tree::new();
         let mut model = BTreeMap::new();

@@ -65,7 +65,7 @@ fn each_image_is_looked_at_before_it_is_lent() {
 
 #[test]
 fn random_changes_equal_a_map_and_clones_stay_frozen() {
-    let mut prng = Prng::for_commit(7);
+    let mut prng = Prng::for_test(7);
     let mut tree = Tree::new();
     let mut model = BTreeMap::new();
     let mut frozen = Vec::new();

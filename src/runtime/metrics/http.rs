@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn any_bytes_are_refused_or_waited_for() {
-        let mut prng = Prng::for_commit(7);
+        let mut prng = Prng::for_test(7);
         for _ in 0..2000 {
             let mut request = HttpRequest::default();
             for _ in 0..40 {

@@ -38,7 +38,7 @@ fn read(disk: &SimulatedDisk, first: u64, last: u64) -> Result<Vec<Entry>, LogRe
 fn every_range_is_found_in_closed_and_open_segments_alike() {
     let disk = SimulatedDisk::new(1);
     let mut writer = writer(&disk);
-    let mut prng = Prng::for_commit(3);
+    let mut prng = Prng::for_test(3);
     let mut last = 0;
     while last < 60 {
         let count = 1 + prng.below(4);
@@ -156,7 +156,7 @@ fn a_writer_at_work_never_makes_a_reader_find_an_entry_in_a_wrong_place() {
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
-            let mut prng = Prng::for_commit(9);
+            let mut prng = Prng::for_test(9);
             let mut found = 0;
             while !over.load(Ordering::Relaxed) || found == 0 {
                 let first = 1 + prng.below(200);
@@ -168,7 +168,7 @@ fn a_writer_at_work_never_makes_a_reader_find_an_entry_in_a_wrong_place() {
                 }
             }
         });
-        let mut prng = Prng::for_commit(4);
+        let mut prng = Prng::for_test(4);
         let mut last = 8;
         let mut term = 1;
         for _ in 0..600 {
@@ -220,7 +220,7 @@ fn no_flipped_bit_gives_other_entries() {
 #[test]
 fn each_part_of_an_entry_is_verified_when_it_is_read_and_costs_only_its_blocks() {
     let disk = SimulatedDisk::new(1);
-    let mut prng = Prng::for_commit(1);
+    let mut prng = Prng::for_test(1);
     let bytes: Vec<u8> = (0..50_000).flat_map(|_| prng.next_u64().to_le_bytes()).collect();
     let second = Entry { payload: Payload::from_bytes(&bytes), ..entry(2, 1) };
     large_writer(&disk).append(&[vec![entry(1, 1), second]]).unwrap();

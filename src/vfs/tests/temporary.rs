@@ -8,7 +8,7 @@ fn random_changes_equal_a_vector_in_memory_and_on_disk() {
     static SMALL: Budget = Budget::new(40_000, |_| Ok(1 << 30));
     static LARGE: Budget = Budget::new(1 << 30, |_| Ok(1 << 30));
     for (budget, spills) in [(&SMALL, true), (&LARGE, false)] {
-        let mut prng = Prng::for_commit(5);
+        let mut prng = Prng::for_test(5);
         let mut below = |bound: u64| usize::try_from(prng.below(bound)).unwrap();
         let mut file = TempFile::new(budget);
         let mut model = Vec::new();

@@ -68,7 +68,7 @@ impl Line {
 #[test]
 fn a_page_costs_what_has_changed_since_it_was_last_sent() {
     let mut line = Line::new();
-    let mut page = random(&mut Prng::for_commit(1), PAGE_BYTES);
+    let mut page = random(&mut Prng::for_test(1), PAGE_BYTES);
     let whole = line.carry(vec![frames(b"a", &[(7, &page)])]);
     let unchanged = line.carry(vec![frames(b"a", &[(7, &page)])]);
     assert_eq!((unchanged, whole), (152, 152 + PAGE_BYTES));
@@ -86,7 +86,7 @@ fn a_page_costs_what_has_changed_since_it_was_last_sent() {
 #[test]
 fn pages_that_are_written_often_stay_while_many_others_pass() {
     let mut line = Line::new();
-    let hot = random(&mut Prng::for_commit(1), PAGE_BYTES);
+    let hot = random(&mut Prng::for_test(1), PAGE_BYTES);
     line.carry(vec![frames(b"a", &[(1, &hot)])]);
     let mut cold = [0; PAGE_BYTES];
     cold[0] = 1;
@@ -107,7 +107,7 @@ fn filled(pages: u32, page_bytes: usize, byte: u8) -> Payload {
 #[test]
 fn erased_pages_cost_ten_bytes_each_and_evict_no_image() {
     let mut line = Line::new();
-    let page = random(&mut Prng::for_commit(1), PAGE_BYTES);
+    let page = random(&mut Prng::for_test(1), PAGE_BYTES);
     line.carry(vec![frames(b"a", &[(7, &page)])]);
     assert_eq!(line.carry(vec![filled(4096, PAGE_BYTES, 0)]), 136 + 4096 * 10);
     assert_eq!(line.carry(vec![frames(b"a", &[(7, &page)])]), 152);
@@ -135,7 +135,7 @@ fn a_decoded_page_keeps_nothing_of_a_reused_buffer() {
 #[test]
 fn entries_of_any_shape_arrive_whole() {
     let mut line = Line::new();
-    let mut prng = Prng::for_commit(2);
+    let mut prng = Prng::for_test(2);
     let mut pages = vec![vec![0; PAGE_BYTES]; 8];
     for _ in 0..200 {
         let mut payloads = Vec::new();
@@ -163,7 +163,7 @@ fn entries_of_any_shape_arrive_whole() {
 
 #[test]
 fn a_message_that_is_missed_or_changed_never_gives_other_pages() {
-    let mut page = random(&mut Prng::for_commit(3), PAGE_BYTES);
+    let mut page = random(&mut Prng::for_test(3), PAGE_BYTES);
     let mut encoder = DeltaEncoder::default();
     let [first, second, third] = [0, 2000, 4000].map(|at| {
         page[at] ^= 1;

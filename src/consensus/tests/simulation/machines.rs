@@ -339,7 +339,7 @@ fn stray_machines_mix_no_histories_and_leave_a_working_majority_alone() {
     // Only one run in sixteen ends with a node that gives up, so it may take further seeds.
     let has = |wanted| {
         outcomes.keys().any(|(_, outcome)| *outcome == wanted)
-            || seeds.following(400).any(|seed| run(seed, None).map(|(_, outcome)| outcome == wanted))
+            || Seeds::fixed(400).any(|seed| run(seed, None).map(|(_, outcome)| outcome == wanted))
     };
     assert!(
         !seeds.is_full() || (has(Outcome::OneHistory) && has(Outcome::StrayGaveUp)),

@@ -170,7 +170,7 @@ fn of_c(first: u64, last: u64, leftovers: impl Fn(u64) -> [u8; 3]) -> Vec<u8> {
 
 #[test]
 fn what_c_has_left_in_these_bytes_moves_no_segment() {
-    let mut prng = Prng::for_commit(5);
+    let mut prng = Prng::for_test(5);
     for round in 0..500 {
         let same = prng.next_u64().to_le_bytes();
         let mut any = |_| [(); 3].map(|()| u8::try_from(prng.below(256)).unwrap());

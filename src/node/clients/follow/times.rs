@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn bounds_enclose_each_commit_and_stay_close_in_a_full_table() {
         let mut times = CommitTimes::default();
-        let mut random = Prng::for_commit(1);
+        let mut random = Prng::for_test(1);
         let mut now = 1_000_000;
         let mut commits = Vec::new();
         for index in 1..=50_000 {

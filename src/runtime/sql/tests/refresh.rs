@@ -366,7 +366,7 @@ fn without_a_busy_timeout_each_overtaken_reader_is_refused() {
 #[test]
 fn random_reads_hold_exactly_if_their_rows_are_unchanged() {
     let mut race = Race::new();
-    let mut prng = Prng::for_commit(7);
+    let mut prng = Prng::for_test(7);
     let mut outcomes = [0; 2];
     race.overtake("CREATE INDEX by_b ON t(b); ALTER TABLE t ADD pad");
     let is_enough = |outcomes: [i32; 2]| outcomes.iter().all(|count| *count > 40);

@@ -54,7 +54,7 @@ fn receive(
 
 #[test]
 fn what_came_is_stored_in_the_form_that_is_asked_for_and_decoded() {
-    let mut prng = Prng::for_commit(11);
+    let mut prng = Prng::for_test(11);
     for seed in 0..20 {
         let sizes: Vec<u32> =
             (0..prng.below(4)).map(|_| u32::try_from(1 + prng.below(400)).unwrap()).collect();

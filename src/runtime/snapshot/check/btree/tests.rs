@@ -133,7 +133,7 @@ fn damage_that_sqlite_finds_is_found() {
     let copy = place.path().join("copy");
     for vacuum in [0, 1] {
         let file = File::filled(1024, vacuum, 150);
-        let mut prng = Prng::for_commit(7);
+        let mut prng = Prng::for_test(7);
         let mut by_sqlite = 0;
         let sound = file.pages();
         for round in 0..1000 {
@@ -222,7 +222,7 @@ fn a_schema_of_any_size_is_copied() {
 #[test]
 fn a_damaged_database_is_copied_only_if_it_passes_the_check() {
     let sound = File::filled(1024, 0, 60).pages();
-    let mut prng = Prng::for_commit(3);
+    let mut prng = Prng::for_test(3);
     let mut refused = 0;
     for _ in 0..300 {
         let mut damaged = sound.clone();
