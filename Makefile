@@ -1,5 +1,5 @@
 # Builds libdqlite; `make help` lists the main targets. Installation is in mk/install.mk; tests, benchmarks and demos are in mk/check.mk,
-# make soak is in mk/soak.mk, and make platforms in mk/platforms.mk.
+# make soak is in mk/soak.mk, make platforms in mk/platforms.mk, and the parts of .ci/run in mk/ci.mk.
 #
 # SYSTEM=macos (ARCH=arm64 or amd64) and SYSTEM=freebsd build for that system on Linux, in dist/macos-arm64 and so on.
 # PLATFORM=portable builds the code of those systems for Linux, in dist/portable: for tests.
@@ -28,7 +28,7 @@ WORK := $(DIST)/.build
 # Cargo unifies features among the selected packages, so each other selection compiles the library and many dependencies again.
 # Tests select the whole workspace; a cross build tests only the library.
 TEST_PACKAGES := $(if $(CROSS),-p dqlite-lib,--workspace)
-# In CI the profile `test` optimises the library a little. That does not pay for the few tests of other platforms.
+# In `.ci/run full` the profile `test` optimises the library a little. That does not pay for the few tests of other platforms.
 TEST_PROFILE := --profile $(if $(CROSS)$(PLATFORM_FEATURES),dev,test)
 REPORT_FILES := --message-format=json-render-diagnostics
 BUILD = --locked $(REPORT_FILES) $(FEATURES) $(PLATFORM_FEATURES)
@@ -234,3 +234,4 @@ include mk/builds.mk
 include mk/platforms.mk
 include mk/npm.mk
 include mk/dist.mk
+include mk/ci.mk

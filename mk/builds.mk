@@ -1,11 +1,11 @@
 # Tests of the ways to build and install; tests/system/builds/README.md lists them. The Makefile includes this file after mk/soak.mk.
 #
 #   make builds             all of them; ONLY=EXPRESSION for some of the scenarios
-#   make build-NAME-test    one of BUILDS below, as CI runs them in rotation
+#   make build-NAME-test    one of BUILDS below
 
 BUILDS := alpine arch_linux cargo_c cargo_install cargo_library cargo_optimised cargo_workspace debian fedora gentoo yocto
-ROTATING_BUILDS := $(BUILDS:%=build-%-test)
-.PHONY: builds builds-test $(ROTATING_BUILDS)
+BUILD_TESTS := $(BUILDS:%=build-%-test)
+.PHONY: builds builds-test $(BUILD_TESTS)
 
 builds:
 	@$(SUBMAKE) PROFILE=test builds-test $(if $(ONLY),,install-test musl-short arm64-test)
@@ -15,5 +15,5 @@ soak-builds: builds
 builds-test: all programs
 	$(SCENARIOS) tests/system/builds tests/system/linking --numprocesses=0 -v $(if $(ONLY),-k '$(ONLY)')
 
-$(ROTATING_BUILDS): build-%-test:
+$(BUILD_TESTS): build-%-test:
 	$(SCENARIOS) tests/system/builds/test_recipes.py::test_$* --numprocesses=0

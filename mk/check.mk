@@ -16,7 +16,7 @@
 #   make bench              benchmarks beside the packaged C library, and of programs that use SQLite, in short; BENCH=, CLUSTER_BENCH= and
 #                           PROGRAMS_BENCH= for all of it (benches/run NAME --help)
 
-.PHONY: header check check-all test-build fmt clippy workspace-clippy fuzz-clippy demo-clippy doc deny lint \
+.PHONY: header check check-all test-build fmt clippy workspace-clippy fuzz-clippy demo-clippy doc deny licences lint \
 	test locked-test newest-sqlite-test ffi-test install-test program-test release-test go-test crash-test \
 	large-test format-test message-test arm64-test bench failover demo-build demo demo-programs
 
@@ -27,8 +27,8 @@ FILTERED_TEST = tools/rust_filters.py $(CARGO) $(TEST)
 NODE       := $(TARGET)/debug/dqlite-node
 BUILD_NODE := $(CARGO) build --locked $(TEST_PROFILE) $(PLATFORM_FEATURES) --workspace --bins --examples
 
-# Each commit has its own seed for random tests. Only the command line sets another: the name is common in the environment.
-SEED := $(shell tools/seed)
+# The seed of random tests. The environment sets it only by the longer name: this one is common there.
+SEED := $(or $(DQLITE_TEST_SEED),1)
 
 header:
 	DQLITE_TEST_REWRITE=1 $(FILTERED_TEST) --test sources -- header::
@@ -75,6 +75,10 @@ doc:
 # Licences, sources and security advisories of the dependencies of all crates.
 deny:
 	@tools/deny
+
+# The same without the advisories, which change from day to day.
+licences:
+	@tools/deny --without-advisories
 
 # Scripts and Go files, except those in tools/unlinted.txt; the manual's links and navigation.
 lint:
@@ -162,7 +166,7 @@ scenario-test: all programs package-parts
 
 .PHONY: smoke-scenarios check-scenarios server-files-test demo-test
 program-test: test server-files-test demo-test smoke-scenarios check-scenarios
-server-files-test demo-test smoke-scenarios check-scenarios: export PATH := $(abspath $(dir $(NODE))):$(abspath $(DIST)):$(PATH)
+server-files-test demo-test smoke-scenarios check-scenarios gate-scenarios failed-seeds-test: export PATH := $(abspath $(dir $(NODE))):$(abspath $(DIST)):$(PATH)
 
 smoke-scenarios: all package-parts
 	$(BUILD_NODE)
@@ -183,17 +187,16 @@ demo-test: all
 	$(BUILD_NODE)
 	examples/demo 1
 
-# The scenarios marked `shipped`, on the programs in dist/, which CI builds with optimisation. `musl-short` has those of the static server.
+# The scenarios marked `shipped`, on the programs in dist/, which `.ci/run full` builds with optimisation. `musl-short` has those of the static server.
 .PHONY: built-programs-test
 built-programs-test: all programs package-parts
 	@tools/deps deb
 	$(SCENARIOS) --program='$(DIST)/dqlite-node' -m 'shipped and not serial' --ignore=tests/system/static
 
-# Some of the soak's short scenarios, which the seed chooses: about SLICE seconds for each worker.
-.PHONY: slice-test
-SLICE := 180
-slice-test: all programs package-parts
-	$(SCENARIOS) --program='$(DIST)/dqlite-node' --slice=$$(($(SLICE) * $(WORKERS))) --size=long=0
+# The scenarios that tests/system/short-soak.txt takes from the soak.
+.PHONY: short-soak-test
+short-soak-test: all programs package-parts
+	$(SCENARIOS) --program='$(DIST)/dqlite-node' --short-soak --size=long=0
 
 # The stored data of all releases, and the interfaces of the last.
 release-test: all programs package-parts
@@ -216,9 +219,13 @@ go-test: shared
 	go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
 
 # Its two parts.
-.PHONY: go-example-test go-suite-test
+.PHONY: go-example-test go-suite-test go-build
 go-example-test go-suite-test: go-%-test: shared
 	DQLITE_TEST_GO_PART=$* go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
+
+# Fills Go's cache for both parts.
+go-build: shared
+	DQLITE_TEST_GO_PART=build go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
 
 # A node on a disk that fails, and one killed under load, again and again; on the disk of the build folder. Then three processes that are
 # stopped and go on, PAUSES times, a leader that one statement keeps from serving, and servers that are not who they should be

@@ -11,7 +11,7 @@
 #
 # Each folder of tests/system that has scenarios with the marker `soak` is a part, which runs those. It needs no line here.
 
-# A line soak.NAME gives a part other paths and options. Without `-m soak`, the scenarios of CI run too, mostly with larger sizes.
+# A line soak.NAME gives a part other paths and options. Without `-m soak`, the other scenarios run too, mostly with larger sizes.
 soak.applications = tests/system/programs/real
 soak.bindings     = tests/system/bindings -m soak --program='$(DIST)/dqlite-node' --numprocesses=1 -rP --size=writes=1000 --size=rounds=3
 soak.cluster      = tests/system/interop/mixed -m soak $(if $(ROWS),-k '$(or $(ROW_NAMES),row_none)')

@@ -36,7 +36,7 @@ else ifeq ($(SYSTEM),$(HOST_SYSTEM))
 ifeq ($(origin ARCH),command line)
 $(error ARCH: only Linux cross-compiles, so build without it on a machine of that architecture)
 endif
-LINUX_GOALS := $(filter deps deb rpm builds tarballs check check-all soak bench demo demo-programs platform% static-musl musl-%,$(MAKECMDGOALS))
+LINUX_GOALS := $(filter deps deb rpm builds tarballs check check-all gate-% full-% soak bench demo demo-programs platform% static-musl musl-%,$(MAKECMDGOALS))
 ifneq ($(LINUX_GOALS),)
 $(error make $(firstword $(LINUX_GOALS)) runs only on Linux)
 endif

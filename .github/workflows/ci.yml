@@ -1,29 +1,35 @@
-# Runs the stages of .ci/run side by side. Checks belong there, not here.
+# Runs the gate for each change, and the stages of the search side by side each night. Checks belong in .ci/run, not here.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
-  stage:
+  run:
     strategy:
       fail-fast: false
       matrix:
-        stage: [check, check-all, portability, optimised, faults]
+        # The gate has no stage.
+        stage: >-
+          ${{ fromJSON(github.event_name == 'schedule'
+          && '["check", "check-all", "lints", "optimised", "short-soak", "faults", "sqlite", "go", "platforms", "builds"]'
+          || '[""]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     # The tests use Debian's packages, and as root make namespaces and mount file systems.
     container:
-      # The stages deny warnings, and a newer compiler brings new ones. Raise this in the commit that fixes those.
+      # The linters deny warnings, and a newer compiler brings new ones. Raise this in the commit that fixes those.
       image: rust:1.100.1-bookworm
       options: --init --privileged
     steps:
@@ -44,4 +50,4 @@ jobs:
           micromamba create --yes --prefix /opt/tools --override-channels --channel conda-forge python=3.15 cmake=4.4
           mkdir /opt/bin && ln -s /opt/tools/bin/python3 /opt/tools/bin/cmake /opt/bin && echo /opt/bin >> "$GITHUB_PATH"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" && rustup component add clippy rustfmt
-      - run: .ci/run ${{ matrix.stage }}
+      - run: .ci/run ${{ matrix.stage && 'full' }} ${{ matrix.stage }}

@@ -15,7 +15,7 @@ from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
-from harness import ROOT, Cluster, GoApp, Library, Machines, Missing, NodeProgram, compile_shim, require, slices
+from harness import ROOT, Cluster, GoApp, Library, Machines, Missing, NodeProgram, compile_shim, require, short_soak
 from harness.namespaces import NetworkNamespace
 from harness.tools import TARGET
 from selections import stale_filters
@@ -34,9 +34,10 @@ def pytest_addoption(parser):
     group = parser.getgroup("dqlite")
     group.addoption("--libraries", default="dist/test", metavar="DIR", help="the folder with the built libraries")
     group.addoption("--program", default="target/debug/dqlite-node", metavar="FILE", help="the path of dqlite-node")
-    group.addoption("--seed", type=int, default=int(subprocess.check_output(ROOT / "tools/seed")), help="the first seed (default: the commit's)")
+    group.addoption("--seed", type=int, default=int(os.environ.get("DQLITE_TEST_SEED") or 1), help="the first seed")
     group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
-    group.addoption("--slice", type=int, metavar="SECONDS", help="runs only short scenarios of the soak, which the seed chooses")
+    group.addoption("--c-suite", default="sid", choices=("trixie", "sid"), help="the release of Debian for the fixtures `c_library` and `go_host`")
+    group.addoption("--short-soak", action="store_true", help="runs only the scenarios that short-soak.txt takes")
     group.addoption("--once", action="store_true", help="runs each function of the soak in one variant, which the seed chooses")
     group.addoption("--faults", type=int, default=3, help="how many faults a random scenario of an archive has")
     group.addoption("--size", action="append", default=[], metavar="NAME=NUMBER", help="replaces a default of the fixture `size`")
@@ -71,8 +72,8 @@ def pytest_collection_modifyitems(config, items):
         # Unlike an exception, a report gets from the workers of xdist to the terminal.
         config.hook.pytest_collectreport(report=pytest.CollectReport("selection", "failed", f"no scenario matches {', '.join(stale)}", []))
         items.clear()
-    elif config.option.slice:
-        items[:] = slice_of(items, config.option)
+    elif config.option.short_soak:
+        items[:] = short_ones(items)
     elif config.option.once:
         items[:] = once_each(items, config.option)
     seconds = {item: marker.args[0] for item in items if (marker := item.get_closest_marker("lasts"))}
@@ -84,15 +85,14 @@ def stages_of(item):
     return STAGES & {marker.name for marker in item.iter_markers()}
 
 
-def slice_of(items, options):
-    soak = {item.nodeid: item for item in items if stages_of(item) == {"soak"}}
-    chosen = slices.choose(slices.durations(soak, slices.SHORT_SOAK.read_text()), options.slice, options.seed)
-    return [soak[name] for name in sorted(chosen, key=chosen.get, reverse=True)]
+def short_ones(items):
+    names = short_soak.short([item.nodeid for item in items if stages_of(item) == {"soak"}], short_soak.TABLE.read_text())
+    return [item for item in items if item.nodeid in names]
 
 
 def once_each(items, options):
     is_soak_only = {item.nodeid: stages_of(item) == {"soak"} for item in items if "soak" in stages_of(item)}
-    names = slices.one_variant_each(is_soak_only, slices.SHORT_SOAK.read_text(), options.seed)
+    names = short_soak.one_variant_each(is_soak_only, short_soak.TABLE.read_text(), options.seed)
     chosen = [item for item in items if item.nodeid in names]
     for item in chosen:
         if command := left_to(item):
@@ -127,7 +127,7 @@ def apply_skip_rule(item, report, reason):
 
 
 def repeating_command(item):
-    values = {option: item.config.getoption(option.dest, None) for option in group.options if option.dest not in ("once", "seeds", "size", "slice")}
+    values = {option: item.config.getoption(option.dest, None) for option in group.options if option.dest not in ("once", "seeds", "size", "short_soak")}
     options = {option.names()[0][2:]: value for option, value in values.items() if value not in (None, option.attrs().get("default"))}
     if "seed" in item.fixturenames:
         options.update(seed=item.callspec.params["seed"])
@@ -148,7 +148,7 @@ def program_path(pytestconfig):
 
 @pytest.fixture(scope="session")
 def size(pytestconfig):
-    """`size("rounds", 6)` is 6, which CI uses, unless `--size rounds=200` is given."""
+    """`size("rounds", 6)` is 6, unless `--size rounds=200` is given."""
     given = dict(size.split("=") for size in pytestconfig.option.size)
     return lambda name, default: type(default)(given.get(name, default))
 
@@ -243,16 +243,22 @@ def libraries(c_host, debian, build_folder):
 
 
 @pytest.fixture(scope="session")
-def c_library(libraries):
-    """tools/host.c on the newest C library."""
-    return libraries("sid")
+def c_suite(pytestconfig, debian):
+    """The name of the newest release of Debian that this run may use. Its packages are fetched."""
+    debian(pytestconfig.option.c_suite)
+    return pytestconfig.option.c_suite
 
 
 @pytest.fixture(scope="session")
-def go_host(debian, dist):
+def c_library(libraries, c_suite):
+    """tools/host.c on the C library of that release."""
+    return libraries(c_suite)
+
+
+@pytest.fixture(scope="session")
+def go_host(c_suite, dist):
     """go-dqlite's `app` on the library under test."""
-    debian("sid")
-    return GoApp(str(dist))
+    return GoApp(str(dist), c_suite)
 
 
 @pytest.fixture(scope="session")

@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from harness import ROOT, Failure, Unavailable, retry, slices, until
+from harness import ROOT, Failure, Unavailable, retry, short_soak, until
 
 SAMPLES = """
 import pytest
@@ -117,39 +117,23 @@ def test_options_take_separate_values():
     subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
 
 
-def test_the_seed_comes_from_the_commit(folder):
-    tool = shutil.copy(ROOT / "tools/seed", folder)
-
-    def output(*command, **variables):
-        return subprocess.check_output(command, cwd=folder, env={"PATH": os.environ["PATH"], **variables}, text=True)
-
-    assert output(tool) == "1\n"
-    output("git", "init", "--quiet")
-    output("git", "-c", "user.name=test", "-c", "user.email=test@localhost", "commit", "--allow-empty", "--message=first")
-    assert int(output(tool)) == int(output("git", "rev-parse", "HEAD")[:6], 16)
-    assert output(tool, DQLITE_TEST_SEED="7") == "7\n"
-
-
-def test_slices_keep_their_size_and_together_reach_every_short_scenario():
-    short = [f"tests/system/short.py::test_{number}" for number in range(30)]
-    durations = slices.durations([*short, "tests/system/long.py::test", "tests/system/short.py::idle"], "# A comment.\n0 *idle\n20 short.py::test_0\n10 short.py::*\n")
-    chosen = [slices.choose(durations, 50, seed) for seed in range(60)]
-    assert all(sum(it.values()) in (50, 60) for it in chosen)
-    assert set().union(*chosen) == set(short)
-    assert slices.choose(dict(reversed(durations.items())), 50, 0) == chosen[0]
+def test_the_short_soak_has_what_its_table_takes():
+    short = {f"tests/system/short.py::test_{number}" for number in range(3)}
+    names = [*short, "tests/system/long.py::test", "tests/system/short.py::idle"]
+    assert short_soak.short(names, "# A comment.\nleave *idle\ntake short.py::test_0\ntake short.py::*\n") == short
     with pytest.raises(Failure, match="renamed.py"):
-        slices.durations(short, "10 renamed.py::*")
+        short_soak.short(names, "take renamed.py::*")
 
 
 def test_one_variant_of_each_function_avoids_those_of_ci_and_known_faults():
     soak_only = ["plain", "mixed[a]", "mixed[b]", "mixed[c-c]", "idle[a]", "idle[c-c]"]
     scenarios = {f"tests/system/{name}": name in soak_only for name in [*soak_only, "mixed[shipped]", "shipped"]}
-    table = "# A comment.\n0 idle*\n0 *c-c*\n10 *a*\n"
-    chosen = [slices.one_variant_each(scenarios, table, seed) for seed in range(20)]
+    table = "# A comment.\nleave idle*\nleave *c-c*\ntake *a*\n"
+    chosen = [short_soak.one_variant_each(scenarios, table, seed) for seed in range(20)]
     assert all(len(it) == 4 for it in chosen)
     assert set().union(*chosen) == {f"tests/system/{name}" for name in ("plain", "mixed[a]", "mixed[b]", "idle[a]", "shipped")}
     narrowed = {name: scenarios[name] for name in reversed(scenarios) if "mixed" in name}
-    assert all(slices.one_variant_each(narrowed, table, seed) < it for seed, it in enumerate(chosen))
+    assert all(short_soak.one_variant_each(narrowed, table, seed) < it for seed, it in enumerate(chosen))
 
 
 def test_once_runs_each_function_of_the_soak_and_names_those_that_it_leaves(run, folder):

@@ -104,6 +104,7 @@ def lose_three_peers(site, start_again):
     site.program.require("history", "--verify", site.store.location)
 
 
+@pytest.mark.full
 def test_peers_come_back_alone_once_the_store_does(site):
     def start_during_an_outage():
         site.store.kill()
@@ -114,6 +115,7 @@ def test_peers_come_back_alone_once_the_store_does(site):
     lose_three_peers(site, start_during_an_outage)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("store", ["s3"], indirect=True)
 def test_peers_come_back_from_s3(site):
     def start_first_with_a_wrong_key():

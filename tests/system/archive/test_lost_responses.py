@@ -51,6 +51,7 @@ def relay():
             server.shutdown()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("store", ["s3"], indirect=True)
 def test_archiving_goes_on_after_a_lost_response(cluster, archive):
     with relay() as lossy:

@@ -86,6 +86,7 @@ def test_a_node_that_is_stopped_while_it_looks_for_its_cluster_stops_cleanly(clu
     assert UNARCHIVED not in first.output()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("end", ["killed", "failed"])
 def test_runs_without_a_leader_fail_until_a_stop_has_looked_after_the_archive(cluster, archive, end):
     nodes = start(cluster, archive, 3)

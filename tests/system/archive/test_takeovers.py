@@ -6,6 +6,7 @@ import shutil
 import time
 from pathlib import Path
 
+import pytest
 from archive.commands import shim
 from harness import Node, free_address, retry, until
 from harness.basics import first_node, now
@@ -105,6 +106,7 @@ def test_an_embedded_cluster_that_began_empty_is_degraded(cluster, archive, c_ho
         until("a degraded cluster", lambda: "archive" in str(cluster.status(node)["problems"]))
 
 
+@pytest.mark.full
 def test_a_leader_that_loses_each_race_backs_off(cluster, archive) -> None:
     node, _ = first_node(cluster)
     archiver = archive.archiver(node.address, interval="10ms")

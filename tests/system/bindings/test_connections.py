@@ -37,6 +37,7 @@ LINKS = """
 """
 
 
+@pytest.mark.full
 def test_a_worker_keeps_few_connections_however_many_databases_it_has_closed(python):
     program = """
         for changes in range(2):

@@ -145,6 +145,7 @@ def test_the_django_tutorial(reader):
     reader.follow("\n".join(texts[outage:]))
 
 
+@pytest.mark.full
 def test_builds_and_ci_start_no_node_while_the_peers_are_down(reader):
     write_project(reader)
     home = reader.home(1)
@@ -163,6 +164,7 @@ def test_builds_and_ci_start_no_node_while_the_peers_are_down(reader):
     assert not (home / "data").exists()
 
 
+@pytest.mark.full
 def test_three_empty_machines_that_start_together_migrate_once(reader, folder):
     start_together(reader, folder)
     (folder / "go").touch()

@@ -155,6 +155,7 @@ def test_a_worker_of_another_user_is_told_why_it_cannot_open_a_database(python):
     assert "after the process has changed its user" in done.stderr
 
 
+@pytest.mark.full
 @pytest.mark.lasts(25)
 def test_every_row_is_in_the_cluster_that_was_named(python, seed, size):
     program = Path(__file__).with_name("random_lives.py").read_text()

@@ -255,6 +255,7 @@ SITE = """
 """
 
 
+@pytest.mark.full
 @pytest.mark.lasts(40)
 def test_a_copy_with_the_same_options_archives_only_once_its_original_is_gone(python):
     program = """
@@ -314,6 +315,7 @@ def test_a_moved_directory_and_one_with_another_inode_go_on(python, change):
     assert "archives nothing" not in python(SITE + program, change.replace("RENUMBER", renumber)).stderr
 
 
+@pytest.mark.full
 @pytest.mark.lasts(30)
 def test_an_idle_original_notices_that_an_unrecognised_copy_has_continued_its_archive(python):
     program = """

@@ -368,6 +368,7 @@ def test_the_leader_rolls_back_the_turn_of_a_frozen_node_and_refuses_its_late_co
     scenario(AT_A_FOLLOWER, program, LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS="600000")
 
 
+@pytest.mark.full
 def test_a_large_transaction_in_a_turn_is_whole_also_when_its_leader_is_killed(scenario):
     program = """
         addresses = [sys.argv[1], sys.argv[2], sys.argv[3]]

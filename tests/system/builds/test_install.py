@@ -10,6 +10,8 @@ from builds.trials import output, try_archive, try_library, try_server
 from harness import ROOT, require
 from harness.tools import TARGET
 
+pytestmark = pytest.mark.full
+
 
 @pytest.fixture
 def built(dist, folder):

@@ -9,6 +9,8 @@ import pytest
 from builds.checkout import Checkout
 from harness import ROOT
 
+pytestmark = pytest.mark.full
+
 MANIFEST = """
 [workspace]
 [package]
@@ -210,6 +212,6 @@ def test_arch_chooses_the_tools_of_its_target_unless_the_caller_does(small):
     assert "own-cc -o dist/libdqlite" in small.run(f"{plan} CC=own-cc")
 
 
-def test_ci_rotates_through_all_recipes():
+def test_make_has_a_target_for_each_recipe():
     listed = re.search(r"^BUILDS := (.*)", (ROOT / "mk/builds.mk").read_text(), re.M)[1].split()
     assert listed == sorted(re.findall(r"^def test_(\w+)", (ROOT / "tests/system/builds/test_recipes.py").read_text(), re.M))

@@ -6,6 +6,7 @@ import shutil
 import sqlite3
 from contextlib import closing
 
+import pytest
 from changes.feeds import POSITION_LOST, changes, follow, insert
 from harness import free_address, retry, until
 from harness.basics import first_node, now
@@ -172,6 +173,7 @@ def test_a_lost_position_has_its_own_status(cluster):
     assert len(follow(cluster, node.address, "--initial").commit()) == 3, "the events of a new start"
 
 
+@pytest.mark.full
 def test_a_slow_consumer_outlasts_the_log_and_a_stopped_one_is_told(cluster, c_host):
     node, db = first_node(cluster, "snapshot=64,64", host=c_host)
     slow, stopped, pace = follow(cluster, node.address), *(follow(cluster, node.address, state=name) for name in ("stopped", "pace"))

@@ -6,7 +6,7 @@ from comparison import builds, lives, rules
 from comparison.report import report
 
 
-@pytest.mark.check
+@pytest.mark.full
 @pytest.mark.lasts(40)
 def test_ordinary_lives_cost_no_more_than_on_the_last_release(dist, program_path, folder, debian, private_network):
     debian("sid")

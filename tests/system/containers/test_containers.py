@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from containers import manifests
 from harness import until
 
@@ -19,6 +20,7 @@ def voters(container):
     return status["state"] == "healthy" and len(ids) == 3 and ids
 
 
+@pytest.mark.full
 def test_compose(engine):
     """`up`, the manual's commands, `down`, and `up` again with other IP addresses."""
     names = [name for name, service in manifests.services().items() if "healthcheck" in service]

@@ -220,6 +220,7 @@ class Kubernetes(Operator):
                 self.wait_until_ready(self.nodes[at])
 
 
+@pytest.mark.full
 def test_compose_runbook(engine):
     operator = Compose(engine)
     operator.shell("start_all")

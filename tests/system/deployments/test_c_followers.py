@@ -3,7 +3,6 @@
 import sqlite3
 from contextlib import closing
 
-from harness import Library
 
 COLUMNS = {"collation": "COLLATE LOCALIZED", "function": "CHECK (is_valid(name))", "constraint": "CHECK (length(name) > 5)"}
 
@@ -16,8 +15,7 @@ def create(path, column):
     return path
 
 
-def test_a_file_that_would_stop_a_c_member_is_refused_before_anything_changes(cluster, debian, folder):
-    debian("sid")
+def test_a_file_that_would_stop_a_c_member_is_refused_before_anything_changes(cluster, c_library, folder):
     (leader,) = cluster.grow(1, "--voters=1")
     files = {name: create(folder / name, column) for name, column in COLUMNS.items()}
 
@@ -25,7 +23,7 @@ def test_a_file_that_would_stop_a_c_member_is_refused_before_anything_changes(cl
         done = cluster.run("load", *words, on=leader)
         return done.returncode, done.stderr
 
-    member = cluster.join(cluster.new(host=Library("sid", folder)), None)
+    member = cluster.join(cluster.new(host=c_library), None)
     assert load("plain", create(folder / "plain", "COLLATE NOCASE")) == (0, "")
     for name, file in files.items():
         status, error = load(name, file)

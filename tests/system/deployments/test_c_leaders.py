@@ -14,7 +14,7 @@ WORKING = {
 WITH_ROWS = ["UPDATE t SET a = a + 1 RETURNING a", "PRAGMA count_changes = 1; UPDATE t SET a = a + 1"]
 
 
-@pytest.mark.parametrize("suite", ["sid", "trixie", "bookworm"])
+@pytest.mark.parametrize("suite", [pytest.param("sid", marks=pytest.mark.full), "trixie", "bookworm"])
 def test_the_shell_crashes_no_c_leader(cluster, debian, suite: str) -> None:
     debian(suite)
     address = cluster.add(host=Library(suite, cluster.folder)).address

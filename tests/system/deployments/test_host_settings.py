@@ -75,6 +75,7 @@ def observe(node):
     return found
 
 
+@pytest.mark.full
 def test_a_host_keeps_its_settings_as_in_c(cluster, start, c_host, c_library):
     node = start(c_host, PRAGMAS)
     ours = observe(node)

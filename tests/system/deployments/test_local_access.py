@@ -114,7 +114,7 @@ def test_local_access_explains_wrong_directories(cluster) -> None:
         expect_refusal(cluster.program, data, f"process {node.pid} uses {data}, but offers no local access.")
 
 
-@pytest.mark.parametrize("suite", ["sid", "trixie", "bookworm"])
+@pytest.mark.parametrize("suite", [pytest.param("sid", marks=pytest.mark.full), "trixie", "bookworm"])
 def test_local_access_leaves_a_file_that_c_ignores(cluster, debian, suite) -> None:
     address = free_address()
     with start_host(cluster, bind=address, address=address) as node:

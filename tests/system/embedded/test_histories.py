@@ -243,6 +243,7 @@ def transactions(events, refusals=(), is_provisional=False):
             yield from checker.of_program(event["run"], -math.inf if stale else begin, end, outcome, reads, writes, is_provisional, connection=stale)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_provisional", [False, True], ids=["exact", "provisional"])
 def test_histories_of_embedded_writers_are_strictly_serialisable(examples, server, folder, seed, chance, size, is_provisional):
     with closing(Writers(examples / "history_writer", server, folder, seed, is_provisional=is_provisional)) as writers:

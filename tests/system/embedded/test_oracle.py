@@ -7,10 +7,10 @@ from harness import ROOT
 from harness.scripts import run_script
 
 
-@pytest.mark.parametrize(("variant", "seconds"), [("default", 10), ("memory-budget", 5)])
-def test_an_embedded_node_agrees_with_plain_sqlite(examples, dist, variant, seconds):
+@pytest.mark.parametrize("variant", ["default", "memory-budget"])
+def test_an_embedded_node_agrees_with_plain_sqlite(examples, dist, variant, seed, size):
     command = [ROOT / "tests/system/oracle/run", dist, "--embedded", examples / "liboracle_host.so", "--shrink-seconds=0"]
-    subprocess.run([*command, f"--variant={variant}", f"--seconds={seconds}"], check=True, timeout=600)
+    subprocess.run([*command, f"--variant={variant}", f"--seed={seed}", f"--seeds={size('oracle-seeds', 10)}"], check=True, timeout=600)
 
 
 @pytest.mark.soak

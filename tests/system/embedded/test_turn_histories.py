@@ -72,6 +72,7 @@ def short_idle_timeout(server):
     server.environment["LIBDQLITE_IDLE_TRANSACTION_TIMEOUT_MS"] = "3000"
 
 
+@pytest.mark.full
 def test_histories_of_turns_are_strictly_serialisable(examples, server, folder, seed, chance, size, short_idle_timeout):
     with closing(TurnWorkers(examples / "history_writer", server, folder, seed, threads=2)) as workers:
         workers.start(workers.processes)

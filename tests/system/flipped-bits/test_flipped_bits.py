@@ -201,6 +201,7 @@ def test_page_file(source):
     assert list(source.folder.glob("peer/snapshot-*")) == [], "the snapshots of the new member"
 
 
+@pytest.mark.full
 def test_log_segment(source):
     no_snapshots = "snapshot=1024,1024"
     source.start(no_snapshots)

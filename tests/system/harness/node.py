@@ -128,9 +128,9 @@ class Library:
 class GoApp:
     """Debian's unchanged `dqlite-demo`, which embeds a library through go-dqlite's package `app`."""
 
-    def __init__(self, name: str) -> None:
-        """`name` is as for `Library`."""
-        self._library = library.Library(name, "sid")
+    def __init__(self, name: str, suite: str = "sid") -> None:
+        """`name` is as for `Library`. The program comes from Debian's release `suite`."""
+        self._library = library.Library(name, suite)
 
     def launch(self, node: Node, address: str, options: Sequence[str], environment: Mapping[str, str], wrapper: Sequence[str]) -> None:
         node.directory.mkdir(exist_ok=True)

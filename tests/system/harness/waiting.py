@@ -6,7 +6,7 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-# The limit of every wait, in seconds. It is generous because tests share the machine with compilers.
+# The limit of every wait, in seconds. It is generous because tests share the machine.
 TIMEOUT = 60.0
 
 

@@ -22,7 +22,7 @@ assert library.dqlite_node_recover(node, infos, len(members)) == 0
 """
 
 
-@pytest.fixture(scope="session", params=["sid", *(pytest.param(name, marks=pytest.mark.soak) for name in ("trixie", "bookworm"))])
+@pytest.fixture(scope="session", params=[pytest.param("sid", marks=pytest.mark.full), *(pytest.param(name, marks=pytest.mark.soak) for name in ("trixie", "bookworm"))])
 def other(request, debian, build_folder):
     """A library without identities."""
     debian(request.param)

@@ -11,6 +11,6 @@ ALL_MIXES = sorted({"-".join((first, *sorted(rest))) for first, *rest in itertoo
 
 
 def assignments(*short, long=ALL_MIXES):
-    """The parameter `kinds`: a short form for CI, and a long one for the soak. The fixture `often` tells them apart."""
+    """The parameter `kinds`: a short form for `.ci/run full`, and a long one for the soak. The fixture `often` tells them apart."""
     forms = (("short", short, [pytest.mark.shipped, pytest.mark.on_disk]), ("long", long, [pytest.mark.soak, pytest.mark.on_disk]))
     return pytest.mark.parametrize("kinds", [pytest.param(it.split("-"), id=f"{form}-{it}", marks=mark) for form, mixes, mark in forms for it in mixes])

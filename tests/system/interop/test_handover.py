@@ -7,7 +7,7 @@ from harness import retry
 
 DATABASES = ("first", "second.db")
 # With two databases and snapshots, 1.18.1 serves wrong rows, fails queries or aborts even after its own restart.
-PARTNERS = [("trixie", "log"), *((release, storage) for release in ("bookworm", "sid") for storage in ("log", "snapshots"))]
+PARTNERS = [pytest.param("trixie", "log", marks=pytest.mark.check), *((release, storage) for release in ("bookworm", "sid") for storage in ("log", "snapshots"))]
 
 
 class Model:

@@ -54,6 +54,7 @@ def states_in(path):
         return list(connection.execute(STATES).fetchone())
 
 
+@pytest.mark.full
 @pytest.mark.check
 @pytest.mark.parametrize("environment", [TINY, BUDGET], ids=["in_memory", "budget"])
 def test_a_migration_is_whole_or_absent_when_its_leader_is_killed(cluster, server, folder, chance, environment):
@@ -175,6 +176,7 @@ def test_the_c_library_takes_a_directory_with_parts_only_after_the_way_back(clus
     assert cluster.on_node(lambda node: node.open("app").query(STATES), joined) == [[ROWS, 0, 0]]
 
 
+@pytest.mark.full
 @pytest.mark.check
 def test_a_follower_of_an_idle_cluster_finds_the_way_back_although_a_snapshot_covers_the_parts(cluster):
     cluster.grow(3, environment={"LIBDQLITE_MEMORY_MIB": "64"})

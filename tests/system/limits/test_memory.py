@@ -1,11 +1,13 @@
 """The memory of deleted rows returns to the system."""
 
+import pytest
 from harness import until
 from harness.probes import has_thread, status_mib
 
 MIB = 128
 
 
+@pytest.mark.full
 def test_memory_returns_when_a_slow_snapshot_was_the_last_to_use_the_pages(cluster, c_host, disk_faults):
     hangs = cluster.folder / "hangs"
     faults = {"LD_PRELOAD": str(disk_faults), "DISK_HANGS": str(hangs), "DISK_HANGS_THREAD": "dqlite-snapshot"}

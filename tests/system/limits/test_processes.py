@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+import pytest
 from harness import Failure, compile_shim, free_address, require
 from limits.confinement import hardened_calls
 from limits.mounts import private_mounts
@@ -37,6 +38,7 @@ def test_node_runs_and_starts_again_within_a_data_limit(cluster, c_host):
         assert node.open("app").query("SELECT count(*) FROM t") == [[101]], "rows after the restart"
 
 
+@pytest.mark.full
 def test_cluster_elects_and_catches_up_at_the_thread_limit(cluster, c_host):
     shim, reached = compile_shim(Path(__file__).with_name("thread_limit.c"), cluster.folder), cluster.folder / "reached"
     options, limited = ("latency=40", "snapshot=16,16"), {"LD_PRELOAD": str(shim), "THREAD_LIMIT": str(reached)}

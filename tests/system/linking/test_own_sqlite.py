@@ -11,7 +11,7 @@ import pytest
 from builds.trials import keeps_a_row, output
 from harness import ROOT, Library, free_address, require
 
-pytestmark = [pytest.mark.check, pytest.mark.shipped]
+pytestmark = [pytest.mark.check, pytest.mark.full, pytest.mark.shipped]
 
 IMPORTS = {path.stem: set(path.read_text().split()) for path in sorted(Path(__file__).with_name("imports").glob("*.txt"))}
 LAST = "release-11"

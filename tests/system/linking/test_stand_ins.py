@@ -4,6 +4,8 @@ import pytest
 from builds.trials import output
 from harness import ROOT, require
 
+pytestmark = pytest.mark.full
+
 SQLITES = {
     "old": "int sqlite3_changes(void *db) { return 7; }",
     "new": "long long sqlite3_changes64(void *db) { return 7; } int sqlite3_changes(void *db) { return sqlite3_changes64(db); }",

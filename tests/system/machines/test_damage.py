@@ -194,6 +194,7 @@ def damage_unnoticed(cluster, nodes):
         write_until(cluster, "new snapshots", lambda node=node, seen=seen, count=count: seen.update(snapshots(node)) or len(seen) >= count + 3)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("wrong", ["minority", "majority", pytest.param("majority-beside-last-release", marks=pytest.mark.soak)])
 def test_a_vote_overwrites_nothing_and_the_operator_loads_the_right_copy(cluster, grow, request, wrong):
     single, *others = grow(3, WHOLE_LOG, is_verified=False)

@@ -166,6 +166,7 @@ def test_a_member_that_kept_running_and_stays_apart_says_how_to_save_its_writes(
     assert exported_words(cluster, advice[1]) == {"old", "majority"}
 
 
+@pytest.mark.full
 def test_without_disk_space_for_the_copy_nothing_is_dropped(cluster, c_host):
     (one,) = grow(cluster, c_host, options=[SNAPSHOTS], environment=BUDGET)
     two = cluster.new(OPTIONS, SNAPSHOTS, host=c_host, environment=BUDGET)

@@ -108,6 +108,7 @@ def test_a_cluster_without_a_healthy_majority_is_down(machines, places, other):
     assert not writes(machines)
 
 
+@pytest.mark.full
 @pytest.mark.lasts(45)
 @pytest.mark.parametrize("count", [pytest.param(1, marks=pytest.mark.soak), 4])
 def test_a_long_stall_of_all_disks_is_an_outage_and_changes_no_role(machines, count):
@@ -126,6 +127,7 @@ def test_a_long_stall_of_all_disks_is_an_outage_and_changes_no_role(machines, co
     assert (machines.leader(), machines.roles(), alerts(machines)) == (leader, roles, False)
 
 
+@pytest.mark.full
 @pytest.mark.lasts(25)
 def test_a_voter_whose_disk_hangs_is_replaced(machines):
     leader, hung, _ = start(machines, 4, "--role-grace", "1")

@@ -81,6 +81,7 @@ def wait_for_write(acknowledged):
     until("another write", lambda: len(acknowledged) > count)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "ends",
     [

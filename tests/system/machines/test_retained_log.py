@@ -3,6 +3,7 @@
 import json
 import socket
 
+import pytest
 from harness import retry, until
 
 MIB = 1 << 20
@@ -44,6 +45,7 @@ def test_a_returning_c_voter_gets_the_snapshot(cluster, c_host, c_library):
     return_after_long_log(cluster, *cluster.grow(1, "latency=100", host=c_library))
 
 
+@pytest.mark.full
 def test_a_feed_and_an_archiver_resume_from_a_member_that_has_the_log(cluster, c_host, folder):
     *_, node = cluster.grow(3, "latency=100", host=c_host)
     cluster.execute("CREATE TABLE IF NOT EXISTS t(a)")
@@ -84,6 +86,7 @@ def test_a_feed_waits_for_the_only_member_that_has_the_log(cluster, c_host, fold
     feed.wait_for("missed")
 
 
+@pytest.mark.full
 def test_an_idle_node_gives_its_log_back_to_another_program(cluster, c_host):
     node = cluster.new(host=c_host)
     disk = cluster.mount_disk(node, 400)

@@ -69,6 +69,7 @@ def test_a_first_node_that_took_writes_alone_keeps_them_and_stays_out(machines, 
     assert exported(machines, stray) == [1, 9]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("remedy", ["replace", "recover"])
 def test_a_member_that_missed_a_rollback_of_the_others_stays_out_until_the_remedy(cluster, remedy):
     one, two, stray = cluster.grow(3)

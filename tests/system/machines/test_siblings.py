@@ -55,6 +55,7 @@ def test_histories_that_were_recovered_apart_do_not_mix(cluster, c_host, environ
     assert exported_words(cluster, f"export --from {two.directory} --all") == {"old", "two0", "two1", "two2"}
 
 
+@pytest.mark.full
 @unread
 @pytest.mark.parametrize("missed", [1, 2])
 def test_a_member_of_a_recovered_history_follows_its_descendants(cluster, c_host, environment, missed):

@@ -87,6 +87,7 @@ def test_commands_reach_the_running_members_among_silent_ones(machines, host):
     until("a complete verification", lambda: machines.run("verify", on=follower).returncode == 0)
 
 
+@pytest.mark.full
 def test_the_archiver_keeps_its_connections(cluster):
     cluster.grow(3)
     cluster.execute(TABLE)

@@ -55,6 +55,7 @@ def shell(dist, folder, private_network, online):
         yield shell
 
 
+@pytest.mark.full
 @pytest.mark.lasts(30)
 def test_the_readme_leads_to_both_programs(shell):
     *before, (_, last, _) = steps(section("README.md", "Use it from C or Go"))
@@ -64,6 +65,7 @@ def test_the_readme_leads_to_both_programs(shell):
     shell.check(*last.split("# "))
 
 
+@pytest.mark.full
 @pytest.mark.lasts(30)
 def test_the_page_leads_to_programs_on_the_installed_library(shell, folder):
     for _, command, expected in steps(with_data_in(folder, PAGE.read_text())):

@@ -136,6 +136,7 @@ def test_an_interrupted_renumbering_can_be_repeated(sweep, server, members):
     sweep(one.directory, lambda directory: ["renumber", directory, *swap], check_failure)
 
 
+@pytest.mark.check
 @pytest.mark.shipped
 def test_recover_says_what_is_missing(cluster, server, members):
     intact, damaged, spare = map(cluster.image, (1, 1, 4))
@@ -149,6 +150,7 @@ def test_recover_says_what_is_missing(cluster, server, members):
         assert (lacks or "") in server.require("recover", "--allow-loss", directory)
 
 
+@pytest.mark.check
 @pytest.mark.shipped
 def test_lost_entries_are_named_when_there_is_no_leader(cluster, server, c_host, members):
     node = members[0]
@@ -163,6 +165,7 @@ def test_lost_entries_are_named_when_there_is_no_leader(cluster, server, c_host,
         until("a warning", lambda: bool(re.search("libdqlite: no leader .* has lost its log entries", embedded.output())))
 
 
+@pytest.mark.check
 @pytest.mark.shipped
 def test_check_fails_without_a_node(server, folder, members):
     (empty := folder / "empty").mkdir()

@@ -49,6 +49,7 @@ def assert_others_are_served(node):
     client.execute("COMMIT")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", ["one text", "literals", "shapes", "short before", "writes"])
 def test_threads_do_not_follow_the_clients(cluster, c_host, kind):
     node = start(cluster, c_host)
@@ -76,6 +77,7 @@ def test_threads_do_not_follow_the_clients(cluster, c_host, kind):
     assert (running_threads(node.pid) if kind == "writes" else peaks.threads) <= THREADS_MAX
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("request_kind", ["query_sql", "exec_sql"])
 def test_a_quick_run_overtakes_the_slow_runs_of_its_own_text(cluster, c_host, request_kind):
     node = start(cluster, c_host)
@@ -95,6 +97,7 @@ def test_a_quick_run_overtakes_the_slow_runs_of_its_own_text(cluster, c_host, re
     until("most of the crowd to sleep", lambda: running_threads(node.pid) <= 12)
 
 
+@pytest.mark.full
 def test_a_read_is_repeated_only_if_nobody_can_tell(cluster, c_host):
     shim = compile_shim(Path(__file__).with_name("nap.c"), cluster.folder)
     node = start(cluster, c_host, environment={"LD_PRELOAD": str(shim), "NAP": str(cluster.folder / "nap")})
@@ -113,6 +116,7 @@ def test_a_read_is_repeated_only_if_nobody_can_tell(cluster, c_host):
     assert clients[0].query("SELECT count_call()") == [[21]]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_blocked", [False, True], ids=["endless", "blocked"])
 def test_statements_that_never_end_starve_no_finite_one(cluster, c_host, is_blocked):
     nap = cluster.folder / "nap"
@@ -130,6 +134,7 @@ def test_statements_that_never_end_starve_no_finite_one(cluster, c_host, is_bloc
         assert [client.first_rows() for client in crowd] == [[[200_000]]] * 12
 
 
+@pytest.mark.full
 def test_at_the_limit_on_tasks_readers_hold_up_no_write_handover_or_stop(cluster, c_host):
     first = start(cluster, c_host, wrapper=with_tasks(40))
     second = cluster.join(cluster.new(host=c_host))
@@ -143,6 +148,7 @@ def test_at_the_limit_on_tasks_readers_hold_up_no_write_handover_or_stop(cluster
     assert "STOPPED 0" in first.output()
 
 
+@pytest.mark.full
 def test_a_cgroups_limit_on_tasks_is_mostly_left_to_the_host(cluster, c_host):
     cgroup = cluster.folder / "cgroup"
     (cgroup / "pids").mkdir(parents=True)
@@ -156,6 +162,7 @@ def test_a_cgroups_limit_on_tasks_is_mostly_left_to_the_host(cluster, c_host):
         assert_others_are_served(node)
 
 
+@pytest.mark.full
 def test_a_storm_of_timeouts_ends_with_its_load(cluster, c_host):
     node = start(cluster, c_host)
     idle = threads(node)
@@ -178,6 +185,7 @@ def test_queued_statements_are_interrupted_without_waiting_for_their_turn(cluste
             client.receive()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("count", [1, 24])
 def test_the_pool_thread_count_sets_how_many_long_statements_run_at_once(cluster, c_host, count):
     node = start(cluster, c_host, f"pool={count}")

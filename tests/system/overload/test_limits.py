@@ -68,6 +68,7 @@ def name(value):
     return "-".join(map(str, value)) if isinstance(value, tuple) else None
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("limit", "load"),
     [(("as", 512, 64), "readers"), (("as", 512, 2), "huge reads"), (("as", 1024, 64), "writers"), (("data", 192, 2), "huge writes")],

@@ -10,6 +10,7 @@ from programs.support import HERE, PAGES, Worker, finish
 pytestmark = [pytest.mark.check, pytest.mark.shipped]
 
 
+@pytest.mark.full
 @pytest.mark.lasts(20)
 def test_killed_leaders_lose_no_write_and_disturb_no_reader(three, programs, size):
     database, still = programs.stub("numbers"), programs.stub("still")
@@ -35,6 +36,7 @@ def test_killed_leaders_lose_no_write_and_disturb_no_reader(three, programs, siz
     assert sorted(programs.run("sqlite3", database, "SELECT n FROM t").stdout.split()) == sorted(acknowledged)
 
 
+@pytest.mark.full
 @pytest.mark.lasts(10)
 def test_threads_that_share_commits_are_told_the_truth_when_leaders_are_killed(three, programs, size):
     database = programs.stub("shared", "?provisional")
@@ -56,6 +58,7 @@ def test_threads_that_share_commits_are_told_the_truth_when_leaders_are_killed(t
         last_start = max(last_start, start)
 
 
+@pytest.mark.full
 def test_a_large_commit_is_repeated_when_its_leader_is_killed(cluster, programs):
     for number in (1, 2, 3):
         cluster.join(cluster.new("--metrics", cluster.metrics_address(number), environment={**PAGES, "LIBDQLITE_TEST_PART_PAGES": "1"}))

@@ -12,17 +12,37 @@ from releases.recordings import INTERFACES, RECORDED, descriptions, load, offere
 pytestmark = [pytest.mark.check, pytest.mark.shipped]
 
 SAMPLES = descriptions(RECORDED)
-OPENINGS = [
-    pytest.param(name, environment, id="-".join([name, *map("-".join, environment.items())]))
-    for name, description in SAMPLES.items()
-    for environment in description.get("environments", [{}])
-]
+
+
+def oldest_first(names):
+    return sorted(names, key=lambda name: int(name.split("-")[1]))
 
 
 def of_kind(kind):
-    """The oldest release first."""
-    names = [name for name, description in SAMPLES.items() if description["kind"] == kind]
-    return sorted(names, key=lambda name: int(name.split("-")[1]))
+    return oldest_first(name for name, description in SAMPLES.items() if description["kind"] == kind)
+
+
+def subject(name):
+    """`killed` for release-3-killed, and for that release's second sample, release-3-killed-2."""
+    return name.split("-", 2)[2].removesuffix("-2")
+
+
+def marks(name, alike):
+    """The gate has the oldest and the newest of the samples that are alike."""
+    ordered = oldest_first(alike)
+    return () if name in (ordered[0], ordered[-1]) else pytest.mark.full
+
+
+OPENINGS = [
+    pytest.param(
+        name,
+        environment,
+        id="-".join([name, *map("-".join, environment.items())]),
+        marks=marks(name, [other for other in SAMPLES if subject(other) == subject(name)]),
+    )
+    for name, description in SAMPLES.items()
+    for environment in description.get("environments", [{}])
+]
 
 
 @pytest.fixture(scope="session")
@@ -87,7 +107,7 @@ def test_a_sample_opens_whole(sample, environment):
     sample.check_opens(sample.unpack(), environment)
 
 
-@pytest.mark.parametrize("name", of_kind("library"))
+@pytest.mark.parametrize("name", [pytest.param(name, marks=marks(name, of_kind("library"))) for name in of_kind("library")])
 def test_a_sample_replicates_to_new_nodes(sample):
     sample.check_replicates()
 

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from harness import Failure
 from identity.identities import CLIENT, REPORT
 
@@ -73,6 +74,7 @@ def report(node):
     return client.call_raw(REPORT, bytes(8))[1]
 
 
+@pytest.mark.full
 def test_a_cluster_of_go_dqlite_keeps_its_five_voters(cluster):
     cluster.form("vvvvv", "--voters", "5")
     cluster.wait_for_readyz()

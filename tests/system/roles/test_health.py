@@ -1,10 +1,12 @@
 """`/readyz`, `/livez` and the metrics."""
 
+import pytest
 from harness import until
 from roles.clusters import RoleCluster
 from roles.proxies import NarrowNetwork
 
 
+@pytest.mark.full
 def test_a_rolling_restart_paced_by_readyz_keeps_the_quorum_though_catching_up_is_slow(server, folder):
     with NarrowNetwork() as network, RoleCluster(server, folder, network) as cluster:
         for _ in range(3):

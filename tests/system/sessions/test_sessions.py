@@ -185,8 +185,8 @@ def test_random_sessions(cluster, c_library, dist, folder, seed, size):
     print(pair.count, "sessions; known differences:", pair.reasons)
 
 
-def test_an_id_that_sqlite_chooses_by_chance_is_no_difference(cluster, c_library, dist, folder):
-    pair = Pair(cluster, Library(str(dist), folder, runtime="sid"), c_library)
+def test_an_id_that_sqlite_chooses_by_chance_is_no_difference(cluster, c_library, c_suite, dist, folder):
+    pair = Pair(cluster, Library(str(dist), folder, runtime=c_suite), c_library)
     script = "CREATE TABLE t(a INTEGER PRIMARY KEY); INSERT INTO t VALUES(9223372036854775807), (NULL); SELEC"
     requests = [
         ("open", wire_client.encode_request("open", filename=generator.DATABASE, flags=0, vfs="")),

@@ -11,7 +11,7 @@ from harness import Failure, free_address, until
 from tls.certificates import BOTH, CA, NAME, curve, expect, files
 
 
-def test_what_go_accepts_forms_a_cluster(tls, debian):
+def test_what_go_accepts_forms_a_cluster(tls, debian, c_suite):
     for name, key in (("p256", curve(256)), ("p384", curve(384)), ("p521", curve(521))):
         tls.openssl(name, extensions=CA, key=key)
     tls.run("openssl", "req", "-new", "-nodes", "-newkey", "rsa:2048", "-subj", "/CN=v1", "-keyout", "v1.key", "-out", "v1.csr")
@@ -34,7 +34,7 @@ def test_what_go_accepts_forms_a_cluster(tls, debian):
                 raise Failure(f"{kind}: OpenSSL is refused with {version}: {first.output()}")
         if "wildcard" not in kind:
             tls.join("go.crt", f"{kind}2.crt", f"{how['by']}.crt")
-            expect(tls.run(debian("sid") / "run", "dqlite", "--timeout=40000", "-s", first.address, "-c", "go.crt", "-k", f"{kind}2.key", "app", ".cluster"), second.address)
+            expect(tls.run(debian(c_suite) / "run", "dqlite", "--timeout=40000", "-s", first.address, "-c", "go.crt", "-k", f"{kind}2.key", "app", ".cluster"), second.address)
         first.kill(), second.kill()
 
 

@@ -71,7 +71,7 @@ def test_the_command_takes_lists_and_tells_what_it_issued(tls):
         tls.sql(node, files("list"), READ, database)
 
 
-def test_a_revoked_client_loses_its_connections_and_no_other_does(tls, debian):
+def test_a_revoked_client_loses_its_connections_and_no_other_does(tls, debian, c_suite):
     node = serve(tls)
     for kind in ("crt", "key"):
         tls.join(f"earlier.{kind}", f"writer.{kind}")
@@ -102,7 +102,7 @@ def test_a_revoked_client_loses_its_connections_and_no_other_does(tls, debian):
     if (tls.folder / "1.crt").read_text().count("BEGIN X509 CRL") != 1:
         raise Failure("a new list must replace the old one")
     expect(tls.run("openssl", "verify", "-crl_check", "-CAfile", "ca.crt", "reader.crt", ok=False), "certificate revoked")
-    tls.run(debian("sid") / "run", "dqlite", "--timeout=40000", "-s", node.address, "-c", "1.crt", "-k", "1.key", "app", READ)
+    tls.run(debian(c_suite) / "run", "dqlite", "--timeout=40000", "-s", node.address, "-c", "1.crt", "-k", "1.key", "app", READ)
 
 
 def test_the_limits_are_read_at_any_length_and_from_other_tools(tls):
@@ -178,18 +178,18 @@ def test_bad_names_are_refused_and_replace_nothing(tls):
         raise Failure("files have changed")
 
 
-def test_debians_shell_works_and_its_node_refuses(tls, cluster, debian):
+def test_debians_shell_works_and_its_node_refuses(tls, cluster, debian, c_suite):
     node = serve(tls)
 
     def shell(server, name, database, text, ok=True):
-        return tls.run(debian("sid") / "run", "dqlite", "--timeout=40000", "-s", server.address, "-c", f"{name}.crt", "-k", f"{name}.key", database, text, ok=ok)
+        return tls.run(debian(c_suite) / "run", "dqlite", "--timeout=40000", "-s", server.address, "-c", f"{name}.crt", "-k", f"{name}.key", database, text, ok=ok)
 
     shell(node, "writer", "app", WRITE)
     expect(shell(node, "reader", "app", READ), "row")
     expect(shell(node, "reader", "app", ".cluster"), node.address)
     expect(shell(node, "reader", "app", WRITE, ok=None), "readonly")
     expect(shell(node, "writer", "app", f".remove {node.address}", ok=None), "not authorized")
-    demo = cluster.start(cluster.new(host=GoApp("sid")), "-c", str(tls.folder / "1.crt"), "-k", str(tls.folder / "1.key"), wait=False)
+    demo = cluster.start(cluster.new(host=GoApp(c_suite, c_suite)), "-c", str(tls.folder / "1.crt"), "-k", str(tls.folder / "1.key"), wait=False)
     tls.tool("certificate", "b")
     until("the Go node", lambda: tls.admits(demo, "2", "ca"))
     if tls.admits(demo, "writer", "ca"):

@@ -6,6 +6,7 @@ Each machine is a folder, and scp copies between them. The nodes listen on loopb
 import os
 import re
 
+import pytest
 from harness import ROOT, Failure
 from tls.certificates import files
 
@@ -15,6 +16,7 @@ while [ $# -gt 1 ]; do cp "$1" "${target%:}/" || exit; shift; done
 """
 
 
+@pytest.mark.full
 def test_the_commands_of_the_manual_keep_a_cluster_serving(tls, program_path):
     for folder in ("bin", *(f"10.0.0.{number}" for number in (1, 2, 3, 9))):
         (tls.folder / folder).mkdir()

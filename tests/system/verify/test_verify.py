@@ -265,6 +265,7 @@ def test_an_archive_that_differs_or_is_damaged_is_found(cluster, add):
     assert kept(cluster) == [], "status at the end"
 
 
+@pytest.mark.full
 def test_budgets_snapshots_and_empty_databases_raise_no_alarm(cluster, add, size):
     add(SNAPSHOTS, variables_at_first=PAGE_TABLES)
     sql(cluster, "CREATE TABLE t(a)", "BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT", database="deleted")
@@ -283,7 +284,7 @@ def test_budgets_snapshots_and_empty_databases_raise_no_alarm(cluster, add, size
 
 
 @pytest.mark.lasts(20)
-@pytest.mark.parametrize("release", ["sid", *(pytest.param(it, marks=pytest.mark.soak) for it in ("bookworm", "trixie"))])
+@pytest.mark.parametrize("release", [pytest.param("sid", marks=pytest.mark.full), *(pytest.param(it, marks=pytest.mark.soak) for it in ("bookworm", "trixie"))])
 def test_a_migration_raises_no_alarm_and_names_the_other_nodes(cluster, add, c_host, libraries, release):
     other = libraries(release)
     # The first node replays its log, and the others load what the other library has made of it.

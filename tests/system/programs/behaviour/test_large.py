@@ -4,6 +4,7 @@ import errno
 import os
 from contextlib import closing
 
+import pytest
 from harness.disk import Disk
 from programs.behaviour.support import Case
 
@@ -54,6 +55,7 @@ class Large(Case):
         """
         self.assertEqual(self.python(HELPERS + code, self.stub(), **TINY)[0], "True")
 
+    @pytest.mark.full
     def test_memory_does_not_grow_with_the_transaction_and_its_end_frees_the_files(self):
         code = r"""
             def peak_mib():

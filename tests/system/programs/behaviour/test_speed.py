@@ -4,6 +4,7 @@ import socket
 import threading
 from contextlib import suppress
 
+import pytest
 from harness import free_address, until
 from harness.waiting import TIMEOUT
 from programs.behaviour.support import Case
@@ -53,6 +54,7 @@ class Relay:
 
 
 class ReadAhead(Case):
+    @pytest.mark.full
     def test_scattered_reads_take_few_requests_and_one_row_few_pages(self):
         self.client().execute(
             "CREATE TABLE t(a INTEGER PRIMARY KEY, b, c); CREATE INDEX i ON t(c); WITH n(i) AS (SELECT 1 UNION ALL "
@@ -75,6 +77,7 @@ class ReadAhead(Case):
 
 
 class EarlyLocks(Case):
+    @pytest.mark.full
     def test_autocommit_writes_take_one_round_trip_and_run_once(self):
         code = """
             db, calls = connect(), []
@@ -120,6 +123,7 @@ class EarlyLocks(Case):
         self.assertEqual(self.start_python(code, self.stub()).wait(TIMEOUT), 0)
         self.assertEqual(self.python("print(attempt(lambda: connect(timeout=1).execute('DELETE FROM t')))", "app.db"), ("ok", ""))
 
+    @pytest.mark.full
     def test_transactions_that_read_and_then_write_seldom_fail_and_lose_no_update(self):
         code = """
             db, failed = connect(timeout=50), 0
