@@ -174,7 +174,7 @@ smoke-scenarios: all package-parts
 
 check-scenarios: all programs package-parts
 	$(BUILD_NODE)
-	$(SCENARIOS) -m 'check and not smoke and not serial'
+	$(SCENARIOS) -m 'check and not smoke and not serial' --size=oracle-seeds=50
 
 # The generated reference, and the systemd units.
 server-files-test: all

@@ -21,6 +21,7 @@ gate-inputs:
 gate-test:
 	@$(CHECK) 'failed-seeds-test server-files-test' then 'gate-ffi-test go-suite-test' gate-scenarios
 
+# With the option, the command that a failure prints takes the same release.
 gate-scenarios: all programs package-parts
 	$(BUILD_NODE)
 	$(SCENARIOS) --c-suite=$(STABLE_SUITE) -m 'check and not full and not smoke and not serial'

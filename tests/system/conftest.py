@@ -36,7 +36,7 @@ def pytest_addoption(parser):
     group.addoption("--program", default="target/debug/dqlite-node", metavar="FILE", help="the path of dqlite-node")
     group.addoption("--seed", type=int, default=int(os.environ.get("DQLITE_TEST_SEED") or 1), help="the first seed")
     group.addoption("--seeds", type=int, default=1, help="how many seeds each random scenario runs with")
-    group.addoption("--c-suite", default="sid", choices=("trixie", "sid"), help="the release of Debian for the fixtures `c_library` and `go_host`")
+    group.addoption("--c-suite", choices=("trixie", "sid"), help="the release of Debian for the fixtures `c_library` and `go_host`")
     group.addoption("--short-soak", action="store_true", help="runs only the scenarios that short-soak.txt takes")
     group.addoption("--once", action="store_true", help="runs each function of the soak in one variant, which the seed chooses")
     group.addoption("--faults", type=int, default=3, help="how many faults a random scenario of an archive has")
@@ -245,8 +245,9 @@ def libraries(c_host, debian, build_folder):
 @pytest.fixture(scope="session")
 def c_suite(pytestconfig, debian):
     """The name of the newest release of Debian that this run may use. Its packages are fetched."""
-    debian(pytestconfig.option.c_suite)
-    return pytestconfig.option.c_suite
+    suite = pytestconfig.option.c_suite or ("trixie" if os.environ.get("DQLITE_TEST_STABLE_ONLY") == "1" else "sid")
+    debian(suite)
+    return suite
 
 
 @pytest.fixture(scope="session")

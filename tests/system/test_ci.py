@@ -24,7 +24,8 @@ def script(path, text):
 def search(folder):
     """Runs the search on three stages. The stage `bad` fails until the file `mended` exists."""
     make = script(folder / "make", f'case $2 in full-stages) echo good bad late ;; *) echo "ran $2 $3"; [ $2 != full-bad -o -e {folder}/mended ] ;; esac')
-    return lambda *stages, seed="": run(ROOT / ".ci/stages", "run", *stages, MAKE=make, CARGO_TARGET_DIR=str(folder), DQLITE_TEST_SEED=seed)
+    variables = {"MAKE": make, "CARGO_TARGET_DIR": str(folder)}
+    return lambda *stages, seed="", amount="100": run(ROOT / ".ci/stages", "run", *stages, **variables, DQLITE_TEST_SEED=seed, DQLITE_TEST_AMOUNT=amount)
 
 
 def table(done):
@@ -55,9 +56,17 @@ def test_a_result_counts_only_for_its_sources(search, folder):
     assert table(search("late")) == {"good": "not run", "bad": "not run", "late": "ok"}
 
 
-@pytest.mark.parametrize(("stage", "given_seed", "found"), [("god", "", "god"), ("good", "-1", "-1")])
-def test_wrong_arguments_start_no_stage(search, stage, given_seed, found):
-    done = search("late", stage, seed=given_seed)
+def test_a_failed_stage_keeps_its_seed_until_it_passes(search, folder):
+    search("bad", seed="5")
+    assert "ran full-bad SEED=5\n" in search("bad").stdout
+    (folder / "mended").touch()
+    assert "ran full-bad SEED=5\n" in search("bad", seed="6").stdout
+    assert "ran full-bad SEED=6\n" in search("bad", seed="6").stdout
+
+
+@pytest.mark.parametrize(("stage", "settings", "found"), [("god", {}, "god"), ("good", {"seed": "-1"}, "-1"), ("good", {"amount": "10"}, "10")])
+def test_wrong_arguments_start_no_stage(search, stage, settings, found):
+    done = search("late", stage, **settings)
     assert done.returncode == 2 and f"found '{found}'" in done.stderr and not done.stdout
 
 

@@ -14,6 +14,7 @@ TRANSACTIONS = [[APPEND], [f"{APPEND} RETURNING n"], ["BEGIN", APPEND, "COMMIT"]
 SCHEMA = ["CREATE TABLE t (n UNIQUE)", "CREATE TABLE beats AS SELECT 0 AS n"]
 # Each row has a page to itself.
 WIDE = "CREATE TABLE wide AS WITH s(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM s LIMIT 40) SELECT 0 AS n, zeroblob(3000) FROM s"
+CHANCE = random.Random(1)
 
 node = db = background = None
 results = []
@@ -82,7 +83,7 @@ def append_in_threads(count):
 def count_in_wide(rounds):
     """Each commit adds 1 to a row of `wide`, and the sum before that to `t`. So a stale page repeats or skips a number."""
     for end in rounds * ["COMMIT", "ROLLBACK", "COMMIT"]:
-        update = f"UPDATE wide SET n = n + 1 WHERE rowid = {random.randint(1, 40)}"
+        update = f"UPDATE wide SET n = n + 1 WHERE rowid = {CHANCE.randint(1, 40)}"
         [db.execute(statement) for statement in ("BEGIN IMMEDIATE", "INSERT INTO t SELECT sum(n) FROM wide", update, end)]
 
 
