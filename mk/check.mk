@@ -43,8 +43,9 @@ CHECK = PROFILE=test GO=v3 MAKE='$(MAKE)' DQLITE_TEST_SEED=$(SEED) tools/check $
 check: deps
 	@$(CHECK) test-build then rust-tests 'fmt ffi-example-test go-example-test demo-test smoke-scenarios more-rust-tests'
 
+# Some of go-dqlite's tests have short deadlines, so they run alone.
 check-all: check
-	@$(CHECK) test-build then 'deny lint install-test ffi-suite-test' check-scenarios 'go-suite-test server-files-test seeded-history-test'
+	@$(CHECK) test-build then 'deny lint install-test ffi-suite-test' check-scenarios 'server-files-test seeded-history-test' then go-suite-test
 
 test-build:
 	$(CARGO) build --locked $(TEST_PROFILE) $(PLATFORM_FEATURES) --workspace --lib --bins --examples --tests
@@ -218,9 +219,9 @@ release:
 go-test: shared
 	go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
 
-# Its two parts.
-.PHONY: go-example-test go-suite-test go-build
-go-example-test go-suite-test: go-%-test: shared
+# Its two parts, and the suite without the tests that need an idle machine.
+.PHONY: go-example-test go-suite-test go-untimed-test go-build
+go-example-test go-suite-test go-untimed-test: go-%-test: shared
 	DQLITE_TEST_GO_PART=$* go-dqlite-compat/run '$(abspath $(DIST))' $(GO)
 
 # Fills Go's cache for both parts.

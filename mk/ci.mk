@@ -19,7 +19,7 @@ gate-inputs:
 	tools/scenarios --version
 
 gate-test:
-	@$(CHECK) 'failed-seeds-test server-files-test' then 'gate-ffi-test go-suite-test' gate-scenarios
+	@$(CHECK) 'failed-seeds-test server-files-test' then 'gate-ffi-test go-untimed-test' gate-scenarios
 
 # With the option, the command that a failure prints takes the same release.
 gate-scenarios: all programs package-parts
