@@ -12,9 +12,8 @@ use dqlite::base::{NodeId, Role};
 use dqlite::codec::client::{OwnedParams, Param, RowsWriter, failure};
 use dqlite::session::{MemberInfo, Reply, Session, SessionEvent, Sql};
 
-use crate::support::client::TIMEOUT;
 use crate::support::client::{Answer, Client, Value};
-use crate::support::transcript::{Step, Transcript, load_all};
+use crate::support::transcript::{Step, TIMEOUT, Transcript, load_all};
 
 /// The state of the scripted node, from a transcript's setup.
 struct Node {

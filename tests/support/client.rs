@@ -17,8 +17,9 @@ use dqlite::codec::client::{
 };
 use dqlite::platform::local_address;
 
-/// How long a test waits for an answer before it fails.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time without an answer, a node counts as hung. It is no limit on speed: on a busy machine, the
+/// unoptimised library takes over ten seconds for a large statement.
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// An answer of the node.
 #[derive(Clone, Debug, PartialEq)]

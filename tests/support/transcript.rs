@@ -9,7 +9,10 @@ use std::time::Duration;
 use dqlite::codec::client::{Cell, Context, Frame, FrameReader, Header, Response};
 use serde_json::Value;
 
-use super::client::{Client, TIMEOUT};
+use super::client::Client;
+
+/// Shorter than a client's, since the requests are small and some tests let it run out.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One transcript.
 pub struct Transcript {
