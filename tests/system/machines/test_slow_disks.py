@@ -24,6 +24,7 @@ def test_a_write_outlasts_a_stall_of_all_disks(machines):
 
 
 @pytest.mark.lasts(15)
+@pytest.mark.full
 def test_status_names_slow_disks_and_does_not_blame_the_network(cluster, folder):
     flag = folder / "slow"
     nodes = cluster.grow(3, environment=slow_syncs.variables(compile_shim(slow_syncs.SOURCE, folder), flag, seconds=2))

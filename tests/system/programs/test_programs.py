@@ -84,6 +84,7 @@ def test_refusals_name_their_cause(programs):
         assert subprocess.run(query(long), env=programs.environment(), stderr=full, timeout=TIMEOUT).returncode == 1
 
 
+@pytest.mark.full
 def test_transfers_keep_the_sum_with_any_cache(three, programs, size):
     database, seconds = programs.stub("bank"), size("seconds", 6)
     rows = "".join(f"INSERT INTO accounts VALUES({number}, 100, '');" for number in range(50))
