@@ -89,3 +89,8 @@ def test_a_failed_seed_that_fails_again_or_has_lost_its_test_is_reported(folder)
     done = run(ROOT / "tools/failed-seeds", folder / "list", cargo, "--offline")
     assert re.findall(r"^FAILED (.*)", done.stdout, re.MULTILINE) == lines[1:]
     assert done.returncode == 1 and done.stdout.endswith("2 passed, 2 failed\n")
+
+
+def test_any_release_of_debian_is_allowed_outside_the_gate():
+    assert run(ROOT / "tools/debian-suite", "forky").returncode == 0
+    assert run(ROOT / "tools/debian-suite", "forky", DQLITE_TEST_STABLE_ONLY="1").returncode == 2
